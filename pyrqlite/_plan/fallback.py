@@ -1,9 +1,14 @@
-"""The signals that the client cannot run a statement, so that the server has to."""
+"""The exceptions which say that the client cannot run a statement, so that the server has to.
+
+A transaction runs its statements in the sandbox, a SQLite in the client, wherever that gives the server's
+result. The planner and the sandbox raise these exceptions where it might not. The caller then asks the server,
+or refuses the statement if that is impossible too. Without them, a guess would pass for SQLite's answer.
+"""
 
 
 class NeedsServer(Exception):
-    """The sandbox might not give the server's result. The text says why, for a warning."""
+    """The client might not compute the server's result. The message says why, and may be shown to the user."""
 
 
 class SandboxLost(NeedsServer):
-    """The same, and the local SQLite does not have the state of the transaction any more."""
+    """The server has to run the statement, and the sandbox no longer holds the state of the transaction."""

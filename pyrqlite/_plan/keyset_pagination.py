@@ -3,8 +3,17 @@
     SELECT name FROM star WHERE mass > ?
     SELECT star.id, name FROM star WHERE (star.id) > (?2) AND (mass > ?1) ORDER BY star.id LIMIT ?3 OFFSET ?4
 
-Each row of the result has to come from a row of its own in the first table. The text and the schema tell that.
-The server tells whether pages keep the order of the query, and take no more work.
+rqlite has no cursors: it sends a whole result in one response. With pages, `_engine/stream.py` can read a large
+result in bounded memory. Unlike with OFFSET, a late page costs no more than the first.
+
+    rule                                               without it
+    one result row at most per row of the first table  rows would share a key, and a page could end among them
+    the key is unique, and a prefix of the order       pages would skip or repeat rows
+    NULLs in the key come first, or are impossible     `key > ?` would never find them
+    a page seeks to its key, in the query's own index  rows could change their order, or each page scan them all
+
+`plan_pages` checks the first three from the text and the schema. Only the server's query planner knows the last:
+send `Pages.checks`, and pass the results to `Pages.is_confirmed`.
 """
 
 from __future__ import annotations
@@ -25,9 +34,9 @@ from pyrqlite._sql.text_edits import Edit, splice
 from pyrqlite._sql.volatile_functions import sources_of
 from pyrqlite.types import Value
 
-ALL = -1  # as a LIMIT
+ALL = -1  # the LIMIT that means no limit
 _JOINS = frozenset({"INNER", "LEFT", "OUTER", "JOIN"})
-# A line of EXPLAIN QUERY PLAN that prepares nothing, such as a sort, which each page would have to repeat.
+# A line of EXPLAIN QUERY PLAN for a plain loop. Each page would repeat any other work, such as a sort.
 _LOOP = re.compile(
     r"(?:SCAN|SEARCH) (?P<table>\S+)"
     r"(?: USING (?:(?:COVERING )?INDEX (?P<index>\S+)|(?:INTEGER )?PRIMARY KEY))?"
@@ -36,13 +45,13 @@ _LOOP = re.compile(
 
 
 class Page(NamedTuple):
-    """A query for some of the rows."""
+    """A query and its parameters: one page, or the whole query."""
 
     statement: Statement
     values: Sequence[Value]
 
     def bind(self) -> Query:
-        """Return it as it is sent. No adapter changes its values."""
+        """Return the query ready to send. Its parameters are SQLite values already, so no adapter is applied."""
         statement, bound = self.statement, bind_stored(self.values)
         text = apply_templates(statement.text, statement.placeholders, bound.templates)
         return Query(statement, statement.variant(text), bound.values)
@@ -50,19 +59,19 @@ class Page(NamedTuple):
 
 @dataclass(frozen=True)
 class Pages:
-    """The pages of one query with its values."""
+    """Builds the query for each page of one SELECT with its parameters."""
 
     whole: Page
     head: str  # SELECT and FROM
     condition: str
-    later_condition: str  # of the pages after the first
-    key: Sequence[str]  # as SQL
-    places: Sequence[int]  # of the key in a row of a page
-    hidden: int  # so many columns at the start of a row were added for the key
+    later_condition: str  # the WHERE of the pages after the first
+    key: Sequence[str]  # the columns of the key, as SQL
+    places: Sequence[int]  # the indexes of the key's columns in a row of a page
+    hidden: int  # the number of columns that were added for the key, at the start of a row
     is_descending: bool
     limit: int
     offset: int
-    definitions: Sequence[str]  # of the tables and indexes that this plan rests on
+    definitions: Sequence[str]  # the CREATE statements that this plan depends on
 
     def after(self, key: Sequence[Value], size: int) -> Page:
         """Return the page of `size` rows after a key; after an empty key, the first page."""
@@ -90,13 +99,13 @@ class Pages:
         return tuple(row[place] for place in self.places)
 
     def schema_check(self) -> Item:
-        """Return a query that gives 1 if the definitions are still the same."""
+        """Return a query that gives 1 if the tables and unique indexes still have the definitions of this plan."""
         marks, count = ",".join("?" * len(self.definitions)), len(self.definitions)
         text = f"SELECT count(*) = {count} FROM main.sqlite_schema WHERE sql IN ({marks})"
         return item(text, self.definitions)
 
     def checks(self) -> list[Item]:
-        """Return the statements whose results `is_confirmed` takes."""
+        """Return the statements that ask the server whether paging is safe; see `is_confirmed`."""
         queries = (self.whole.bind(), self.after([0] * len(self.key), 1000).bind())
         items = [item(f"EXPLAIN QUERY PLAN {each.statement.text}", each.values) for each in queries]
         items.insert(0, self.schema_check())
@@ -110,7 +119,11 @@ class Pages:
         return items
 
     def is_confirmed(self, results: Sequence[Result]) -> bool:
-        """Return whether a page seeks to its key, and then runs the same loops as the query."""
+        """Return whether the results of `checks` allow paging.
+
+        The schema must be unchanged, and no function an aggregate. Both the query and a page must be plain loops
+        that begin with the same table and index, and the page must seek to its key.
+        """
         if first_error(results) is not None:
             return False
         schema, whole, page, *aggregates = (result.values for result in results)
@@ -139,7 +152,7 @@ class _Source(NamedTuple):
 
 
 def plan_pages(statement: Statement, values: Sequence[Value], schema: Schema) -> Pages | None:
-    """Return the pages of a query; None if no key allows them."""
+    """Return the pages of a query with these parameters; None if its form or its keys allow no paging."""
     statement = _with_numbered_placeholders(statement)
     query = statement.tree
     if not isinstance(query, tree.Query) or not (select := query.select) or not select.from_:
@@ -251,7 +264,7 @@ def _is_row_by_row(query: tree.Query, select: tree.Select) -> bool:
 
 
 def _sources(query: tree.Query, from_: tree.From, schema: Schema) -> list[_Source]:
-    """Return the tables of FROM if each join finds at most one row; else none."""
+    """Return the tables of FROM if each join finds at most one row; else []."""
     if not all(_JOINS.issuperset(each.join) for each in from_.sources):
         return []
     entries, found = own_entries(query, schema), list[_Source]()

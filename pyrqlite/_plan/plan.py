@@ -1,6 +1,15 @@
-"""The plan of a statement: all that follows from its text and a schema, for any values.
+"""The plan of a statement: all that follows from its text and a schema, whatever its parameters are.
 
-A plan sends nothing. Each part is computed when it is first used. A schema keeps the plans of texts that recur.
+The rest of the driver asks a plan, and the plan asks the other modules of this package. Each answer is computed
+at its first use, and the schema caches the plans of statements that are likely to be repeated. Without that,
+every execution would analyse the syntax tree again, and compile the statement in the client's SQLite.
+
+Connections share plans. So a plan holds no parameter values and no state of a connection, and sends nothing. A
+new schema gets new plans.
+
+The names of tables are *folded*: in lower case, as SQLite compares them. A *region* is a named part of the
+database, the unit of read sets and write sets. The *sandbox* is the SQLite in the client, in which a transaction
+runs its statements before the commit.
 """
 
 from __future__ import annotations
@@ -73,9 +82,9 @@ from pyrqlite._sql.statement import Query, Statement, StatementKind
 from pyrqlite.errors import NotSupportedError
 from pyrqlite.types import Value
 
-# It keeps the plans that are made without a schema.
+# An empty schema, whose cache holds the plans that are made without one.
 _NO_SCHEMA = Schema(0, False, {}, {}, {})
-_MOST_FORMS = 8  # of one statement; it usually has one
+_MOST_FORMS = 8  # cached rewrites of one statement; it usually has one
 _READ = StatementKind.READ
 
 
@@ -91,74 +100,80 @@ def plan(statement: Statement, schema: Schema | None) -> ReadPlan | WritePlan:
 def rw_sets_of(
     statement: Statement, rows: Sequence[Sequence[Value]], schema: Schema | None
 ) -> ReadWriteSets:
-    """Return the access of a statement that runs once for each row of values."""
+    """Return the read set and the write set of a statement that runs once for each row of parameters."""
     return plan(statement, schema).rw_sets_for(rows)
 
 
 @dataclass(eq=False)
 class Plan:
-    """The parts that reads and writes have in common."""
+    """The analyses that apply to both queries and writes."""
 
     statement: Statement
     schema: Schema | None  # None if it is not known
 
     @classmethod
     def of(cls, statement: Statement, schema: Schema | None) -> Self:
-        """Return the plan of a statement whose kind is known."""
+        """Return the plan of a statement, cached if it recurs. Call it on the class that fits the statement."""
         if not statement.recurs:
             return cls(statement, schema)
         kept: Self = (schema or _NO_SCHEMA).keep(cls, statement, schema)
         return kept
 
     def variant(self, statement: Statement) -> Self:
-        """Return the plan of a text that the driver has made of this one."""
+        """Return the plan of a rewritten form of this statement, for the same schema."""
         return self if statement is self.statement else self.of(statement, self.schema)
 
     @cached_property
     def calls(self) -> Calls:
-        """The calls of clocks, random numbers and counts in its own text."""
+        """The calls of clocks, random functions and change counters in the statement, without its triggers."""
         return calls_in(self.statement)
 
     @cached_property
     def constants(self) -> Constants:
-        """How it becomes the same on every node. Raises NotSupportedError if it cannot."""
+        """The rewrites that give the statement the same result on every node.
+
+        Raises NotSupportedError if there are none that do.
+        """
         return plan_constants(self.statement, self.schema)
 
     @cached_property
     def is_constant(self) -> bool:
-        """Whether it is the same on every node as it is. Raises NotSupportedError if nothing can make it so."""
+        """Whether the statement has the same result on every node without a rewrite.
+
+        Raises NotSupportedError if no rewrite can give it that.
+        """
         statement, calls, causes, _ = self.constants
         return statement is self.statement and not (calls.all or causes)
 
     @cached_property
     def with_bound_times(self) -> BoundTimes | None:
-        """Its text with placeholders in place of the clock; None if it needs other constants too."""
+        """The statement with placeholders in place of the clock; None if it needs other rewrites too."""
         return bind_times(self.statement, self.calls, self.schema)
 
     @cached_property
     def completed(self) -> Self | None:
-        """The plan with the DEFAULTs and tests of `constants`; None if it needs none."""
+        """The plan of the statement with the DEFAULTs and guards of `constants`; None if it needs none."""
         statement = self.constants.statement
         return None if statement is self.statement else self.of(statement, self.schema)
 
     @cached_property
     def rw_sets(self) -> ReadWriteSetsPlan:
-        """The tables that it reads and writes, and how values narrow them to regions."""
+        """The tables that the statement reads and writes, and how its parameters narrow them to regions."""
         return plan_rw_sets(self.statement, self.schema)
 
     @cached_property
     def has_complete_read_set(self) -> bool:
-        """Whether a commit can rely on its regions, without a replay."""
+        """Whether the read set has all that the result depends on, so that a commit needs no replay."""
         return has_complete_read_set(self.statement.tree, self.schema, self.rw_sets.wide)
 
     @cached_property
     def is_volatile(self) -> bool:
-        """Whether it may show or store something else each time, although the data are the same."""
+        """Whether two runs on the same data may return or store different values."""
         return is_volatile(self.statement, self.schema)
 
     @cached_property
     def steady_table(self) -> str | None:
-        """The target of a write, folded, if only the statement's own values get there."""
+        """The folded target of a write, if it copies from no table and no trigger writes there too; else None."""
         return steady_table(self.statement.tree, self.schema, self.rw_sets.wide)
 
     @cached_property
@@ -168,26 +183,30 @@ class Plan:
 
     @cached_property
     def used_names(self) -> frozenset[str]:
-        """The tables and views whose definitions it rests on."""
+        """The folded names of the tables and views whose definitions the plan depends on."""
         if self.schema is None:
             return frozenset()
         return used_names(self.statement, self.schema, self.rw_sets.wide.written)
 
     @cached_property
     def has_unknown_table(self) -> bool:
-        """Whether it writes rows, and the schema lacks one of its tables."""
+        """Whether the statement writes rows, and the schema lacks one of its tables."""
         if self.schema is None or not self.statement.is_dml:
             return False
         return not all(map(self.schema.texts_of, self.used_names))
 
     @cached_property
     def may_need_newer_schema(self) -> bool:
-        """Whether a transaction has to make sure that the schema is not old before it runs the statement."""
+        """Whether a transaction has to check that its cached schema is current before it runs the statement."""
         return self.statement.kind is StatementKind.DEFINITION or self.has_unknown_table
 
     @cached_property
     def asserted_names(self) -> frozenset[str]:
-        """The same, and the children of the tables in which it may delete rows or change keys."""
+        """The names whose definitions must be unchanged on the server when the statement takes effect.
+
+        They are `used_names` and, if foreign keys are enforced, an entry for the children of each table in which
+        it may delete rows or change keys: a new child table would change what the statement does.
+        """
         if self.schema is None or not self.schema.enforces_foreign_keys:
             return self.used_names
         wide = self.rw_sets.wide
@@ -199,7 +218,7 @@ class Plan:
 
     @cached_property
     def sandbox(self) -> SandboxPlan | str:
-        """How it runs in the sandbox of a transaction; or why it cannot."""
+        """How the statement runs in the sandbox; or, as a text, the reason why it cannot."""
         if self.schema is None or not self.rw_sets.wide.has_known_tables:
             return "the driver cannot tell its tables"
         try:
@@ -208,7 +227,7 @@ class Plan:
             return str(reason)
 
     def rw_sets_for(self, rows: Sequence[Sequence[Value]]) -> ReadWriteSets:
-        """Return the access for these rows of values."""
+        """Return the read set and the write set for these rows of parameters."""
         wide, narrow = self.rw_sets
         if narrow is not None and len(rows) == 1:
             return narrow(rows[0]) or wide
@@ -230,25 +249,31 @@ class ReadPlan(Plan):
 
     @cached_property
     def packed(self) -> Callable[[Statement, int | None, bool, bool], PackedRead]:
-        """`packed(sent, width, asks, long_reals)` is the form in which its rows travel.
+        """`packed(sent, width, asks, long_reals)` returns the form of the query whose values arrive exactly.
 
-        `sent` is its text for some values. The server tells the columns if it has told a `width`, or if one `asks`.
+        `sent` is the statement as bound to its parameters, which may have changed its text. `width` is the
+        number of columns, if an earlier response has shown it. With a `width`, or with `asks`, the names and
+        types of the columns come from the server and not from the schema. `long_reals` is for a server whose
+        JSON rounds a REAL.
         """
         return lru_cache(_MOST_FORMS)(partial(_pack, self.statement, self.columns))
 
     @cached_property
     def usual_form(self) -> PackedRead:
-        """The form for its own text and a new server, as long as that has told no width."""
+        """The result of `packed` in the common case: the original text, no known width, a recent server."""
         return _pack(self.statement, self.columns, self.statement, None, False, False)
 
     @cached_property
     def repetition(self) -> Callable[[int, bool], str]:
-        """`repetition(width, long_reals)` is a query for the same rows, whatever they contain by then."""
+        """`repetition(width, long_reals)` returns the SQL that runs the query again, to validate its result.
+
+        Its packing suits values of any type, since the rows may have changed by then.
+        """
         return lru_cache(_MOST_FORMS)(partial(_repeat, self.statement))
 
     @cached_property
     def cached_read(self) -> CachedRead | None:
-        """What its rows can give to the sandbox."""
+        """How the result can fill the row cache, which saves the sandbox a fetch; None if it cannot."""
         return (
             None
             if isinstance(self.sandbox, str)
@@ -271,39 +296,48 @@ class ReadPlan(Plan):
 
     @cached_property
     def is_ordered(self) -> bool:
-        """Whether a repetition has to return the rows in the same order."""
+        """Whether validation has to compare the order of the rows too."""
         return promises_order(self.statement, self.schema) and not self.calls.is_random
 
 
 class WritePlan(Plan):
     """The plan of an INSERT, REPLACE, UPDATE or DELETE, or of another statement that may change something."""
 
-    # The statements of the driver around it, once `_database/writes/autocommit.py` has sent it.
+    # A cache for `_database/writes/autocommit.py`: the `WriteForm` of the request that carries this write.
     form: Any = None
 
     @cached_property
     def keys(self) -> UnkeyedInsert | None:
-        """How to give keys to its new rows; None if the driver gives none."""
+        """How the driver can pass the keys of the new rows of an INSERT; None if it cannot, or need not."""
         return unkeyed_insert(self.statement, self.schema) if self.schema else None
 
     @cached_property
     def key_changes(self) -> KeyChangesPlan:
-        """What it does to the largest keys of tables."""
+        """How the write changes the largest key of each table."""
         return plan_key_changes(self.statement, self.schema)
 
     @cached_property
     def with_key(self) -> Callable[[int, str], WritePlan]:
-        """`with_key(place, sql)` is the plan of an INSERT with this SQL for its first key."""
+        """`with_key(place, sql)` returns the plan of the INSERT with `sql` as the key of its first row.
+
+        `place` is the index of the key in a row.
+        """
         return lru_cache(_MOST_FORMS)(partial(_with_key, self.statement, self.schema))
 
     @cached_property
     def returning(self) -> PackedReturning:
-        """How the rows of its RETURNING travel. A view has to be in `schema.described` before."""
+        """How the rows of RETURNING are packed, so that their values arrive exactly.
+
+        If the target is a view, the caller first has to put it into `schema.described`.
+        """
         return pack_returning(self.statement, self.schema)
 
     @cached_property
     def without_returning(self) -> WritePlan | None:
-        """The plan without its RETURNING, if that shows only the rowid of one new row, which any answer has."""
+        """The plan without RETURNING, if that clause shows only the rowid of one new row; else None.
+
+        Every response has the last rowid anyway.
+        """
         counts, statement = self.counts, self.statement
         if (
             counts.is_one_row
@@ -315,7 +349,7 @@ class WritePlan(Plan):
 
     @cached_property
     def returned_row(self) -> ReturnedRow | None:
-        """Where a query finds the row of its RETURNING afterwards; None if none can."""
+        """How a later query can find the row that RETURNING shows; None if none can."""
         return returned_row(self.statement, self.schema, self.counts)
 
     @cached_property
@@ -325,17 +359,17 @@ class WritePlan(Plan):
 
     @cached_property
     def makes_rowid(self) -> bool:
-        """Whether the last rowid that the server reports after it is its own."""
+        """Whether the last rowid in the server's response is that of a row which this statement has inserted."""
         return makes_rowid(self.statement, self.schema)
 
     @cached_property
     def counts(self) -> Counts:
-        """What its count says about `last_insert_rowid()`, `changes()` and `total_changes()`."""
+        """What the row count of the write implies for `last_insert_rowid()`, `changes()` and `total_changes()`."""
         return plan_counts(self.statement, self.schema)
 
     @cached_property
     def appended_table(self) -> str | None:
-        """The table whose implicit rowids it counts up, if that is all it does to them."""
+        """The folded name of the table, if each inserted row gets the next implicit rowid; else None."""
         return appended_table(self.statement, self.schema)
 
     @cached_property
@@ -350,7 +384,11 @@ class WritePlan(Plan):
         return changed_columns(self.statement.tree, self.schema, self.rw_sets.wide.written)
 
     def is_certain(self, *, has_own_keys: bool) -> bool:
-        """Return whether it has the same result whenever it succeeds. The driver may have given its keys."""
+        """Return whether every successful run has the same result, so that the result needs no validation.
+
+        `has_own_keys` says that SQLite chooses no key that the program sees, as when the driver has passed the
+        keys.
+        """
         insert = self.statement.tree
         if self.schema is None or not isinstance(insert, tree.Insert):
             return self.statement.kind is not StatementKind.WRITE
@@ -359,7 +397,12 @@ class WritePlan(Plan):
 
     @cached_property
     def split(self) -> Split | None:
-        """Its halves, if only a split gives each row its own random value, or if that may save dry runs."""
+        """The write as a query and a write of constants; None if that is impossible or gains nothing.
+
+        There are two reasons to split. Each row needs a random value of its own, which all nodes must agree on.
+        Or the sandbox refuses the write only because the order of rows matters, so that a split may save dry
+        runs.
+        """
         node, schema = self.statement.tree, self.schema
         if schema is None or not isinstance(node, tree.Write) or _has_given_rows(node, schema):
             return None
@@ -367,7 +410,7 @@ class WritePlan(Plan):
         if not (is_random or self.sandbox == ORDER_OF_ROWS):
             return None
         try:
-            # It takes the same rows and the same time as it would without a split.
+            # The query has to choose the same rows, and compute the same times, as the write would.
             same = guard_computed_times(break_ties(self.statement, schema, by_rowid=False), schema)
             split = Split(same, schema, draws=True)
         except (NeedsServer, NotSupportedError):
@@ -377,11 +420,11 @@ class WritePlan(Plan):
         )
 
     def _may_be_random_for_rows(self) -> bool:
+        """Return whether the write may need another random value for each row."""
         try:
             return self.constants.counts_rows
-        except (
-            NotSupportedError
-        ):  # the write of constants raises it again, if a split does not help
+        except NotSupportedError:
+            # If a split does not help, planning the write of constants raises this again.
             return True
 
     @cached_property
@@ -392,7 +435,7 @@ class WritePlan(Plan):
 
 
 def _has_given_rows(write: tree.Write, schema: Schema) -> bool:
-    """Return whether a write lists its rows, or names the key of its only row. Then no query helps."""
+    """Return whether a write lists its rows, or gives the key of its only row. A split gains nothing then."""
     if isinstance(write, tree.Insert):
         return write.query is None or constant_rows(write) is not None
     if write.has(tree.From):

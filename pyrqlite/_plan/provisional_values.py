@@ -1,7 +1,14 @@
-"""Find the columns that have their final values only after the commit, and keep programs from relying on them.
+"""Find the columns that get their final values only at the commit, and keep programs from relying on them.
 
-The commit runs all triggers again. If one stores a clock or a random number, the value that the transaction had
-until then is *provisional*. The driver knows such values by their columns, not by their rows.
+The commit runs all writes of a transaction again, with their triggers. If a trigger stores the time or a random
+number, the value that the transaction has seen until then is *provisional*: the commit stores another one.
+
+    rule                                       without it
+    a query or RETURNING that shows it warns   the program would silently hold a value that is never stored
+    any other use is refused                   a write could do something else at the commit than it reported
+
+Provisional values are tracked by column, not by row. So a statement that reads only older rows is treated in the
+same way.
 """
 
 from __future__ import annotations
@@ -25,7 +32,7 @@ ColumnName = tuple[str, str]
 
 
 def provisional_columns(plan: Plan, earlier: frozenset[ColumnName]) -> frozenset[ColumnName]:
-    """Return the columns with provisional values after a write: the `earlier` ones, and those of its triggers."""
+    """Return the columns that are provisional after a write: the `earlier` ones, and those its triggers add."""
     write, schema = plan.statement, plan.schema
     if schema is None or not isinstance(write.tree, tree.Write):
         return earlier
@@ -36,11 +43,12 @@ def provisional_columns(plan: Plan, earlier: frozenset[ColumnName]) -> frozenset
 def _after_triggers(
     write: Statement, schema: Schema, earlier: frozenset[ColumnName]
 ) -> frozenset[ColumnName]:
+    """Add the columns that the triggers of a write fill from a clock, a random source or a provisional column."""
     names, found = {column for _, column in earlier}, {*earlier}
     for step in (step for each in reach(write, schema).triggers for step in writes_of(each)):
         if (table := schema.table(step.target.name.folded)) is None:
             continue
-        # A query may give such a value any name.
+        # A subquery or a view may pass a provisional value on under any name.
         sources: list[tree.Node] = [*step.walk(tree.Query)]
         sources += [view.definition for view in views_in(sources, schema)]
         copies = any(names & names_in(each) for each in sources)
@@ -83,7 +91,7 @@ def check_use(plan: Plan, provisional: frozenset[ColumnName]) -> None:
 
 
 def _values(step: tree.Write, table: Table) -> Iterator[tuple[str, tree.Node | None]]:
-    """Yield the columns that a write sets, each with its expression; with None if a star hides that."""
+    """Yield each column that a write sets, with its expression, or with None if `SELECT *` hides that."""
     for assignment in step.walk(tree.Assignment):
         yield from ((name.folded, assignment.value) for name in assignment.columns)
     for column in table.definition.walk(tree.ColumnDefinition):

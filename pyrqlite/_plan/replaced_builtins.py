@@ -1,4 +1,8 @@
-"""Find what only the server can compute, since an extension has replaced a built-in function or NOCASE."""
+"""Find the statements that use a built-in function or collation which an extension of the server has replaced.
+
+An extension may redefine `lower()`, LIKE or NOCASE, for example. The client's SQLite still has the originals. So
+it would run such a statement without an error, and might return something else than the server.
+"""
 
 from __future__ import annotations
 
@@ -8,7 +12,10 @@ from pyrqlite._sql.schema import Schema
 
 
 def used_override(plan: Plan, overridden: frozenset[str]) -> str | None:
-    """Return one of these names that a statement or the definitions of its tables may use; else None."""
+    """Return one of the `overridden` names that a statement may use; None if it uses none.
+
+    Uses in the definitions of its tables, indexes, views and triggers count too. The names are in lower case.
+    """
     if not overridden or plan.schema is None:
         return None
     used = operations_in(plan.statement.tree)

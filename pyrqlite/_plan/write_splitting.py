@@ -1,4 +1,4 @@
-"""Split a write into a query, and one write whose rows are constants.
+"""Split a write into a query that finds its rows, and a *write of constants* that lists them.
 
     UPDATE t SET a = f(b) WHERE w       SELECT t.id, f(b) FROM t WHERE w
                                         UPDATE t SET a = r.column2 FROM (VALUES ...) AS r WHERE t.id = r.column1
@@ -7,8 +7,15 @@
     INSERT INTO t q                     q
                                         INSERT INTO t VALUES ...
 
-It is one statement and not one for each row, since SQLite checks foreign keys at the end of a statement.
-The query keeps the program's text, so it may use tables and functions that the schema lacks.
+Every node runs each write by itself. So without a split, a write could not give each row a random value of its
+own, nor use a TEMP table or a Python function, which only the client has. The query keeps the program's text,
+and may use tables and functions that the schema lacks. The callers run both halves; this module builds them.
+
+    rule                                            without it
+    one write for all rows                          foreign keys, checked after each statement, could fail halfway
+    rows are found by a declared key, if possible   nodes with different implicit rowids would change other rows
+    SET must not read the write's own changes       the query would compute it from the rows as they were before
+    JSON must not reach a function that nests it    the constant, now a plain text, would be quoted instead
 """
 
 from __future__ import annotations
@@ -37,10 +44,10 @@ from pyrqlite._sql.text_edits import Edit, splice
 from pyrqlite._sql.volatile_functions import Source, sources_of
 from pyrqlite.types import Value
 
-_MOST_VALUES = 32_766  # of one statement in SQLite
+_MOST_VALUES = 32_766  # SQLite's limit on the parameters of one statement
 # More rows travel as one JSON text: to parse their placeholders would take longer than the write.
 _MOST_LISTED_ROWS = 2000
-_MOST_RECURRING_ROWS = 8  # the texts for more are not worth a place in a cache
+_MOST_RECURRING_ROWS = 8  # a write of more rows is not worth a place in the statement cache
 _DRAWN_FUNCTIONS = FUNCTIONS | {"random", "randomblob"}
 # These functions nest an argument that is marked as JSON, and quote any other text.
 _NESTING = words(
@@ -49,17 +56,17 @@ _NESTING = words(
 
 
 class NullInKey(NeedsServer):
-    """The key of a row has a NULL, so only its rowid finds it."""
+    """A row has NULL in its key, so no comparison finds it. The caller can try again with `Split.by_rowid`."""
 
 
 class Part(NamedTuple):
-    """SQL in which each placeholder is `?`."""
+    """A piece of SQL in which each placeholder is a plain `?`, so that pieces can be joined in any order."""
 
     text: str = ""
-    numbers: tuple[int, ...] = ()  # that its placeholders have in the program's statement
+    numbers: tuple[int, ...] = ()  # the number of each placeholder in the program's statement
 
     def pick(self, values: Row) -> list[Value]:
-        """Return its values, given those of the program's statement."""
+        """Return the parameters of this piece, given those of the program's statement."""
         return [values[number - 1] for number in self.numbers]
 
 
@@ -72,10 +79,11 @@ def _join(parts: Iterable[Part | str], separator: str = " ") -> Part:
 
 
 class Split:
-    """The two halves of a write. Raises NeedsServer if it has none.
+    """A write as two statements: `query`, and the result of `write` for the rows of that query.
 
-    `views` are those of TEMP. If it `draws`, the client computes random values that depend on no row.
-    So the query can be validated.
+    The constructor raises NeedsServer if the write cannot be split. `views` are the connection's TEMP views.
+    With `draws`, the client computes the random values that depend on no row, which keeps the query repeatable
+    for validation. With `by_rowid`, rows are found by their rowids even if the table has a key.
     """
 
     def __init__(
@@ -92,9 +100,9 @@ class Split:
             raise NeedsServer("the driver cannot read its syntax")
         self.statement, self.schema, self._write, self._draws = statement, schema, write, draws
         self._views = views
-        # The names that find a row of an UPDATE or DELETE. The query begins with them.
+        # The columns that identify a row of an UPDATE or DELETE. They are the first columns of the query.
         self.key: Sequence[str] = ()
-        # With more rows, SQLite would compute some values after it has changed others.
+        # If true, SET may read what the write has changed in earlier rows, so a split is right for one row only.
         self.allows_one_row = False
         # The entries of SET: a column, and its value unless that is in the query.
         self._assigned: list[tuple[str, Part | None]] = []
@@ -122,20 +130,20 @@ class Split:
 
     @cached_property
     def is_of_values(self) -> bool:
-        """Whether it inserts rows of VALUES that read no table. Its write of constants always has one text."""
+        """Whether it inserts VALUES that read no table. Its write of constants then always has the same text."""
         rows = self._write.rows if isinstance(self._write, tree.Insert) else ()
         size = len(rows) * len(rows[0].items) if rows else 0
         return 0 < size <= _MOST_LISTED_ROWS and not self.query.tree.has(tree.Table)
 
     @property
     def uses_rowid(self) -> bool:
-        """Whether it finds its rows by a rowid that is not a column. Nodes may count those differently."""
+        """Whether it finds its rows by an implicit rowid, which may differ between nodes."""
         table = self.schema.table(self._write.target.name.folded)
         return table is not None and any(map(table.is_rowid, self.key))
 
     @cached_property
     def by_rowid(self) -> Split:
-        """The same write, if its rows are found by their rowids."""
+        """A split of the same write that finds its rows by their rowids."""
         return Split(self.statement, self.schema, self._views, draws=self._draws, by_rowid=True)
 
     # The query
@@ -145,7 +153,7 @@ class Split:
         return self._query.pick(values)
 
     def _span(self, start: int, stop: int, edits: Sequence[Edit] = ()) -> Part:
-        """Return a part of the statement. The placeholders in what `edits` replace are gone."""
+        """Return `text[start:stop]` of the statement with `edits` applied, less the placeholders they replace."""
         inside = [
             each
             for each in self.statement.placeholders.all
@@ -211,7 +219,7 @@ class Split:
         return [f"{owner}.{quote_name(name)}" for name in self.key]
 
     def _sources(self, clause: tree.From) -> Part:
-        """Return the FROM of an UPDATE. Its joins must not take in the table before them."""
+        """Return the FROM of an UPDATE, in parentheses if a join would otherwise include the target table."""
         sources = self._span(clause.sources[0].start, clause.stop)
         if any(
             each.using or {"RIGHT", "FULL", "NATURAL"} & {*each.join} for each in clause.sources
@@ -253,13 +261,13 @@ class Split:
     # Random values
 
     def _draw(self, place: int, value: tree.Expression) -> bool:
-        """Take an expression for the client to compute, if it is random and needs no row."""
+        """Leave an expression to the client if it is random and needs no row, and return whether it was left."""
         if self._draws and sources_of(value) == Source.RANDOM and _needs_no_row(value):
             self._drawn[place] = self._part(value)
         return place in self._drawn
 
     def _with_drawn(self, values: Row, found: Sequence[Row], width: int) -> Sequence[Row]:
-        """Return the rows of the query with their random values. Those of DEFAULTs follow its columns."""
+        """Return the rows of the query with their random values filled in, and random DEFAULTs appended."""
         parts = self._drawn | dict(enumerate(self._defaults.values(), width))
         sqlite = empty_copy("UTF-8").connection
         import apsw
@@ -276,7 +284,7 @@ class Split:
         return rows
 
     def size_query(self, width: int, most_rows: int) -> str:
-        """Return a query for the number of rows of `query`, up to one more than so many, and their bytes."""
+        """Return a query for the number of rows of `query` and their bytes. It stops after `most_rows + 1` rows."""
         names = [f"column{number}" for number in range(1, width + 1)]
         size = "+".join(f"total(octet_length({name}))" for name in names)
         return (
@@ -286,7 +294,7 @@ class Split:
 
     @property
     def width(self) -> int:
-        """How many columns its query has, if the statement is valid and the schema has its table."""
+        """The number of columns of `query`. The statement must be valid, and the schema must have its table."""
         if isinstance(self._write, tree.Insert):
             return len(
                 inserted_columns(self._write, self.schema.tables[self._write.target.name.folded])
@@ -298,10 +306,13 @@ class Split:
     def write(
         self, values: Row, found: Sequence[Row], width: int, *, packs_reals: bool = True
     ) -> tuple[Statement, list[Value]]:
-        """Return the write for the rows of the query, which has `width` columns, and the values of that write.
+        """Return the write of constants and its parameters, for the rows that the query has `found`.
 
-        `values` are those of the statement. `packs_reals` says whether the server reads a REAL in JSON exactly.
-        Raises NeedsServer.
+        `values` are the parameters of the program's statement, and `width` is the number of columns of the
+        query. `packs_reals` says whether the server reads a REAL in JSON exactly.
+
+        Raises NeedsServer if no write of constants is equivalent for these rows, and NullInKey if a key has a
+        NULL.
         """
         if size := len(self.key):
             if any(None in row[:size] for row in found):
@@ -369,9 +380,8 @@ class Split:
             place += 1
         if is_single:
             clauses = "WHERE " + " AND ".join(f"{key} = ?" for key in keys)
-        elif (
-            width > len(keys) or self._sets_unique
-        ):  # this form changes rows in the order of the table
+        elif width > len(keys) or self._sets_unique:
+            # This form changes rows in the order of the table.
             terms = (f"{key} = {cell}" for key, cell in zip(keys, cells, strict=False))
             clauses = f"FROM {rows.source} WHERE {' AND '.join(terms)}"
         elif width == 1 and not rows.is_packed:
@@ -384,7 +394,7 @@ class Split:
 
     @cached_property
     def _ends(self) -> tuple[Part, Part]:
-        """What the write of constants keeps before its rows, and after them."""
+        """The SQL that the write of constants keeps from the original: before its rows, and after them."""
         write, target = self._write, self._write.target
         kept: list[tree.Node] = [*write.upserts] if isinstance(write, tree.Insert) else []
         tail = [*map(self._part, kept)]
@@ -421,7 +431,7 @@ class _Rows(NamedTuple):
 
 
 def _key_of(table: Table, schema: Schema, *, by_rowid: bool) -> Sequence[str]:
-    """Return the columns that find a row. Nodes may count rowids differently, so those are the last choice."""
+    """Return the columns that identify a row. Implicit rowids may differ between nodes, so they come last."""
     required = {
         fold(each.name) for each in table.columns if each.not_null or each is table.rowid_column
     }
@@ -433,6 +443,7 @@ def _key_of(table: Table, schema: Schema, *, by_rowid: bool) -> Sequence[str]:
 
 
 def _common(write: tree.Write) -> set[str]:
+    """Return the folded names of the common table expressions of a write."""
     return {each.name.folded for each in write.with_.tables} if write.with_ else set()
 
 
@@ -454,7 +465,7 @@ def _is_constant(value: tree.Expression) -> bool:
 
 
 def _free_columns(query: tree.Query) -> list[tuple[int, tree.ResultColumn]]:
-    """Return the results that decide nothing about the rows of a query, each after its place."""
+    """Return the result columns that affect neither which rows a query has nor their order, with their indexes."""
     select = query.select
     if select is None or select.is_distinct or select.group:
         return []
@@ -470,7 +481,10 @@ def _free_columns(query: tree.Query) -> list[tuple[int, tree.ResultColumn]]:
 
 
 def _passes_json(write: tree.Write, schema: Schema) -> bool:
-    """Return whether it may matter that SQLite marks a new value as JSON. A constant has no such mark."""
+    """Return whether a new value may be JSON, and reach a function that treats JSON differently from a text.
+
+    SQLite marks the results of JSON functions with a subtype, which a constant lacks.
+    """
     values: Sequence[tree.Node] = []
     if not isinstance(write, tree.Delete):
         values = write.assignments if isinstance(write, tree.Update) else [write.source]
@@ -551,7 +565,7 @@ def _row_may_have_changed(
 def _may_read(
     nodes: Sequence[tree.Node], table: Table | None, columns: frozenset[str] | None
 ) -> bool:
-    """Return whether SQL may read one of these columns of a table. None stands for new and deleted rows."""
+    """Return whether SQL may read one of these columns of a table. None stands for inserted or deleted rows."""
     if table is None or columns is None:
         return True
     for node in (each for root in nodes for each in root.walk(tree.Node)):

@@ -1,4 +1,12 @@
-"""What a write may lead to: the writes of triggers and of foreign keys, and the deletions of REPLACE."""
+"""Find all that a write may lead to: the writes of triggers and foreign keys, and the deletions of REPLACE.
+
+A statement names one table, but may change many. An analysis that looked at its text alone would miss their
+constraints and triggers.
+
+This module follows the syntax trees in the schema. Unlike `used_tables`, it needs no statement that SQLite can
+compile, and it knows the conflict resolution of each change. It does not evaluate conditions, so it may report
+changes that never happen.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +26,9 @@ class Change(NamedTuple):
 
     table: str
     event: str  # INSERT, UPDATE, DELETE
-    resolution: str = ""  # it overrides those of constraints, and of the writes in its triggers
+    resolution: str = (
+        ""  # such as REPLACE; overrides those of constraints and of its triggers' writes
+    )
     columns: frozenset[str] | None = None  # that an UPDATE sets; None for any
     fires_triggers: bool = True  # the deletions of REPLACE do so only with recursive triggers
 
@@ -47,7 +57,11 @@ def changes_of(write: tree.Write, outer_resolution: str = "") -> Iterator[Change
 
 
 def own_changes(statement: Statement, schema: Schema) -> list[Change]:
-    """Return what a statement does itself. If the grammar does not know it, that is anything to what it names."""
+    """Return the changes that a statement makes directly.
+
+    If it is not a write that the grammar knows, assume every kind of change to every table and view that it
+    names.
+    """
     if isinstance(statement.tree, tree.Write):
         return [*changes_of(statement.tree)]
     named = {name.folded for name in statement.tree.walk(tree.Name)}
@@ -64,7 +78,7 @@ def consequences(schema: Schema, changes: Iterable[Change]) -> list[Change]:
 
 
 def side_effects(schema: Schema, change: Change) -> list[Change]:
-    """Return all that a change may lead to. An equal change is among that only if something makes it again."""
+    """Return all that a change may lead to. That includes the change itself only if something causes it again."""
     return consequences(schema, _caused_by(schema, change))
 
 
@@ -107,7 +121,7 @@ def writes_of(trigger: Trigger) -> list[tree.Write]:
 
 
 def may_replace(schema: Schema, change: Change) -> bool:
-    """Return whether a change may delete the rows that are in its way."""
+    """Return whether a change may delete the rows that it conflicts with, by REPLACE."""
     table = schema.tables.get(change.table)
     if table is None or change.event == "DELETE":
         return False
@@ -123,7 +137,7 @@ def may_replace(schema: Schema, change: Change) -> bool:
 
 
 def action_of(schema: Schema, key: ForeignKey, change: Change) -> str:
-    """Return the action of a foreign key that follows a change; empty if that leaves its parents alone."""
+    """Return the ON DELETE or ON UPDATE action that a change sets off in a foreign key; empty if there is none."""
     if not may_remove_parent(schema, key, change):
         return ""
     return key.on_delete if change.event == "DELETE" else key.on_update
@@ -140,7 +154,7 @@ def may_remove_parent(schema: Schema, key: ForeignKey, change: Change) -> bool:
 
 
 def may_remove(table: Table, columns: Sequence[str], change: Change) -> bool:
-    """Return whether, by a change of this table, a row may lose its values in these columns."""
+    """Return whether a change to this table may delete a row, or change its values in these columns."""
     if change.event != "UPDATE":
         return change.event == "DELETE"
     is_generated = any(each.generated and fold(each.name) in columns for each in table.columns)

@@ -1,4 +1,9 @@
-"""Find the values that a statement gives to columns, and the names that it uses."""
+"""Find the values that a statement gives to columns, and the names that it uses.
+
+A placeholder or a simple literal is an `Operand`: the driver knows its value without running the statement. From
+operands the planner can tell which keys a write touches. Without them, it would have to assume the whole table.
+Any other expression is reported as unknown, and never evaluated here.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +28,8 @@ class Operand(NamedTuple):
 
 
 NULL = Operand(None)
-# The alias of the rows in a write of constants. Each begins with a key, and no two have the same.
+# The alias of the list of rows in a split write (`_plan/write_splitting.py`). In an UPDATE or DELETE, each
+# row begins with a key, and no two have the same.
 CONSTANT_ROWS = "_pyrqlite_rows"
 # New values by folded names of columns; None for one that SQLite has to compute.
 Cells = Mapping[str, Operand | None]
@@ -89,7 +95,10 @@ def assigned_cells(update: tree.Update, table: Table) -> Cells | None:
 
 
 def constant_rows(write: tree.Node) -> tree.Query | None:
-    """Return the rows of a write of constants that `_plan/write_splitting.py` has made, if they are an entry of FROM."""
+    """Return the subquery that lists the rows of a write of constants; None if the write has none.
+
+    `_plan/write_splitting.py` makes such writes, and marks that entry of FROM with the alias `CONSTANT_ROWS`.
+    """
     for source in write.walk(tree.Source):
         match source:
             case tree.Source(relation=tree.Subquery(query), alias=tree.Name(folded=alias)):
@@ -113,7 +122,10 @@ def names_in(node: tree.Node) -> set[str]:
 
 
 def uses_implicit_rowid(node: tree.Node | None, table: Table) -> bool:
-    """Return whether a node may use a rowid that is not a column. That of a new row depends on all others."""
+    """Return whether a node may use a rowid for which the table declares no column.
+
+    The implicit rowid of a new row depends on all other rows of its table.
+    """
     if node is None or table.rowid_column is not None:
         return False
     return any(map(table.is_rowid, names_in(node)))

@@ -1,6 +1,13 @@
-"""A copy of the server's schema that has only the tables that statements have needed. 300 tables would take 70 ms.
+"""Create the objects of the server's schema in the client's SQLite only when a statement needs them.
 
-SQLite reports a missing table or parent. But it silently skips a missing child, so a write has to name its tables.
+A full copy of 300 tables takes 70 ms, while a statement usually needs a few.
+
+    rule                                           without it
+    call `allow_writes` before a write             SQLite would silently skip the foreign keys of missing children
+    tables keep the server's order                 the actions of foreign keys would run in another order
+    call `make_again` after a rollback             objects created since the savepoint would be missing
+
+A missing table or parent is less dangerous than a missing child: SQLite reports it as an error.
 """
 
 from __future__ import annotations
@@ -20,7 +27,11 @@ _SEQUENCES = "sqlite_sequence"
 
 
 class LazySchemaCopy:
-    """Makes the objects of a schema in an empty copy. All names are folded, and need not be those of objects."""
+    """Fills an empty `SchemaCopy` on demand.
+
+    Its methods take folded names. They ignore a name that is no table or view, so a caller may pass all names in
+    a statement.
+    """
 
     def __init__(self, schema: Schema, copy: SchemaCopy) -> None:
         self._schema, self._copy = schema, copy
@@ -32,7 +43,7 @@ class LazySchemaCopy:
         copy.accepts(f"CREATE VIEW {PLACEHOLDER} AS SELECT 1")
 
     def allow_reads(self, names: Iterable[str]) -> None:
-        """Make what queries of these tables and views need, and the loading of their rows."""
+        """Create what is needed to query these tables and views, and to load rows into them."""
         schema = self._schema
         known = (name for name in names if name in schema.objects and name not in self.readable)
         found = reachable(known, self._sources)
@@ -41,7 +52,10 @@ class LazySchemaCopy:
         self.readable.update(found)
 
     def allow_writes(self, names: Iterable[str]) -> None:
-        """Make what writes to these tables and views need. Those that they write in turn are only made readable."""
+        """Create what is needed to write to these tables and views, such as their child tables.
+
+        The tables that their triggers and foreign keys write in turn only become readable.
+        """
         for name in names:
             if name not in self.writable:
                 triggers = self._schema.triggers.get(name, ())
@@ -50,7 +64,7 @@ class LazySchemaCopy:
                 self.writable.add(name)
 
     def allow_ddl(self, ddl: tree.Node) -> None:
-        """Make all that DDL may use or change. So the other objects are as in the schema after it too."""
+        """Create all that a DDL statement may use or change. Objects created later are then unaffected by it."""
         schema, names = self._schema, names_in(ddl)
         names |= {schema.owners[name] for name in names & schema.owners.keys()}
         match ddl:
@@ -65,7 +79,7 @@ class LazySchemaCopy:
         self.allow_reads(sorted(names))
 
     def make_again(self, count: int) -> None:
-        """Make again what a rollback has removed: all but the first `count` of `made`."""
+        """Create again what a rollback has removed: all but the first `count` entries of `made`."""
         if count < len(self.made):
             self._create([*self.made][count:])
 
@@ -116,7 +130,10 @@ class LazySchemaCopy:
 
     @cached_property
     def _rowids(self) -> dict[str, int]:
-        """A negative one for each table. After a sandbox has run DDL, two tables may have the same place."""
+        """A distinct negative rowid in sqlite_schema for each table and view, in the server's order.
+
+        Their `place` will not do: after DDL in a sandbox, two tables may have the same.
+        """
         objects = self._schema.objects
         names = sorted(objects, key=lambda name: objects[name][0].place)
         return {name: rowid for rowid, name in enumerate(names, -len(names))}
@@ -131,5 +148,5 @@ class LazySchemaCopy:
             can_cache=False,
         )
         sqlite.pragma("writable_schema", "RESET")  # SQLite reads the definitions again
-        # It has also forgotten that a rollback has to undo DDL.
+        # The reset also makes SQLite forget that a rollback has to undo DDL. Some new DDL reminds it.
         sqlite.execute(f"CREATE VIEW {PLACEHOLDER}2 AS SELECT 1; DROP VIEW {PLACEHOLDER}2")

@@ -1,4 +1,15 @@
-"""The columns of a query, as far as its text and the schema tell them: names, types, how to pack values."""
+"""Derive the result columns of a query from its text and the schema: names, declared types and packings.
+
+rqlite's JSON does not carry every SQLite value exactly. So the driver wraps each column in a *packing*, SQL that
+encodes its value without loss. The response then describes the wrapped columns, and not the program's. Without
+this module, the server would have to describe the original query too, each time.
+
+Where a name or a type is not certain, the functions return None and the server is asked. The rewritten query
+returns the schema version, which shows whether the names came from an outdated schema.
+
+The module also builds the faster forms for a lookup by key, `ByKey` and `ManyKeys`. `_plan/packing` has the
+general form, and decodes the responses.
+"""
 
 from __future__ import annotations
 
@@ -51,7 +62,7 @@ _WITH_LONG_REALS = {PLAIN: PLAIN} | {
 
 _VERSION_QUERY = "SELECT schema_version FROM pragma_schema_version"
 SCHEMA_VERSION = f"({_VERSION_QUERY})"
-# Of SQLite, in a result and as arguments of a function. The version of the schema is one more.
+# SQLite's limits on the columns of a result and the arguments of a function. The schema version takes a column.
 _MAX_COLUMNS, MAX_ARGUMENTS = 2000, 100
 
 
@@ -65,35 +76,38 @@ class ResultColumns(NamedTuple):
 
     described: list[tuple[str, str]]  # names and declared types
     packings: tuple[str, ...]  # for each column, the SQL that packs a value
-    schema_version: int | None  # for which this holds; None if it holds for all
+    schema_version: int | None  # of the schema that this was derived from; None if it needed none
     by_key: ByKey | None  # the faster form, if the query finds a row by its key
 
 
 class ByKey(NamedTuple):
-    """A query that returns the version of the schema, then a JSON array for each row.
+    """The form of a lookup by key: it returns the schema version, then a JSON array for each row.
 
-    The server takes less time for it than for one array for each column, if there are only a few rows.
+    For a few rows, the server runs this faster than the general form, which has one array for each column.
     """
 
     head: str  # replaces the text before `start`
     start: int  # where the FROM clause begins
     tail: str = ""  # follows the text
-    many: ManyKeys | None = None  # if other runs of the query may share its statement
+    many: ManyKeys | None = None  # set if concurrent runs can be merged into one query
 
     def query(self, text: str) -> str:
-        """Return the form of a query with this text."""
+        """Return the SQL to send, given the text of the original query."""
         return f"{self.head}{text[self.start :]}{self.tail}"
 
 
 class ManyKeys(NamedTuple):
-    """A query for many runs of one in the form `ByKey`: the version, then for each run its JSON array or NULL."""
+    """The form that merges several runs of one lookup by key into a single query.
+
+    It returns the schema version, then for each run the JSON array of its row, or NULL if it has found none.
+    """
 
     head: str
     row: str  # the placeholders of one run
     tail: str
 
     def query(self, runs: int) -> str:
-        """Return the text for so many runs. It takes the values of one run after the other."""
+        """Return the SQL for this number of runs. Its parameters are those of all runs, concatenated."""
         return f"{self.head}{','.join([self.row] * runs)}{self.tail}"
 
 
@@ -148,7 +162,7 @@ def known_columns(statement: Statement, schema: Schema) -> ResultColumns | None:
 
 
 def _select_list(query: tree.Node) -> list[tree.ResultColumn]:
-    """Return the entries of a single SELECT without a `*`; none for any other query."""
+    """Return the entries of a single SELECT without a `*`; [] for any other query."""
     if not isinstance(query, tree.Query) or query.select is None:
         return []
     entries = [each for each in query.select.columns if isinstance(each, tree.ResultColumn)]
@@ -207,7 +221,7 @@ def _resolve(reference: tree.Reference, tables: Sequence[tuple[str, Table]]) -> 
 
 
 def _by_key(statement: Statement, outputs: Sequence[_Output], schema: Schema) -> ByKey | None:
-    """Return the form of `SELECT columns FROM table WHERE condition [LIMIT n]`; None for any other query."""
+    """Return the `ByKey` form of `SELECT columns FROM table WHERE condition [LIMIT n]`; None for other queries."""
     query = statement.tree
     if not isinstance(query, tree.Query) or (select := query.select) is None:
         return None
@@ -218,7 +232,7 @@ def _by_key(statement: Statement, outputs: Sequence[_Output], schema: Schema) ->
     values = [each.packing.format(quote_name(each.column)) for each in outputs if each.column]
     if len(values) < len(outputs) or len(values) >= MAX_ARGUMENTS:
         return None
-    # The version comes without a row, too: then the names may be old as well, and a column may be missing.
+    # Return the version even if no row matches: the names of the columns may be outdated then, too.
     version = f"{_VERSION_QUERY} UNION ALL "
     rows = f"SELECT json_array({','.join(values)}) "
     start = select.from_.start

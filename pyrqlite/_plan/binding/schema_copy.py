@@ -1,6 +1,14 @@
 """An empty copy of the server's schema in the client's own SQLite.
 
-That is apsw's: the standard library's is as old as the system. It is large, so it is imported when it is needed.
+With it the client can compile statements to learn their tables, and run them on rows that it has fetched.
+Without it, each of these would be a question for the server.
+
+The server may have functions, collations or virtual tables that the client lacks. A function or collation gets a
+stand-in, which compiles but fails when it is called. An object that still cannot be created is listed in
+`missing`, and callers must not trust a result that may depend on it.
+
+The SQLite is that of apsw, since the standard library's is as old as the system. apsw is large, so it is
+imported at its first use.
 """
 
 from __future__ import annotations
@@ -20,7 +28,7 @@ _MISSING = re.compile(r"no such (function|collation sequence): (.+)")
 
 
 class SchemaCopy:
-    """A private database. `empty_copy` makes it."""
+    """A private SQLite database, with a record of what it could not copy. `empty_copy` creates one."""
 
     def __init__(self, connection: apsw.Connection) -> None:
         self.connection = connection
@@ -33,7 +41,7 @@ class SchemaCopy:
         return not self.missing and not self._stand_ins
 
     def add(self, objects: Iterable[SchemaObject], schema: Schema) -> None:
-        """Make these objects of a schema, except for the triggers of tracked tables."""
+        """Create these objects, except for the driver's triggers and the tables that SQLite creates itself."""
         for each in objects:
             if each.sql is None or not _is_defined_by_user(each, schema):
                 continue
@@ -55,7 +63,7 @@ class SchemaCopy:
             try:
                 self.connection.execute(sql).close()
             except apsw.BindingsError:
-                return True  # SQLite has compiled it before it missed the values
+                return True  # it has compiled; only its parameters are missing
             except apsw.Error as error:
                 if not self._add_stand_in(str(error)):
                     return False
@@ -63,7 +71,7 @@ class SchemaCopy:
                 return True
 
     def _add_stand_in(self, error: str) -> bool:
-        """Add the function or collation that an error misses. Return False if that cannot help."""
+        """Define the function or collation that an error reports as missing. Return False if that cannot help."""
         import apsw
 
         missing = _MISSING.match(error)

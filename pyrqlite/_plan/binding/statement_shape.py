@@ -1,4 +1,8 @@
-"""Small questions about a statement that its syntax alone answers."""
+"""Small questions about a statement that its syntax alone answers.
+
+They need no schema, so a caller can ask them before it loads one, or to decide whether it has to. A statement
+that the grammar does not know is a `tree.Unknown`, of which only the names are known.
+"""
 
 from __future__ import annotations
 
@@ -53,7 +57,7 @@ def dropped_table(statement: Statement) -> str | None:
 
 
 def only_adds(ddl: Statement) -> bool:
-    """Return whether DDL creates something or adds a column. Then it names all tables that it matters to."""
+    """Return whether DDL creates an object or adds a column. Such DDL affects only the tables that it names."""
     node = ddl.tree
     return isinstance(node, tree.Create) or (
         isinstance(node, tree.AlterTable) and node.action == "ADD COLUMN"
@@ -61,7 +65,10 @@ def only_adds(ddl: Statement) -> bool:
 
 
 def resolution(statement: Statement) -> str:
-    """Return the word after INSERT OR, or UPDATE OR; empty if there is none."""
+    """Return the word after INSERT OR, or UPDATE OR; empty if there is none.
+
+    In a write that the grammar does not know, only FAIL and ROLLBACK are found.
+    """
     match statement.tree:
         case tree.Insert(resolution=resolution) | tree.Update(resolution=resolution):
             return resolution

@@ -1,4 +1,9 @@
-"""The tables of the driver in the user's database. Reflection and Alembic hide them by their common prefix."""
+"""The names and definitions of the tables that the driver keeps in the user's database.
+
+Clients share no state but the database, so all that they coordinate goes through these tables. The names are
+here because the planner needs them, and must not import `_database/system_tables`, which operates most of the
+tables. Reflection and Alembic hide them by their common prefix.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +21,7 @@ CREATE = {
     # The time of the last change of each named part of the database. Without rowids, so that a write to it does not
     # change last_insert_rowid().
     VERSIONS: "(name TEXT PRIMARY KEY, n INTEGER NOT NULL) WITHOUT ROWID",
-    # For each table the key after all reserved ones.
+    # For each table, the first primary key that no client has reserved.
     ROW_KEYS: "(name TEXT PRIMARY KEY, next INTEGER NOT NULL) WITHOUT ROWID",
     # The tickets that have a lock or wait for one, with a row for each name.
     QUEUE: (
@@ -27,11 +32,12 @@ CREATE = {
     IDEMPOTENCY_KEYS: (
         "(slot INTEGER PRIMARY KEY, generation INTEGER NOT NULL, sequence INTEGER NOT NULL, counts TEXT)"
     ),
-    # One row, by which these keys expire. `began` is in seconds since 1970.
+    # A single row, by which idempotency keys expire. `began` is in seconds since 1970.
     GENERATION: "(number INTEGER PRIMARY KEY, began INTEGER, renewals INTEGER)",
     # Always empty. A request inserts a row and deletes it, to set last_insert_rowid().
     LAST_ROWID: "(id INTEGER PRIMARY KEY)",
-    # The keys of changed rows; longer keys add `k1` and so on. A row with `reset` names a table to read anew.
+    # The change log: the keys of changed rows. Composite keys add the columns `k1` and so on.
+    # A row with `reset` names a table that readers have to read again in full.
     CHANGES: "(seq INTEGER PRIMARY KEY, stamp, name, reset, k0)",
 }
 

@@ -1,7 +1,17 @@
 """Find the tables that a statement reads and writes, and the views and triggers that take part.
 
-SQLite itself reports them: it compiles the statement for an empty copy of the schema, and calls an authorizer for
-each action, also for those of views, triggers and foreign keys.
+Read sets and write sets start from this. If a table were missed, a concurrent change to it would go unnoticed,
+and the transaction would not be serializable. A table too many only costs needless conflicts.
+
+So SQLite itself is asked: it compiles the statement for an empty copy of the schema, and calls an authorizer for
+each action, also for those of views, triggers and foreign keys. What it does not report is added here:
+
+    not reported                                  assumed instead
+    reads by USING, NATURAL or a table copy       every table that the SQL names is read
+    the sources of a virtual table                the tables that its definition names are read
+    rows that REPLACE deletes                     every written table may lose rows
+
+If the copy cannot compile the statement, or lacks an object that a write may reach, the result is None.
 """
 
 from __future__ import annotations
@@ -31,8 +41,8 @@ class Reach(NamedTuple):
 
     @property
     def definitions(self) -> list[tree.Node]:
-        """Their trees."""
-        return [each.definition for group in (self.views, self.triggers) for each in group]
+        """The syntax trees of the views and triggers."""
+        return [each.definition for kind in (self.views, self.triggers) for each in kind]
 
 
 class UsedTables(NamedTuple):
@@ -58,7 +68,7 @@ class _Action(NamedTuple):
 
     @property
     def is_indirect(self) -> bool:
-        """Whether it is not the statement's own."""
+        """Whether a view, a common table or a trigger does it, and not the statement itself."""
         return self.inside is not None
 
     @property
@@ -68,7 +78,7 @@ class _Action(NamedTuple):
 
 
 class UsedTablesFinder:
-    """Finds the footprints of statements for one schema."""
+    """Finds the used tables of statements for one schema. Threads may share it."""
 
     _lock: Any
 
@@ -84,13 +94,13 @@ class UsedTablesFinder:
         self._tracked, self._has_recursion = schema.tracked, schema.has_recursion
         self._copy = empty_copy("UTF-8")
         self._parts = LazySchemaCopy(schema, self._copy)
-        # The server may have them off. Then the footprint is too large, never too small.
+        # The server may have them off. Then we find too many tables, never too few.
         self._copy.connection.pragma("recursive_triggers", True)
         self._actions: list[_Action] = []
         self._copy.connection.authorizer = _recorder(self._actions)
 
     def find(self, statement: Statement) -> UsedTables | None:
-        """Return the footprint of a statement; None if this SQLite cannot tell it."""
+        """Return the tables that a statement uses; None if the client's SQLite cannot tell."""
         with self._lock:
             if statement not in self._found:
                 self._found[statement] = self._find(statement)
@@ -137,7 +147,7 @@ class UsedTablesFinder:
         )
 
     def _without_recursion(self, statement: Statement, found: Reach) -> Reach:
-        """Return what runs on a server with its own settings: the rows that REPLACE deletes fire no triggers."""
+        """Return the views and triggers that run without `recursive_triggers`: replaced rows then fire none."""
         if statement.verb == "DELETE" or not any(
             each.fires_on("DELETE") for each in found.triggers
         ):
@@ -177,6 +187,7 @@ class UsedTablesFinder:
     def _vacated(
         self, node: tree.Node, fired: Sequence[Trigger], writes: list[_Action]
     ) -> frozenset[str]:
+        """Return the tables in which a row may be deleted, or lose a unique value."""
         written = frozenset(each.table for each in writes)
         triggers = [each.definition for each in fired]
         for step in (node, *triggers, *(step for each in triggers for step in each.children())):
@@ -193,6 +204,7 @@ class UsedTablesFinder:
         return sets_key or write.verb == "DELETE" or table.resolves_conflicts
 
     def _rekeys(self, write: _Action) -> bool:
+        """Return whether a write sets a rowid column, or is an INSERT inside a trigger."""
         if write.verb == "INSERT":
             return write.is_indirect
         table = self._tables.get(write.table)
@@ -214,7 +226,7 @@ class UsedTablesFinder:
             written = {each.table for each in self._actions if each.is_write}
             if not written <= parts.writable:
                 parts.allow_writes(written)
-            elif copy.stand_ins == stand_ins:  # else the attempts without them have left actions
+            elif copy.stand_ins == stand_ins:  # else failed attempts have left their actions
                 return [*self._actions] if is_compiled and not self._is_opaque(written) else None
 
     def _is_opaque(self, written: set[str]) -> bool:
@@ -299,12 +311,15 @@ def _recorder(actions: list[_Action]) -> Callable[..., int]:
 
 
 def used_tables(statement: Statement, schema: Schema) -> UsedTables | None:
-    """Return the footprint of a statement for this schema; None if SQLite cannot tell it."""
+    """Return the tables that a statement uses with this schema; None if the client's SQLite cannot tell."""
     return _used_tables(schema).find(statement)
 
 
 def reach(statement: Statement, schema: Schema | None) -> Reach:
-    """Return the views and triggers of a statement. If SQLite cannot tell them, those to which its text leads."""
+    """Return the views and triggers that a statement may run.
+
+    If the client's SQLite cannot compile the statement, follow the names in the syntax trees instead.
+    """
     if schema is None or not (schema.views or schema.triggers):
         return Reach()
     has_rows = statement.kind in (StatementKind.READ, StatementKind.WRITE)

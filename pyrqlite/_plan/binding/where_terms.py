@@ -1,7 +1,10 @@
 """Find what WHERE and ON say about the rows of a table: `column = value`, and `column IN (value, ...)`.
 
-Scans, regions and pages all follow from these terms. No statement is refused here: a condition that is not
-understood gives no term, which leaves too many rows and never too few.
+Each such condition is a `Term`. Terms tell which rows the sandbox has to fetch, which part of a table goes into
+a read set, and whether a query is a lookup by key. Without them, each statement would depend on whole tables.
+
+No statement is refused here. A condition that is not understood gives no term, and neither does a name that
+cannot be resolved with certainty. That leaves too many rows, and never too few.
 """
 
 from __future__ import annotations
@@ -36,7 +39,7 @@ class Cell(NamedTuple):
 
 
 class Term(NamedTuple):
-    """A column has to equal one of some expressions. That never holds for NULL."""
+    """A condition that a column equals one of some expressions. NULL never satisfies it."""
 
     column: Column
     expressions: Sequence[tree.Expression]
@@ -51,7 +54,7 @@ class Term(NamedTuple):
 
     @property
     def is_constant(self) -> bool:
-        """Whether it gives the same one value to all rows."""
+        """Whether it compares the column with a single literal or parameter."""
         return len(self.expressions) == 1 and (
             self.operands is not None or isinstance(self.expressions[0], tree.Literal)
         )
@@ -87,7 +90,7 @@ class Scope(NamedTuple):
         return None if self.outer is None or may_be_here else self.outer.resolve(reference)
 
     def add_terms(self, condition: tree.Expression | None, limited: Sequence[ScopeEntry]) -> None:
-        """Give the terms of a condition to the entries whose rows it limits."""
+        """Append the terms of a condition to the entries of FROM that they concern, if among `limited`."""
         for subject, expressions, is_on_left in _equalities(condition):
             cell = self.resolve(subject)
             if not isinstance(cell, Cell) or cell.entry not in limited:
@@ -102,7 +105,7 @@ class Scope(NamedTuple):
 def _equalities(
     condition: tree.Expression | None,
 ) -> Iterator[tuple[tree.Expression, Sequence[tree.Expression], bool]]:
-    """Yield each expression that has to equal one of some others, these, and whether it is on the left."""
+    """Yield `(subject, candidates, subject is on the left)` for each `=` and IN that a condition requires."""
     for part in tree.conjuncts(condition):
         match part:
             case tree.Binary(left, "=", right):
@@ -146,7 +149,11 @@ def scope_of_select(
     sources: Mapping[tree.Source, ScopeEntry],
     outer: Scope | None = None,
 ) -> Scope:
-    """Return the scope of a SELECT with these entries, and give terms to the `sources`: those of `with_inner`."""
+    """Return the scope of a SELECT, and add the terms of its WHERE and ON clauses to the `sources`.
+
+    `entries` are those of its FROM. `sources` must have a `ScopeEntry` for each item of `with_inner(entries)`.
+    With USING, or a NATURAL, RIGHT or FULL join, no terms are added, and the scope resolves no column.
+    """
     if any(each.using or {"RIGHT", "FULL", "NATURAL"} & {*each.join} for each in sources):
         return Scope([ScopeEntry("")])
     if any(
@@ -173,7 +180,7 @@ def _add_terms_of_joins(
 
 
 def own_entries(node: tree.Node, schema: Schema) -> list[ScopeEntry]:
-    """Return the FROM of a single SELECT, or the target of an UPDATE or DELETE, with their terms; else none.
+    """Return the FROM of a single SELECT, or the target of an UPDATE or DELETE, with their terms; else [].
 
     Subqueries and views are not followed.
     """
@@ -227,6 +234,10 @@ def compare_unconverted(column: Column, other: Column) -> bool:
 
 
 def compare_like_parameter(table: Table, column: Column, other_table: Table, other: Column) -> bool:
-    """Return whether two columns are equal exactly if one equals the other's value as a parameter."""
+    """Return whether comparing two columns is the same as comparing one with the other's value as a parameter.
+
+    Only then can a join be followed by looking up values. A different collation or affinity may match other
+    rows.
+    """
     is_same_collation = table.collation(column) == other_table.collation(other)
     return is_same_collation and compare_unconverted(column, other)

@@ -1,7 +1,11 @@
-"""What a write does to `last_insert_rowid()`, `changes()` and `total_changes()`.
+"""Find what a write does to `last_insert_rowid()`, `changes()` and `total_changes()`.
 
-All clients share one connection to SQLite on each node. So the rowid in a result is that of somebody's earlier
-write, unless the statement has inserted a row. If its count does not tell that, the request sets the rowid first.
+SQLite keeps these for each connection, but all clients of a node share one. So the last rowid in a response
+belongs to somebody's earlier write, unless the statement has inserted a row. Without this module, a program
+could get another client's rowid as its `lastrowid`.
+
+Usually the row count shows whether a row was inserted. Where it does not, as for an upsert, the request first
+sets the last rowid to `NO_ROWID`, and the driver sees whether that has changed.
 """
 
 from __future__ import annotations
@@ -18,7 +22,7 @@ from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import Schema, Table, written_table
 from pyrqlite._sql.statement import STATE_FUNCTIONS, Statement, StatementKind
 
-# It stands for "no row was inserted". An arbitrary number: programs do use the smallest and the largest one.
+# The rowid that means "no row was inserted". It is arbitrary, since programs do use the extreme integers.
 NO_ROWID = -7_391_846_205_117_463_529
 
 
@@ -32,11 +36,11 @@ def set_rowid(rowid: int = NO_ROWID) -> list[Item]:
 
 
 class Counts(NamedTuple):
-    """What the count of a write says about the state of its connection."""
+    """What the row count of a write implies for the counters of its connection."""
 
     # It may insert a row that has a rowid.
     may_insert: bool = False
-    # It may also count rows without that, as an upsert does.
+    # It may also count rows that it has not inserted, as an upsert does.
     is_ambiguous: bool = False
     # One run inserts one row at most.
     is_one_row: bool = False
@@ -47,7 +51,7 @@ class Counts(NamedTuple):
 
 
 def plan_counts(statement: Statement, schema: Schema | None) -> Counts:
-    """Return what the count of a write says."""
+    """Return what the row count of a write implies. Without a schema, assume that it has side effects."""
     node = statement.tree
     if not isinstance(node, tree.Write):
         may_insert = statement.kind is StatementKind.WRITE and statement.verb != "DELETE"
@@ -105,7 +109,10 @@ def _is_one_row(insert: tree.Insert) -> bool:
 
 
 def changing_call(statement: Statement, calls: Calls, counts: Counts, runs: int) -> str | None:
-    """Return a function whose value the write changes between two calls, so that no constant can replace it."""
+    """Return the name of a counter function whose value may change while the write runs; else None.
+
+    No single constant can replace such a call. `runs` is the number of rows of parameters.
+    """
     node = statement.tree
     returning = node.returning if isinstance(node, tree.Write) else None
     for call in calls.all:

@@ -1,6 +1,8 @@
-"""Recognise a dump that only works with foreign keys off.
+"""Recognise a dump that inserts child rows before their parents, and so only works with foreign keys off.
 
-`iterdump` writes the tables in the order of their names, each with its rows, and has no PRAGMA.
+`iterdump` of sqlite3 writes the tables in the order of their names, each with its rows, and has no PRAGMA.
+SQLite loads that, since its foreign keys are off by default. On a server that enforces them it would fail,
+unless the caller turns them off for the script.
 """
 
 from __future__ import annotations
@@ -12,9 +14,10 @@ from pyrqlite._sql.statement import Statement, StatementKind
 
 
 def filled_before_parents(statements: Sequence[Statement]) -> list[str]:
-    """Return the tables of a dump that have foreign keys, if one may get a row before its parent; else none.
+    """Return the tables that have foreign keys, if a dump may insert a row before its parent; else [].
 
-    A dump only creates tables and adds rows to them. So no ON DELETE or ON UPDATE can run in it.
+    The names are folded. A script counts as a dump only if it does nothing but create objects and fill its own
+    new tables. No ON DELETE or ON UPDATE can run in it, so turning foreign keys off changes no row.
     """
     if not any(each.verb == "CREATE" for each in statements):
         return []

@@ -1,4 +1,9 @@
-"""Find the statements that may do something else with foreign keys on than with them off."""
+"""Find the statements that may act differently with foreign keys on and off.
+
+`PRAGMA foreign_keys` is a setting of the server, which all its clients share. If a connection wants them off,
+the driver has to turn them off around its writes. Most writes involve no foreign key, and this module spares
+them that. In doubt it answers True: a wrong False could cascade a delete that the program expects to stay alone.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +24,10 @@ from pyrqlite._sql.statement import Statement, StatementKind
 
 
 def ddl_uses_keys(definition: Statement) -> bool:
-    """Return whether foreign keys may change what DDL does. It asserts no schema, so none is asked."""
+    """Return whether foreign keys may change what a DDL statement does.
+
+    Only the syntax decides: DDL does not check that the cached schema is current, so that cannot be relied on.
+    """
     match definition.tree:
         case tree.Drop("table") | tree.Unknown():
             return True
@@ -68,12 +76,13 @@ def _write_uses_keys(write: Statement, schema: Schema) -> bool:
 
 
 def _is_linked(name: str, schema: Schema) -> bool:
+    """Return whether a table is the parent or the child of a foreign key."""
     table = schema.tables.get(name)
     return table is not None and bool(table.foreign_keys or name in schema.references)
 
 
 def _meets_key(change: Change, schema: Schema) -> bool:
-    """Return whether a change may remove a parent, or give a child another one."""
+    """Return whether a change may remove a parent row, or set the foreign key of a child row."""
     table = schema.tables[change.table]
     if any(actions_after(schema, change)):
         return True

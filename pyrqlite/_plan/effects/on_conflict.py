@@ -1,11 +1,15 @@
-"""What SQLite undoes if a write violates a constraint, or a trigger raises an error.
+"""Find what SQLite would undo after a write has violated a constraint, or a trigger has raised an error.
 
-    ABORT     the statement
-    FAIL      nothing: what the statement has done so far stays
-    ROLLBACK  the transaction
+    resolution   SQLite undoes
+    ABORT        the statement
+    FAIL         nothing: what the statement has done so far stays
+    ROLLBACK     the transaction
 
-The server sends only the text of the error, and always undoes the whole request. So the driver looks in the
-schema for what can have this text. See https://www.sqlite.org/lang_conflict.html.
+The server sends only the text of the error, and always undoes the whole request. So the driver searches the
+schema for the constraints and RAISE calls that can produce this text. Without that, every error would act as
+ABORT, and a transaction that SQLite rolls back could still commit.
+
+See https://www.sqlite.org/lang_conflict.html.
 """
 
 from __future__ import annotations
@@ -24,14 +28,17 @@ from pyrqlite._sql.statement import Statement
 
 
 class Violation(NamedTuple):
-    """What the error of a write means."""
+    """The cause of a write's error, as far as its text shows it."""
 
-    is_raised: bool  # by RAISE in a trigger
+    is_raised: bool  # whether it comes from RAISE in a trigger
     resolutions: frozenset[str]  # more than one if several causes have the same text
 
 
 def violation_of(text: str, statement: Statement, schema: Schema) -> Violation:
-    """Return what it means that a write has failed with this text. FAIL is ABORT if it has nothing to keep."""
+    """Return the possible resolutions of the error `text` of a write: ABORT, FAIL or ROLLBACK.
+
+    FAIL is reported as ABORT if the statement cannot have changed anything before the error.
+    """
     changes = consequences(schema, own_changes(statement, schema))
     triggers = [trigger for change in changes for trigger in fired_by(schema, change)]
     raised = raised_resolutions(text, (trigger.definition for trigger in triggers))
@@ -53,8 +60,8 @@ def violation_of(text: str, statement: Statement, schema: Schema) -> Violation:
 
 def trigger_definitions(schema: Schema | None) -> list[tree.Node]:
     """Return the trees of all triggers."""
-    groups = () if schema is None else schema.triggers.values()
-    return [trigger.definition for group in groups for trigger in group]
+    by_table = () if schema is None else schema.triggers.values()
+    return [trigger.definition for triggers in by_table for trigger in triggers]
 
 
 def raised_resolutions(text: str, definitions: Iterable[tree.Node]) -> set[str]:
@@ -107,7 +114,7 @@ def _fails_before_any_change(
 
 
 def names_primary_key(text: str, schema: Schema) -> bool:
-    """Return whether this is the error of a PRIMARY KEY. It has a code of its own, but the text of UNIQUE."""
+    """Return whether an error is that of a PRIMARY KEY, which has the text of UNIQUE but another error code."""
     kind, _, subject = fold(text).partition(" constraint failed: ")
     name = subject.partition(".")[0]
     table = schema.tables.get(name)

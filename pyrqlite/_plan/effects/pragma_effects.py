@@ -1,4 +1,16 @@
-"""Find what would act otherwise if the server had the settings of a connection."""
+"""Find the statements to which `recursive_triggers` or `case_sensitive_like` makes a difference.
+
+A program sets these PRAGMAs for its connection, but the server's connection is shared, and has neither.
+
+    PRAGMA                it matters if                                     the driver then
+    recursive_triggers    a trigger may fire itself, or REPLACE fires one   turns it on for the request
+    case_sensitive_like   a view, trigger or constraint has such a LIKE     refuses the statement
+
+A LIKE in the statement's own text can be rewritten (`_sql/like_to_glob.py`), but one in the schema cannot.
+Without these checks, the statement would succeed with another result than in SQLite.
+
+`settings` is always the set of the names of the PRAGMAs that the connection has turned on.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +40,7 @@ RECURSION = "recursive_triggers"
 
 
 def depends_on_settings(statement: Statement, settings: Set[str]) -> bool:
-    """Return whether a setting that the server lacks may change what the schema's objects do for a statement."""
+    """Return whether `case_sensitive_like` is on, and the statement is of a kind that may run a stored LIKE."""
     return "case_sensitive_like" in settings and (
         statement.kind in (StatementKind.READ, StatementKind.WRITE)
         or ddl_may_run_like(statement.tree)
@@ -36,7 +48,7 @@ def depends_on_settings(statement: Statement, settings: Set[str]) -> bool:
 
 
 def refuse_other_effect(statement: Statement, schema: Schema | None, settings: Set[str]) -> None:
-    """Raise NotSupportedError if such a setting would change what a trigger, view or constraint does."""
+    """Raise NotSupportedError if `case_sensitive_like` would change what a trigger, view or constraint does."""
     if schema is None or not depends_on_settings(statement, settings):
         return
     if RECURSION in settings:
@@ -58,9 +70,10 @@ def with_recursion(schema: Schema | None) -> Schema | None:
 
 
 def may_recurse(statement: Statement, schema: Schema | None) -> bool:
-    """Return whether a statement may fire a trigger more often with `recursive_triggers`.
+    """Return whether a statement may fire more triggers with `recursive_triggers` than without.
 
-    That is one which fires itself, also through others, or one for the rows that REPLACE deletes.
+    That needs a trigger which fires itself, also through others, or a DELETE trigger for rows that REPLACE
+    deletes. Without a schema, any write may.
     """
     if statement.kind is not StatementKind.WRITE:
         return False
@@ -94,7 +107,7 @@ def _fires_itself(schema: Schema, trigger: Trigger) -> bool:
 
 
 def definition_with_like(statement: Statement, schema: Schema) -> str | None:
-    """Return a definition with a LIKE that the statement may run, and for which case matters."""
+    """Return the name of an object whose LIKE the statement may run, if case matters to it; else None."""
     used = [*_run_by_writes(statement, schema)]
     if ddl_may_run_like(statement.tree):
         used.append(("this statement", statement.tree))
@@ -133,7 +146,7 @@ def may_read_view(node: tree.Node, schema: Schema) -> bool:
 
 
 def ddl_may_run_like(node: tree.Node) -> bool:
-    """Return whether it is DDL in which a LIKE may decide something about the rows that are there."""
+    """Return whether a node is DDL that may evaluate a LIKE on existing rows, with an effect on the outcome."""
     if isinstance(node, tree.CreateIndex):
         return node.is_unique and depends_on_case(node)
     if isinstance(node, tree.AlterTable):

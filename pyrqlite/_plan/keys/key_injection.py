@@ -1,9 +1,16 @@
-"""Reserve the keys of new rows before the rows are inserted, so that INSERTs of several clients never conflict.
+"""Rewrite an INSERT so that the driver can pass the keys of its rows, and build the SQL that reserves keys.
 
-The driver then passes each key as one more value:
+A program needs the key of a new row at once, but its transaction reaches the server only at the commit. If
+SQLite chose the key, concurrent transactions would all get the one after the largest, and all but one would
+conflict. So a client reserves a range of keys, and passes each as one more parameter:
 
     INSERT INTO t(a) VALUES (?)     becomes
     INSERT INTO t(a, "id") VALUES (?1, ?2)
+
+This applies to an INTEGER PRIMARY KEY. Reservations are stored in sqlite_sequence for a table with
+AUTOINCREMENT, and otherwise in the driver's table `ROW_KEYS`, which other programs ignore. So a reserved key may
+be taken all the same. The rewritten INSERT then always fails, and never replaces, updates or skips a row because
+of it.
 """
 
 from __future__ import annotations
@@ -44,8 +51,8 @@ class UnkeyedInsert:
     may_skip_rows: bool  # whether a conflict or a trigger lets it succeed without inserting a row
     numbers: Sequence[int]  # of the placeholders for the keys
     given: int  # how many values the application gives
-    order: Sequence[int] | None  # if the placeholders have lost their numbers: that of each
-    place: int  # of the key in a row
+    order: Sequence[int] | None  # if `keyed_text` has plain `?`: the parameter number of each
+    place: int  # the index of the key in a row of VALUES
     next_key: str  # SQL for a key after all that exist or are reserved
 
     @property
@@ -55,12 +62,12 @@ class UnkeyedInsert:
 
     @cached_property
     def keyed(self) -> Statement:
-        """The statement that takes the values of `with_keys`. It fails if a key is taken."""
+        """The statement that takes the parameters from `with_keys`. It fails if a key is taken."""
         return parse(self.keyed_text)
 
     @cached_property
     def unkeyed(self) -> Statement:
-        """The statement that takes the values of the application."""
+        """The statement that takes the application's own parameters, and leaves the keys to SQLite."""
         return parse(self.unkeyed_text)
 
     def has_keys(self, rows: Sequence[Sequence[Value]]) -> bool:
@@ -71,7 +78,7 @@ class UnkeyedInsert:
         return False
 
     def with_keys(self, values: Sequence[Value], first: int) -> list[Value]:
-        """Return the values with keys from `first` on."""
+        """Return the parameters for `keyed`: those of the application, and consecutive keys from `first` on."""
         found = [*values, *[None] * (max(self.numbers) - len(values))]
         for key, number in enumerate(self.numbers, first):
             found[number - 1] = key
@@ -79,9 +86,10 @@ class UnkeyedInsert:
 
 
 def unkeyed_insert(statement: Statement, schema: Schema) -> UnkeyedInsert | None:
-    """Return how to give keys to the rows of an INSERT or REPLACE.
+    """Return how to pass keys for the rows of an INSERT or REPLACE; None if the driver cannot.
 
-    None if the statement has keys, or if its rows are those of a query.
+    That is so if the table has no INTEGER PRIMARY KEY, if the text gives a key other than NULL or a placeholder,
+    if the rows come from a query, or if an upsert or a trigger may choose keys in the same table.
     """
     insert, table = statement.tree, written_table(statement, schema)
     if not isinstance(insert, tree.Insert) or table is None or table.rowid_column is None:
@@ -245,7 +253,7 @@ def _unless_taken(table: str, column: str, key: str) -> str:
 
 
 def with_key(statement: Statement, place: int, key: str) -> Statement:
-    """Return an INSERT with this SQL for the key of its first row, which is NULL so far."""
+    """Return the INSERT with the SQL `key` at index `place` of its first row. The value there must be NULL."""
     assert isinstance(statement.tree, tree.Insert)
     cell = statement.tree.rows[0].items[place]
     if cell.has(tree.Parameter):  # it has to stay, or later ones may get other numbers
@@ -260,7 +268,10 @@ def next_key(table: Table) -> str:
 
 
 def key_past_reserved(table: Table) -> str:
-    """Like `next_key`, but NULL if SQLite's own keys meet no reserved one. They leave no gap for a skipped row."""
+    """Return SQL for a key after all reserved ones, which gives NULL if none lies above the largest key.
+
+    NULL lets SQLite choose, which leaves no gap for a skipped row.
+    """
     return f"nullif({next_key(table)}, {_largest_key(table)} + 1)"
 
 
@@ -282,9 +293,9 @@ def _largest_key(table: Table) -> str:
 
 
 def reservation(table: Table, count: int, after: int) -> list[Item]:
-    """Return the statements that reserve `count` keys after `after`; the last one returns the next free key.
+    """Return the statements that reserve `count` keys above `after`. The last one returns the next free key.
 
-    They may be repeated without harm: unused keys are gaps.
+    A retry does no harm: keys that are reserved but never used are only gaps.
     """
     last = f"max({_largest_key(table)}, ?2)"
     if table.autoincrement:  # SQLite's own sequence, which all clients respect
@@ -310,5 +321,5 @@ def reservation(table: Table, count: int, after: int) -> list[Item]:
     ]
 
 
-# After a change of the schema: a new table with an old name begins with the key 1 again.
+# Run after a change of the schema, so that a new table with an old name begins with the key 1 again.
 FORGET_ROW_KEYS = f"DELETE FROM {ROW_KEYS}"

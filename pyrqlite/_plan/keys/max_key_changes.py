@@ -1,4 +1,11 @@
-"""What a write does to the largest keys of tables. The keys of later rows have to follow them."""
+"""Find how a write changes the largest key of each table.
+
+SQLite gives a new row the key after the largest one. A transaction that chooses keys itself has to follow its
+own earlier writes: one may have inserted a larger key, or deleted the row with the largest. Without this module,
+it would choose a key that is taken, or one that SQLite would not have chosen.
+
+Where the effect is not known, the table is reported as `unknown`, and the caller forgets its largest key.
+"""
 
 from __future__ import annotations
 
@@ -17,12 +24,12 @@ from pyrqlite.types import Value
 
 
 class KeyChanges(NamedTuple):
-    """What a write does to keys. Names of tables are folded."""
+    """The effect of one write on the largest keys. The names of tables are folded."""
 
     unknown: frozenset[str] = frozenset()  # the tables that may get any key; or EVERYTHING
     reduced: frozenset[str] = frozenset()  # the tables that may lose rows, or skip new ones
-    table: str | None = None  # the one that it inserts into
-    largest: int = 0  # of the keys that it gives to that table
+    table: str | None = None  # the target of an INSERT
+    largest: int = 0  # the largest key that it inserts into `table`
 
 
 NO_CHANGES = KeyChanges()
@@ -30,13 +37,13 @@ ANY_KEYS = KeyChanges(unknown=frozenset({EVERYTHING}))
 
 
 class KeyChangesPlan(NamedTuple):
-    """What is known about the changes before the values are."""
+    """The effect of a write on the largest keys, as far as it is known without the parameters."""
 
     changes: KeyChanges
     cells: Sequence[tree.Expression] = ()  # the key of each new row, if the text has them
 
     def bind(self, rows: Sequence[Sequence[Value]], given: range | None) -> KeyChanges:
-        """Return the changes for these rows of values, and the keys that the driver has `given`."""
+        """Return the effect for these rows of parameters. `given` are any keys that the driver has passed."""
         changes = self.changes
         if changes.table is None:
             return changes
