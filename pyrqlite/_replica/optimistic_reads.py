@@ -33,7 +33,7 @@ from pyrqlite._transaction.log.digest import encode, size_of
 from pyrqlite._transaction.log.statement_log import Log
 from pyrqlite._transaction.log.steps import Step, repeated_rows
 from pyrqlite._transaction.log.version_probe import take_time
-from pyrqlite._transaction.workspace.predicate_queries import IN_PASSING
+from pyrqlite._transaction.workspace.predicate_queries import FOR_ROW_CACHE
 from pyrqlite._transport.sans_io import Flow
 
 # To run more queries again takes longer than a probe at a near leader. So many steps or bytes count as one more.
@@ -142,7 +142,7 @@ def read_file(
         and cached_read.row is None
         and (predicate := cached_read.scan.only_predicate(query.values))
     ):
-        text = cached_read.scan.layout.row_query(predicate.columns, IN_PASSING.bytes)
+        text = cached_read.scan.layout.row_query(predicate.columns, FOR_ROW_CACHE.bytes)
         reads.append(local.file.read_of(text, predicate.values))
     answer = ask_file(session, local, log, reads, options, needs_one_time=needs_one_time)
     if answer is None:

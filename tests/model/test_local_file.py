@@ -33,7 +33,7 @@ def on_file(mode: Mode, *lines: str) -> Program:
 
 SABOTAGES = {
     "its reads run again at the leader": Sabotage(
-        "_transaction.validation.commit.Commit._last_look",
+        "_transaction.validation.commit.Commit._steps_to_recheck",
         returns([]),
         on_file("serializable", "0 miss", f"shell {RAISE}", f"0 {GET}", f"0 {WORD}", "0 commit"),
     ),

@@ -65,7 +65,7 @@ def without_assertions() -> Iterator[None]:
         mock.patch.object(ReadSet, "has_one_time", True),
         mock.patch.object(ReadSet, "has_doubts", return_value=False),
         mock.patch("pyrqlite._transaction.validation.commit.needs_replay", return_value=False),
-        mock.patch.object(Commit, "_last_look", return_value=[]),
+        mock.patch.object(Commit, "_steps_to_recheck", return_value=[]),
         mock.patch.object(Dependencies, "shows_doubted", return_value=False),
         mock.patch.object(Write, "check"),
     ):

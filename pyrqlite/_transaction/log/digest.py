@@ -17,7 +17,7 @@ _MARSHAL_FORMAT = 2
 _KEPT_BYTES = 63
 
 # The rows of a result; or its counts, or its error, in the form of rows.
-Told = Sequence[tuple[Any, ...]]
+ResultRows = Sequence[tuple[Any, ...]]
 
 
 class Digest(NamedTuple):
@@ -34,7 +34,7 @@ class Digest(NamedTuple):
     @classmethod
     def of(
         cls,
-        rows: Told,
+        rows: ResultRows,
         is_ordered: bool = False,
         lists_schema: bool = False,
         is_large: bool = False,
@@ -43,7 +43,7 @@ class Digest(NamedTuple):
         value = _hash(rows, is_ordered, lists_schema, is_large)
         return tuple.__new__(cls, (value, is_ordered, lists_schema, is_large))
 
-    def matches(self, rows: Told) -> bool:
+    def matches(self, rows: ResultRows) -> bool:
         """Return whether these rows are the same result."""
         return self.value == _hash(rows, self.is_ordered, self.lists_schema, self.is_large)
 
@@ -58,7 +58,7 @@ def size_of(rows: Iterable[Iterable[Any]]) -> int:
     return sum(map(length_hint, chain.from_iterable(rows)))
 
 
-def _hash(rows: Told, is_ordered: bool, lists_schema: bool, is_large: bool) -> bytes:
+def _hash(rows: ResultRows, is_ordered: bool, lists_schema: bool, is_large: bool) -> bytes:
     if len(rows) == 1 and not (lists_schema or is_large):
         data = marshal.dumps(rows[0], _MARSHAL_FORMAT)
     else:

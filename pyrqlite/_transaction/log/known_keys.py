@@ -45,7 +45,7 @@ class OwnKeys:
         """Return whether that also holds for the writes that were undone."""
         return self._ever_unknown.isdisjoint((table, EVERYTHING))
 
-    def first_look(self, table: str, now: int) -> int:
+    def first_read_time(self, table: str, now: int) -> int:
         """Return when the keys of a table were first looked at. At the first call that is `now`."""
         return self._times.setdefault(table, now)
 

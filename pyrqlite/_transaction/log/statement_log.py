@@ -361,13 +361,13 @@ class Log:
 
     def _keep_rows(self, step: Step) -> None:
         """A digest takes as long as the read, and is seldom compared. So small rows and the latest wait for it."""
-        if type(step.told) is list and len(step.told) <= 1 and 0 < step.size <= _SMALL_ROW:
+        if type(step.observed) is list and len(step.observed) <= 1 and 0 < step.size <= _SMALL_ROW:
             return
         if self._unsealed is not None:
             self._unsealed.seal()
         self._unsealed = step
-        if type(step.told) is list and (
-            len(step.told) > _MOST_KEPT_ROWS or step.size > _MOST_KEPT_BYTES
+        if type(step.observed) is list and (
+            len(step.observed) > _MOST_KEPT_ROWS or step.size > _MOST_KEPT_BYTES
         ):
             step.seal()
 

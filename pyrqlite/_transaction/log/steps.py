@@ -20,7 +20,7 @@ from pyrqlite._protocol.messages import Item, Result
 from pyrqlite._sql.identifiers import quote_name
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement
-from pyrqlite._transaction.log.digest import Digest, Told
+from pyrqlite._transaction.log.digest import Digest, ResultRows
 from pyrqlite.errors import DatabaseError, SerializationError
 from pyrqlite.types import Value
 
@@ -33,7 +33,7 @@ BEGIN_UNDONE = "SAVEPOINT _pyrqlite_undone"
 END_UNDONE = ("ROLLBACK TO _pyrqlite_undone", "RELEASE _pyrqlite_undone")
 
 
-def repeated_rows(width: int, results: Sequence[Result]) -> Told:
+def repeated_rows(width: int, results: Sequence[Result]) -> ResultRows:
     """Return the rows in the last of these results, which is that of a `ReadPlan.repetition`."""
     return unpack_spooled(results[-1].check().values[0], [("", "")] * width, "surrogateescape")
 
@@ -62,9 +62,9 @@ class Step:
     rw_sets: ReadWriteSets
     # The statements that run it on the server, and the function that finds `told` in their results.
     items: Sequence[Item] = ()
-    read: Callable[[Sequence[Result]], Told] | None = None
+    read: Callable[[Sequence[Result]], ResultRows] | None = None
     # What the program was told; None if there is nothing to compare. `seal` replaces rows by their digest.
-    told: Told | Digest | None = None
+    observed: ResultRows | Digest | None = None
     # When the server last gave this result, by the clock of the version table.
     time: int = 0
     # It has seen the writes before it. On the server, only a dry run can run it again.
@@ -91,13 +91,13 @@ class Step:
 
     def seal(self) -> Digest:
         """Give up the rows, and return their digest."""
-        assert self.told is not None
-        if not isinstance(self.told, Digest):
+        assert self.observed is not None
+        if not isinstance(self.observed, Digest):
             lists_schema = "sqlite_master" in self.rw_sets.tables
-            self.told = Digest.of(
-                self.told, self.is_ordered, lists_schema, self.size > LARGE_RESULT
+            self.observed = Digest.of(
+                self.observed, self.is_ordered, lists_schema, self.size > LARGE_RESULT
             )
-        return self.told
+        return self.observed
 
     def compare(self, results: Sequence[Result]) -> None:
         """Raise SerializationError unless the results of `items` are what the program was told."""

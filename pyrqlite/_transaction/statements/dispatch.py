@@ -71,11 +71,13 @@ def execute_in(
                 outcome = yield from _execute(session, transaction, planned, rows, options)
             except DatabaseError as caught:
                 before = _Before(base, steps, is_first, may_repeat)
-                yield from _raise_unless_old(session, transaction, planned, before, caught)
+                yield from _raise_unless_schema_is_stale(
+                    session, transaction, planned, before, caught
+                )
                 continue
             if len(log.steps) != steps and not used.use_confirmed(planned, base, cache):
                 before = _Before(base, steps, is_first, may_repeat)
-                if (yield from _has_old_schema(session, transaction, planned, before)):
+                if (yield from _must_run_again(session, transaction, planned, before)):
                     continue
             break
         if transaction.shows_one_state():
@@ -117,21 +119,21 @@ class _Before(NamedTuple):
     may_repeat: bool
 
 
-def _raise_unless_old(
+def _raise_unless_schema_is_stale(
     session: Session, transaction: Transaction, planned: Plan, before: _Before, error: DatabaseError
 ) -> Flow[None]:
     """Raise the error of a statement, unless it has to run again with a newer schema."""
     error = yield from resolve_violation(session, transaction, planned.statement, error)
     # An error of SQLite tells something about the data too.
     if error.sqlite_errorname and transaction.status is Status.ACTIVE:
-        if (yield from _has_old_schema(session, transaction, planned, before)):
+        if (yield from _must_run_again(session, transaction, planned, before)):
             return
         if transaction.shows_one_state() and not isinstance(error, SerializationError):
             yield from transaction.check_consistent(ASSUMED)
     raise error from error.__cause__
 
 
-def _has_old_schema(
+def _must_run_again(
     session: Session, transaction: Transaction, planned: Plan, before: _Before
 ) -> Flow[bool]:
     """Return whether a statement has to run again, since an answer has shown that its schema was old.

@@ -24,7 +24,7 @@ from pyrqlite._plan.plan import Plan, WritePlan
 from pyrqlite._protocol.messages import Result, item
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import Schema, Table
-from pyrqlite._transaction.log.digest import Told
+from pyrqlite._transaction.log.digest import ResultRows
 from pyrqlite._transaction.log.statement_log import Log
 from pyrqlite._transaction.log.steps import Step
 from pyrqlite._transaction.log.version_probe import take_probe
@@ -67,18 +67,18 @@ def assume_free(session: Session, transaction: Transaction, plan: WritePlan, key
     log = transaction.log
     predicate, regions = predicate_of_keys(plan.keys.table, keys)
     # Later keys are counted up without a new look.
-    time = log.keys.first_look(predicate.table, session.database.clock.latest)
+    time = log.keys.first_read_time(predicate.table, session.database.clock.latest)
     step = Step(plan.statement.text, EMPTY_RW_SETS, time=time)
     if predicate.table in log.keys.taken:
         step.items = [item(f"SELECT 1 FROM {predicate.source} LIMIT 1", predicate.values)]
-        step.read, step.told = _rows_in, ()
+        step.read, step.observed = _rows_in, ()
     else:  # SQLite's own next key may be that of a row which the transaction has deleted
         step.follows_writes = True
         log.add_step(step)
     log.assume(step, regions)
 
 
-def _rows_in(results: Sequence[Result]) -> Told:
+def _rows_in(results: Sequence[Result]) -> ResultRows:
     return [*map(tuple, results[0].values)]
 
 

@@ -43,7 +43,7 @@ from pyrqlite._sql.pragma import sees_writes, shows_schema
 from pyrqlite._sql.schema import Objects, Schema, of_user
 from pyrqlite._sql.schema_queries import SCHEMA_QUERIES, objects_in
 from pyrqlite._sql.statement import Query, Statement
-from pyrqlite._transaction.log.digest import Told, size_of
+from pyrqlite._transaction.log.digest import ResultRows, size_of
 from pyrqlite._transaction.log.read_set import VersionProbe
 from pyrqlite._transaction.log.statement_log import Log, ReplicaReads
 from pyrqlite._transaction.log.steps import Step, repeated_rows
@@ -51,7 +51,7 @@ from pyrqlite._transaction.log.version_probe import take_probe
 from pyrqlite._transaction.statements.speculative_execution import read_locally
 from pyrqlite._transaction.transaction import Transaction
 from pyrqlite._transaction.workspace.predicate_queries import (
-    IN_PASSING,
+    FOR_ROW_CACHE,
     fetch_item,
     fetched_rows,
     send_as_one,
@@ -185,13 +185,13 @@ class _Read:
             self._rw_sets,
             self._new_snapshot(),
         )
-        sent, probe = _before_stored(session, self._transaction, options, snapshot)
+        sent, probe = _before_server_read(session, self._transaction, options, snapshot)
         try:
             try:
                 outcome = (yield from self._from_fetch(sent, snapshot)) if self._predicate else None
                 outcome = outcome or (yield from read(session, self._query, sent, snapshot))
             finally:
-                _after_stored(session, log, sent, snapshot, probe)
+                _after_server_read(session, log, sent, snapshot, probe)
         except DatabaseError as error:
             # The transaction may have replaced the value that the query fails for.
             if snapshot.answered and log.has_changed(rw_sets.wide):
@@ -240,7 +240,7 @@ class _Read:
         if cached_read is None or self._predicate is None:
             return Snapshot(self._lead)
         fetch = fetch_item(
-            cached_read.scan.layout, self._predicate, IN_PASSING, database.capabilities
+            cached_read.scan.layout, self._predicate, FOR_ROW_CACHE, database.capabilities
         )
         self._row, self._was_exact = self._add(fetch), database.capabilities.has_exact_json_reals
         return Snapshot(self._lead)
@@ -361,7 +361,7 @@ class _Read:
             self._log.add_error(step, error)
 
 
-def _before_stored(
+def _before_server_read(
     session: Session, transaction: Transaction, options: CallOptions, snapshot: Snapshot
 ) -> tuple[CallOptions, VersionProbe | None]:
     """Prepare a query without the writes of the transaction. Return its options, and the probe in its snapshot."""
@@ -377,7 +377,7 @@ def _before_stored(
     return options, probe
 
 
-def _after_stored(
+def _after_server_read(
     session: Session, log: Log, options: CallOptions, snapshot: Snapshot, probe: VersionProbe | None
 ) -> None:
     """Take what the answer to such a query has told in passing."""
@@ -394,9 +394,11 @@ def _user_objects(result: Result) -> Objects:
     return of_user(objects_in(result.check().values[0][0]))
 
 
-def _repeated_count(objects: Objects, told: Told, width: int, results: Sequence[Result]) -> Told:
+def _repeated_count(
+    objects: Objects, observed: ResultRows, width: int, results: Sequence[Result]
+) -> ResultRows:
     """Ignore the tables that the driver has made since. Else "is the database empty?" would never commit."""
-    return told if _user_objects(results[0]) == objects else repeated_rows(width, results)
+    return observed if _user_objects(results[0]) == objects else repeated_rows(width, results)
 
 
 def read_plain_in(
@@ -416,11 +418,11 @@ def read_plain_in(
         [result] = yield from snapshot.send(run, [item(statement.text, prepared.values)])
         outcome = decode(result)
     else:
-        options, probe = _before_stored(session, transaction, options, snapshot)
+        options, probe = _before_server_read(session, transaction, options, snapshot)
         try:
             outcome = yield from read_plain(session, query, options, snapshot)
         finally:
-            _after_stored(session, transaction.log, options, snapshot, probe)
+            _after_server_read(session, transaction.log, options, snapshot, probe)
     if rw_sets is not None:
         transaction.log.add_read(_answer_in(session, prepared, rw_sets, snapshot, is_changed))
     return outcome
@@ -453,10 +455,12 @@ def _answer_in(
     """Return an error or the rows of a PRAGMA as a step, which the same statements can run again."""
     items, results = zip(*snapshot.answered, strict=True)
     time = session.database.clock.read(snapshot.results[0])
-    told = _errors_or_rows(results)
-    return Step(prepared.original.text, rw_sets, items, _errors_or_rows, told, time, follows_writes)
+    observed = _errors_or_rows(results)
+    return Step(
+        prepared.original.text, rw_sets, items, _errors_or_rows, observed, time, follows_writes
+    )
 
 
-def _errors_or_rows(results: Sequence[Result]) -> Told:
+def _errors_or_rows(results: Sequence[Result]) -> ResultRows:
     errors = [(result.error,) for result in results if result.error is not None]
     return errors or [*map(tuple, results[-1].values)]

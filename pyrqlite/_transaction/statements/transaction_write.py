@@ -21,7 +21,7 @@ from pyrqlite._plan.provisional_values import check_use
 from pyrqlite._protocol.messages import Result, item
 from pyrqlite._sql.schema_queries import Changes
 from pyrqlite._sql.statement import StatementKind
-from pyrqlite._transaction.log.digest import Told
+from pyrqlite._transaction.log.digest import ResultRows
 from pyrqlite._transaction.log.statement_log import Log
 from pyrqlite._transaction.log.steps import BEGIN_UNDONE, END_UNDONE, Step, Write
 from pyrqlite._transaction.statements.key_choice import (
@@ -216,7 +216,12 @@ def _run(
         failed = Step(write.statement, write.rw_sets, items, read, read(results), found.time, True)
         log.add_error(failed, error)
         raise
-    write.read, write.told, write.time, write.follows_writes = read, read(results), found.time, True
+    write.read, write.observed, write.time, write.follows_writes = (
+        read,
+        read(results),
+        found.time,
+        True,
+    )
     write.is_repeatable = not (outcome.rows and log.returns_volatile(write))
     if not is_certain:
         log.add_result(write)
@@ -250,23 +255,25 @@ def find_rowid(
         if result.error is not None:
             yield from transaction.abort(error := write.failure(result.error))
             raise error
-    told = _last_row(found.results)
-    step = Step(write.statement, write.rw_sets, request.items, _last_row, told, found.time, True)
+    observed = _last_row(found.results)
+    step = Step(
+        write.statement, write.rw_sets, request.items, _last_row, observed, found.time, True
+    )
     write.rowid_step = step
     log.add_result(step, is_wide=True)
     if transaction.shows_one_state():
         yield from transaction.abort_on_conflict(transaction.check_consistent())
-    [(rowid,)] = told
+    [(rowid,)] = observed
     pending.resolve(None if rowid == NO_ROWID else rowid)
 
 
-def _last_row(results: Sequence[Result]) -> Told:
+def _last_row(results: Sequence[Result]) -> ResultRows:
     return [tuple(results[-1].check().values[0])]
 
 
 def _rows_of(
     read_results: Callable[[Sequence[Result]], Outcome], results: Sequence[Result]
-) -> Told:
+) -> ResultRows:
     """Return the result of a write, or its error, in the form of rows."""
     try:
         outcome = read_results(results)

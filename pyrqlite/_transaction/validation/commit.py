@@ -89,7 +89,7 @@ class Commit:
     def _validate(self, steps: Iterable[Step] = (), *, replays: bool = False) -> Flow[int]:
         return validate(self._session, self._log, self._workspace, steps, replays=replays)
 
-    def _last_look(self) -> list[Step]:
+    def _steps_to_recheck(self) -> list[Step]:
         """Return the steps that may be stale although no version says so, which would be a lost update."""
         log, read_set = self._log, self._log.read_set
         recently = _monotonic.now() - _MAX_UNCHECKED_SECONDS
@@ -114,8 +114,8 @@ class Commit:
     def _asserted(self, has_waited: bool) -> Flow[dict[Region, int]]:
         """Validate what is in doubt, and return the versions that the commit has to assert."""
         log = self._log
-        needs_look = has_waited or not self.conflicts
-        steps, replays = self._last_look() if needs_look else [], needs_replay(log)
+        needs_recheck = has_waited or not self.conflicts
+        steps, replays = self._steps_to_recheck() if needs_recheck else [], needs_replay(log)
         if not (steps or replays or has_waited or self.conflicts or self._has_doubts):
             return log.asserted()
         time = yield from self._validate(steps, replays=replays)

@@ -126,7 +126,7 @@ def _run_again(
     before, ordered = _arrange(log, asked, replays)
     request, probe = SqlRequest(), log.read_set.probe()
     probed = request.add(probe.item)
-    groups, fetches = workspace.predicates.refetch(predicates) if workspace else ([], [])
+    batches, fetches = workspace.predicates.refetch(predicates) if workspace else ([], [])
     fetched = request.extend(fetches)
     spools = sum(step.size for step in asked) > LARGE_RESULT
     places = [(step, _add(request, step, spools)) for step in (*before, *ordered)]
@@ -153,7 +153,7 @@ def _run_again(
         else:
             results[place][0].check()
     changes = (
-        (yield from workspace.predicates.find_changes(predicates, groups, results[fetched]))
+        (yield from workspace.predicates.find_changes(predicates, batches, results[fetched]))
         if workspace
         else {}
     )

@@ -30,13 +30,13 @@ LARGEST_LIMITS = Limits(*(limit * _LARGEST_SCALE for limit in _OF_ONE_PREDICATE)
 FOR_VALIDATION = LARGEST_LIMITS._replace(bytes=1 << 40)
 _CHARACTERS_AT_ONCE = 1 << 18
 # For a row that no write has asked for yet.
-IN_PASSING = Limits(rows=1, bytes=8192)
+FOR_ROW_CACHE = Limits(rows=1, bytes=8192)
 # A statement for several covers stays well within SQLite's limits for placeholders and columns.
 _VALUES_OF_STATEMENT, _MOST_COLUMNS = 10_000, 100
 _KEYS = f"{INTERNAL_PREFIX}keys"
 
 # The covers that one statement fetches, in the order of the values in its result.
-Group = Sequence[Predicate]
+PredicateBatch = Sequence[Predicate]
 
 
 def scale_for(cost: int) -> int:
@@ -71,9 +71,9 @@ def fetch_item(
 
 def fetch_items(
     layouts: Layouts, predicates: Sequence[Predicate], limits: Limits, capabilities: Capabilities
-) -> tuple[list[Group], list[Item]]:
+) -> tuple[list[PredicateBatch], list[Item]]:
     """Return the statements that fetch covers, and the covers of each."""
-    groups: list[Group] = []
+    batches: list[PredicateBatch] = []
     items, is_exact = [], capabilities.has_exact_json_reals
     for shapes in [[predicates]] if len(predicates) == 1 else _by_statement(predicates):
         queries = []
@@ -81,12 +81,12 @@ def fetch_items(
             table, columns, values, condition, _ = each[0]
             queries.append(layouts[table].fetch_query(columns, condition, limits, is_exact))
         if len(shapes[0]) == 1:
-            groups.append(shapes[0])
+            batches.append(shapes[0])
             items.append(_item(queries[0], values))
         else:
-            groups.append([*chain.from_iterable(zip(*shapes, strict=True))])
+            batches.append([*chain.from_iterable(zip(*shapes, strict=True))])
             items.append(_for_each(queries, shapes[0]))
-    return groups, items
+    return batches, items
 
 
 def _by_statement(predicates: Iterable[Predicate]) -> list[list[Sequence[Predicate]]]:
@@ -226,12 +226,12 @@ def fetched_rows(predicate: Predicate, result: Result) -> Sequence[Row]:
 
 
 def unpack_predicates(
-    groups: Iterable[Group], results: Iterable[Result]
+    batches: Iterable[PredicateBatch], results: Iterable[Result]
 ) -> Flow[dict[Predicate, list[Row] | str]]:
     """Return the rows of each cover, or why there are none. Other tasks get their turns meanwhile."""
     found: dict[Predicate, list[Row] | str] = {}
     work = 0
-    for predicates, result in zip(groups, results, strict=False):
+    for predicates, result in zip(batches, results, strict=False):
         for predicate, value in zip_longest(predicates, chain.from_iterable(result.values)):
             rows: list[Row] = []
             try:

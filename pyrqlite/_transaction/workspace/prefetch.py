@@ -23,7 +23,7 @@ from pyrqlite._transaction.log.steps import PredicateStep
 from pyrqlite._transaction.log.version_probe import take_probe
 from pyrqlite._transaction.workspace.predicate_queries import (
     FOR_VALIDATION,
-    Group,
+    PredicateBatch,
     ask_follower,
     fetch_items,
     limits_for,
@@ -187,7 +187,7 @@ class FetchedPredicates:
                     return wider
         return predicate
 
-    def is_at_hand(self, predicate: Predicate) -> bool:
+    def is_available(self, predicate: Predicate) -> bool:
         """Return whether a cover is among the `steps`, or a read has brought it. Raises NeedsServer."""
         if predicate in self._refused:
             raise NeedsServer(self._refused[predicate])
@@ -223,14 +223,14 @@ class FetchedPredicates:
         if len(predicates) > 1 or (predicates and predicates[0] in steps):
             predicates = [each for each in dict.fromkeys(predicates) if each not in steps]
         database, limits = session.database, limits_for(len(predicates) or 1, self.scale)
-        groups, fetches = fetch_items(self._layouts, predicates, limits, database.capabilities)
+        batches, fetches = fetch_items(self._layouts, predicates, limits, database.capabilities)
         was_exact = database.capabilities.has_exact_json_reals
         options = None if self._avoids_follower else self.read_options
         answer = None
         if log.replica_reads is not None and options is not None and options.allows_replica:
             answer = yield from log.replica_reads.fetch(session, log, fetches, options)
         if answer is not None:
-            time, found = answer[0], (yield from unpack_predicates(groups, answer[1]))
+            time, found = answer[0], (yield from unpack_predicates(batches, answer[1]))
         else:
             probe = None if log.read_set.is_empty else log.read_set.probe()
             items = (
@@ -249,7 +249,7 @@ class FetchedPredicates:
                 results = (yield from send_as_one(partial(send_query, session), items)).results
             else:
                 results = (yield from send_query(session, items)).results
-            found = yield from unpack_predicates(groups, results[1:])
+            found = yield from unpack_predicates(batches, results[1:])
             probed = results[len(items) - 1] if probe else None
             time = take_probe(session, log, results[0], probe, probed, is_of_leader=is_of_leader)
         if was_exact and not database.capabilities.has_exact_json_reals:
@@ -265,7 +265,7 @@ class FetchedPredicates:
 
     # Validation
 
-    def refetch(self, steps: Sequence[PredicateStep]) -> tuple[list[Group], list[Item]]:
+    def refetch(self, steps: Sequence[PredicateStep]) -> tuple[list[PredicateBatch], list[Item]]:
         """Return the statements that fetch covers again, after their groups. `find_changes` takes the results."""
         predicates = [*dict.fromkeys([step.predicate for step in steps])]
         return fetch_items(
@@ -273,10 +273,13 @@ class FetchedPredicates:
         )
 
     def find_changes(
-        self, steps: Sequence[PredicateStep], groups: Sequence[Group], results: Sequence[Result]
+        self,
+        steps: Sequence[PredicateStep],
+        batches: Sequence[PredicateBatch],
+        results: Sequence[Result],
     ) -> Flow[dict[PredicateStep, NewRows]]:
         """Return the covers that have other rows now. Other tasks get their turns meanwhile."""
-        found = yield from unpack_predicates(groups, results)
+        found = yield from unpack_predicates(batches, results)
         changes, work = dict[PredicateStep, NewRows](), 0
         for step in steps:
             rows, layout = found[step.predicate], self._layouts[step.predicate.table]

@@ -171,8 +171,8 @@ class Workspace:
     def accept(self, step: Step, attempt: Attempt | None = None) -> None:
         """Take the step that has just run as the last one of the log, and have the commit validate its result."""
         if attempt is not None:
-            told = attempt.told  # the program gets the rows, and they may be large
-            step.told = Digest.of(told, step.is_ordered) if attempt.rows else told
+            observed = attempt.told  # the program gets the rows, and they may be large
+            step.observed = Digest.of(observed, step.is_ordered) if attempt.rows else observed
             self._dependencies.record_result(step, attempt)
         # Else another task has used the transaction meanwhile, and `_catch_up` puts that in order.
         extra = self._extra
@@ -264,7 +264,7 @@ class Workspace:
             except NeedsServer:
                 assert isinstance(step, Step)
                 assert step.binding is not None
-                if step.is_local and step.told is not None:
+                if step.is_local and step.observed is not None:
                     raise step.conflict() from None  # it could run before others changed its rows
                 step.binding.refused_at = self.predicates.scale
 
@@ -318,7 +318,7 @@ class Workspace:
     def _apply_statement(self, sandbox: TransactionSandbox, step: Step) -> bool:
         """Return whether that was all of it."""
         binding = step.binding
-        if binding is not None and step.is_local and step.told is not None:
+        if binding is not None and step.is_local and step.observed is not None:
             attempt = self._attempt(sandbox, binding, binding.rows)
             if attempt.error is not None and isinstance(step, Write):
                 raise step.failure(str(attempt.error))
@@ -362,7 +362,7 @@ class Workspace:
                 attempt := sandbox.run(binding.plan, rows, binding.reserved, binding.readings)
             ).missing:
                 missing = [*dict.fromkeys(map(predicates.widened, attempt.missing))]
-                unknown = [*filterfalse(predicates.is_at_hand, missing)]
+                unknown = [*filterfalse(predicates.is_available, missing)]
                 missing.reverse()
                 self._loading = binding, missing
                 if unknown:
