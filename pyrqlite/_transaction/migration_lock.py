@@ -1,7 +1,8 @@
-"""Tell when a migration has to make other writers wait.
+"""Decide when a migration has to make other writers wait.
 
-SQLite locks the database for a migration, and tools do not run one again after a conflict. A rebuild alone needs
-no lock (`_transaction/log/deferred_copies.py`). One that also reads or fills its table would conflict with each insert of others.
+SQLite locks the database for a migration, and tools do not run one again after a conflict. Rebuilding a table needs
+no lock by itself (see `log/deferred_copies.py`). But a migration that also reads or fills that table would conflict
+with each insert of another client, so it takes the database lock.
 """
 
 from __future__ import annotations

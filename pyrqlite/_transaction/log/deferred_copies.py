@@ -1,7 +1,9 @@
-"""The writes of a migration that only its commit runs.
+"""The bulk copies of a migration, which only its commit runs.
 
-Nobody has seen the result of such a copy. While no other statement looks at the copied rows, dry runs can leave it
-out, and the transaction does not depend on what it reads. So other clients may go on writing to the old table.
+To rebuild a table, a migration copies all rows with INSERT ... SELECT. The program has not seen the copied rows.
+While no other statement looks at them, dry runs leave the copy out, and the transaction does not depend on what it
+reads. Otherwise each later dry run would copy the table again, and each write of another client to the old table
+would be a conflict.
 """
 
 from __future__ import annotations
@@ -32,7 +34,7 @@ class DeferredCopies:
         self._tables |= write.rw_sets.written - {SEQUENCES}
 
     def follow(self, plan: Plan) -> None:
-        """Take the next statement. If it may see the copied rows, dry runs copy them from now on."""
+        """Inspect the next statement. If it may see the copied rows, stop deferring."""
         match plan.statement.tree:
             case tree.AlterTable(old, "RENAME TO", new=tree.Name() as new):
                 if old.folded in self._tables:
@@ -41,7 +43,7 @@ class DeferredCopies:
                 self.end()
 
     def end(self) -> None:
-        """Let dry runs have all writes so far."""
+        """Include all writes so far in later dry runs."""
         for write in self._writes:
             write.is_deferred = False
         self._writes, self._tables = [], set()

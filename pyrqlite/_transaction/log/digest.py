@@ -1,4 +1,8 @@
-"""Digests: checksums that stand for results of any size."""
+"""Digests: checksums that stand for results of any size.
+
+Validation compares a result with the one that the program has observed. Keeping all rows for that would make a
+transaction's memory grow with everything it reads.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +17,7 @@ from pyrqlite._sql.schema import INTERNAL_PREFIX
 
 # Like repr, marshal tells 1 from 1.0, but it is much faster. Later formats depend on the identity of objects.
 _MARSHAL_FORMAT = 2
-# So many bytes are their own checksum. A hash is made longer, so that they cannot be taken for one.
+# Data of up to this size is its own digest. Hashes are padded to a greater length, so the two never collide.
 _KEPT_BYTES = 63
 
 # The rows of a result; or its counts, or its error, in the form of rows.

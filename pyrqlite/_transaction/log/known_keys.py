@@ -1,4 +1,8 @@
-"""What a transaction knows about the keys of its tables."""
+"""What a transaction knows about the integer primary keys of its tables.
+
+The driver chooses the key of a new row before the commit, so that `lastrowid` needs no dry run. The server has not
+seen the transaction's earlier writes. Without this record, a new key could repeat or precede one of theirs.
+"""
 
 from __future__ import annotations
 
@@ -22,17 +26,17 @@ class OwnKeys:
     def __init__(self) -> None:
         # The largest key that the writes have given.
         self.largest: dict[str, int] = {}
-        # The last reserved key that it has taken. It was larger than all committed ones.
+        # The last reserved key that the transaction has taken. It was larger than all committed ones.
         self.taken: dict[str, int] = {}
         # Under the database lock: the key before SQLite's next one, as long as that is known.
         self.last: dict[str, int] = {}
-        # Those of them with AUTOINCREMENT: rows that are deleted or skipped keep their keys.
+        # The tables in `last` with AUTOINCREMENT: the keys of deleted or skipped rows are not used again.
         self.sequences: set[str] = set()
         # The program has seen sqlite_sequence, which a reservation would change.
         self.has_read_sequences = False
         # The tables in which a write has let the server find the key after all reserved ones.
         self.after_reserved: set[str] = set()
-        # When the keys of each table were first looked at, by the clock of the version table.
+        # When the driver first chose a key for each table, by the clock of the version table.
         self._times: dict[str, int] = {}
         self._unknown: set[str] = set()
         self._ever_unknown: set[str] = set()  # also by undone writes
@@ -42,11 +46,11 @@ class OwnKeys:
         return self._unknown.isdisjoint((table, EVERYTHING))
 
     def were_known(self, table: str) -> bool:
-        """Return whether that also holds for the writes that were undone."""
+        """Return whether no write, not even an undone one, may have given the table an unknown key."""
         return self._ever_unknown.isdisjoint((table, EVERYTHING))
 
     def first_read_time(self, table: str, now: int) -> int:
-        """Return when the keys of a table were first looked at. At the first call that is `now`."""
+        """Return when the driver first chose a key for a table. The first call records `now`."""
         return self._times.setdefault(table, now)
 
     def add_after_reserved(self, table: str) -> None:
@@ -54,7 +58,7 @@ class OwnKeys:
         self.after_reserved.add(table)
 
     def add(self, changes: KeyChanges, write_set: frozenset[Region]) -> None:
-        """Record a write."""
+        """Record the keys of a write, and forget SQLite's next key where the write may have changed it."""
         self._unknown |= changes.unknown
         self._ever_unknown |= changes.unknown
         if (table := changes.table) is not None:
@@ -79,11 +83,11 @@ class OwnKeys:
         self.last = {}
 
     def given(self) -> GivenKeys:
-        """Return what follows from the writes so far, for a savepoint."""
+        """Return a copy of the state that `rollback_to` restores, for a savepoint."""
         return GivenKeys({**self.largest}, frozenset(self._unknown))
 
     def rollback_to(self, given: GivenKeys) -> None:
-        """Forget what follows from later writes, since they are undone."""
+        """Restore the state of a savepoint, and forget SQLite's next keys."""
         self.largest, self.last, self._unknown = {**given.largest}, {}, {*given.unknown}
 
 

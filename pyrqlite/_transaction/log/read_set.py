@@ -1,4 +1,26 @@
-"""The read set of a transaction: the regions of all its steps, and the one time at which these hold."""
+"""The read set of a transaction: the regions that its steps depend on, and the time at which all of them hold.
+
+A region names some rows, such as a bucket of keys or a whole table. Each write through the driver advances the
+clock of the version table, and stores that time as the version of the regions it changes. A step *holds* at a time
+if it would give the same result then. It is *in doubt* if one of its regions has a version newer than the step: it
+may or may not hold.
+
+rule                                                      without it
+
+Every step that is not in doubt holds at `time`.          The commit asserts versions against `time`, and would miss
+                                                          a change before it.
+
+A probe advances `time` only if no region was added       A region that another task has added would count as
+while it was under way.                                   checked.
+
+A doubt ends only when its step has run again.            The change would be forgotten, since later probes ask only
+                                                          for newer ones.
+
+A clock that has gone back puts all steps in doubt.       A restore from a backup would go unnoticed.
+
+A large set is only ever replaced by coarser regions.     Requests would grow without bound, or a conflict would be
+                                                          missed.
+"""
 
 from __future__ import annotations
 
@@ -27,14 +49,14 @@ _MOST_ASSERTED = 5_000
 
 
 class Reliance(enum.IntEnum):
-    """What rests on the regions of a step, and so when a doubt about it has to be settled."""
+    """How much depends on the regions of a step, and so by when a doubt about it has to be settled."""
 
-    # Nothing yet: they are those of fetched rows. Before a result shows these.
+    # Rows were fetched, but no result depends on them yet. Settle before a result shows them.
     WATCHED = 0
     # The success of an INSERT: a key is free, or a parent exists. The commit would fail by itself. But until
     # then the program would see its new user with the orders of another one of that name.
     ASSUMED = 1
-    # A result. Before the commit, which asserts them.
+    # A result that the program has seen. Settle before the commit, which asserts these regions.
     SHOWN = 2
 
 
@@ -51,17 +73,17 @@ class VersionProbe:
 
 
 class ReadSet:
-    """All steps that are not in doubt hold at `time`.
+    """The regions of all steps, and the steps in doubt.
 
-    A request takes a `probe()` into its snapshot, and gives the result to `advance`. That puts the steps of newer
-    regions in doubt, and moves the time. To run a step again `settle`s its doubt.
+    A request includes `probe()` in its snapshot, and passes the result to `advance`. That puts the steps of newer
+    regions in doubt, and moves `time` forward. After running a step again, call `settle`.
     """
 
     def __init__(self) -> None:
         self.time: int | None = None
         # The time of the latest result. If it is later than `time`, the results may show a state that never was.
         self.latest = 0
-        # When the first result was shown, by `_clock.now`.
+        # When the first result was shown, by `_monotonic.now`.
         self.began: float | None = None
         self._regions: set[Region] = set()
         # The steps of each region. Few transactions need that, so it is made when one does.
@@ -118,7 +140,7 @@ class ReadSet:
         return region in self._shown
 
     def steps(self, reliance: Reliance) -> list[Step]:
-        """Return the steps on which at least so much rests."""
+        """Return the steps with at least this reliance."""
         return [
             step for step, each in self._index().get(EVERYTHING, {}).items() if each >= reliance
         ]
@@ -156,13 +178,16 @@ class ReadSet:
         return [region for region in regions if step not in readers.get(region, ())]
 
     def merge(self, step: Step) -> None:
-        """Let one step have the regions of all, which are then not kept."""
+        """Replace all steps by this one, which inherits their regions and any doubt."""
         step.time, alone = self.time or 0, {step: SHOWN}
         self.doubts = ({}, {}, {step: None}) if self.doubts else ()
         self._indexed = {region: {**alone} for region in self._index()}
 
     def asserted(self, *, is_exact: bool = False) -> dict[Region, int]:
-        """Return the regions that the commit asserts, each with the time of which it must not be newer."""
+        """Return the regions that the commit asserts, each with the latest version allowed.
+
+        Very many regions are replaced by coarser ones, unless `is_exact`.
+        """
         regions = self._shown
         if len(regions) > MOST_BUCKETS and not is_exact:
             regions = short_read_set(self._with_whole_tables(regions))
@@ -171,7 +196,7 @@ class ReadSet:
         return dict.fromkeys(regions, self.time or 0)
 
     def _with_whole_tables(self, regions: set[Region]) -> set[Region]:
-        """Return the regions with a whole table in place of the many that its covers have."""
+        """Replace the regions of a table's predicates by the whole table, where they are too many."""
         of_tables: dict[str, set[Region]] = {}
         for step in self.steps(Reliance.SHOWN):
             if type(step) is PredicateStep:
@@ -184,11 +209,11 @@ class ReadSet:
     # Doubts
 
     def doubted(self, reliance: Reliance) -> list[Step]:
-        """Return the steps in doubt on which at least so much rests. One may be there twice."""
+        """Return the steps in doubt with at least this reliance. A step may occur more than once."""
         return [step for each in self.doubts[reliance:] for step in each]
 
     def has_doubts(self, reliance: Reliance) -> bool:
-        """Return whether there are `doubted` steps."""
+        """Return whether any step with at least this reliance is in doubt."""
         return any(self.doubts[reliance:])
 
     def is_doubted(self, step: Step) -> bool:

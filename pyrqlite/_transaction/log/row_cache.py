@@ -1,4 +1,11 @@
-"""Rows that plain reads have brought. With them "get, change, commit" needs no fetch."""
+"""A cache of the rows that a transaction has already read.
+
+A write runs in the sandbox, which first needs the rows that it touches. An ORM has usually just selected them, so
+keeping that result saves a round trip.
+
+An entry is valid only while its read holds at the time when it was made. The cache is bounded, because a connection
+that only reads may never commit. A miss costs a prefetch, never a wrong result.
+"""
 
 from __future__ import annotations
 
@@ -16,19 +23,19 @@ _MOST_ROWS, _MOST_BYTES = 2000, 4 << 20
 
 @dataclass(slots=True)
 class CachedRows:
-    """The rows of a cover. They hold as long as the read that has brought them holds with its first time."""
+    """The rows that match a predicate. They are valid while `read` is not in doubt and still has this `time`."""
 
     rows: Sequence[Row]
     read: Step
     time: int
 
 
-# A seed, the values of its query, the rows that it has found, and their bytes.
+# How to use a query's rows, its parameters, the rows, and their size in bytes.
 _UnindexedRead = tuple[CachedRead, Row, CachedRows, int]
 
 
 class RowCache:
-    """The latest reads of a transaction. They are not looked at before a write misses a cover."""
+    """The latest reads of a transaction. They are indexed by predicate only when the sandbox first misses rows."""
 
     def __init__(self) -> None:
         self._reads: deque[_UnindexedRead] = deque()
@@ -41,7 +48,7 @@ class RowCache:
     def add(
         self, cached_read: CachedRead, values: Row, rows: Sequence[Row], read: Step, size: int
     ) -> None:
-        """Keep the rows of a query, which have about so many bytes."""
+        """Keep the rows of a query, and evict the oldest. `size` is their approximate size in bytes."""
         if size > _MOST_BYTES:
             return
         found = CachedRows(rows[:_MOST_ROWS], read, read.time)
@@ -56,7 +63,7 @@ class RowCache:
             self._bytes -= size
 
     def get(self, predicate: Predicate) -> CachedRows | None:
-        """Return the rows of a cover, if a read has brought them."""
+        """Return the rows that match a predicate; None if no cached read has them."""
         while self._reads:
             self._index(*self._reads.popleft())
         self._known_bytes += self._bytes
@@ -64,7 +71,10 @@ class RowCache:
         return self._known.get(predicate)
 
     def with_siblings(self, predicates: Sequence[Predicate]) -> Sequence[Predicate]:
-        """Add, once, the rows that were read with these. A program that changes one often changes all."""
+        """Return these predicates plus, once, those of the rows that the same queries have returned.
+
+        A program that changes one row of a result often changes all, so one request fetches them together.
+        """
         if not self._siblings:
             return predicates
         found = [*predicates]

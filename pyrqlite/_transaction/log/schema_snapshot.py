@@ -1,4 +1,9 @@
-"""The one schema of a transaction. If another client changes a definition that it uses, that is a conflict."""
+"""Track the definitions that a transaction uses. If another client changes one, that is a conflict.
+
+Statements are planned with a cached schema: their regions, their keys and the sandbox all follow from it. A new
+trigger or index would make those plans wrong. Definitions are compared by name, so that DDL on other tables does
+not fail the transaction.
+"""
 
 from __future__ import annotations
 
@@ -29,20 +34,20 @@ class UsedSchema:
         self.versions: set[int] = set()
 
     def use(self, names: Set[str], base: Schema | None) -> None:
-        """Add the names that a statement rests on. It was planned when this was the `base`."""
+        """Add the names that a statement uses. `base` is the schema that was current when it was planned."""
         self.names |= names
         if base is not self.latest:
             self._compare(names, base)
 
     def use_confirmed(self, plan: Plan, base: Schema | None, cache: SchemaCache) -> bool:
-        """Do the same for a plan if the server has confirmed the `base`, and return whether it has."""
+        """Add the names that a plan uses and return True, if `base` is confirmed and still current."""
         if not (self.is_confirmed and base is self.latest is cache.schema and cache.expires_at):
             return False
         self.names |= plan.asserted_names
         return True
 
     def follow_cache(self, cache: SchemaCache) -> bool:
-        """Go on with the cached schema and return True, unless that is old. The transaction has no DDL."""
+        """Adopt the cached schema and return True, unless it is stale. The transaction must have no DDL."""
         schema = cache.schema
         if schema is None or not cache.is_fresh():
             return False
@@ -51,7 +56,7 @@ class UsedSchema:
         return True
 
     def follow(self, schema: Schema, time: int, *, has_own_ddl: bool) -> None:
-        """Go on with the schema that was loaded at this time."""
+        """Adopt a schema that was loaded at this time, and record whether a used definition has changed."""
         self.time = time
         if schema is not self.latest:
             self.latest = schema

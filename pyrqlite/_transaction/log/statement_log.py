@@ -1,4 +1,39 @@
-"""The log of a transaction: its steps in order, and the read set and write set that follow from them."""
+"""The log of a transaction: its steps in order, and the read set and write set that follow from them.
+
+rqlite keeps no transaction open between requests. So the client records each statement as a `Step`, and sends the
+writes at the commit. The transaction is serializable if its steps, run in order at that moment, give the results
+that the program has observed.
+
+Who owns what: the `Transaction` owns one `Log`, and replaces it only to restart its first statement. The log owns
+the steps, the writes, the savepoints and the write set; only its own methods assign its fields. Its parts
+(`read_set`, `schema`, `keys`, `row_cache`, `deferred`) are updated directly by the code that runs and validates
+statements. The workspace's sandbox is derived from the log, and can be rebuilt at any time. The log sends nothing.
+
+rule                                                      without it
+
+At SERIALIZABLE, each result that shows data is a step;   The program could act on a value, or on a missing row,
+so is a statement's error.                                that the commit never checks.
+
+Once there is a workspace, `steps` only grows. ROLLBACK   The workspace, which remembers its position as an index,
+TO marks steps, and appends itself.                       would skip or repeat statements.
+
+`writes` holds exactly the successful writes that were    The commit would apply a write that has failed or was
+not undone, in order.                                     rolled back.
+
+The write set includes every region that `writes` may     A later query would go to a node and miss the
+change.                                                   transaction's own write. Other clients would miss the
+                                                          conflict.
+
+At SERIALIZABLE, ROLLBACK TO shrinks the write set, but   What the program has learned inside the savepoint, such as
+never the read set.                                       that a key was free, would go unchecked.
+
+A result from a dry run also depends on what the earlier  After `UPDATE t SET n = (SELECT ...)`, a query of `t`
+writes have read.                                         could show a value whose source has changed.
+
+Steps are merged into their regions only while there has  Dry runs and the sandbox would lack steps. With no merging
+been no write and no workspace.                           at all, a reader that never commits would grow without
+                                                          bound.
+"""
 
 from __future__ import annotations
 
@@ -39,7 +74,7 @@ _SERIALIZABLE = Isolation.SERIALIZABLE
 
 
 class _Savepoint(NamedTuple):
-    """A savepoint, with what ROLLBACK TO returns to. The numbers are lengths."""
+    """A savepoint, with the state that ROLLBACK TO restores. The integers are lengths of the log's collections."""
 
     name: str  # folded
     steps: int
@@ -52,7 +87,7 @@ class _Savepoint(NamedTuple):
 
 
 class ReplicaReads(Protocol):
-    """What a replica has answered in one transaction. A read that returns None goes to a node."""
+    """The reads of one transaction from a local replica. A method that returns None leaves the read to a node."""
 
     def read(
         self,
@@ -74,18 +109,14 @@ class ReplicaReads(Protocol):
 
 
 class Log:
-    """What a transaction has done. It sends nothing, and only its own methods change it.
-
-    The transaction is serializable if its `steps`, run in order at the moment of the commit, give what the program
-    was told. The other fields let the commit show that without running them.
-    """
+    """The steps of one transaction, and summaries that let the commit validate them without running them again."""
 
     def __init__(self, isolation: Isolation, replica_reads: ReplicaReads | None = None) -> None:
         self.isolation, self.is_serializable = isolation, isolation is _SERIALIZABLE
         # There is something to apply or to validate.
         self.has_used_data = False
-        # The statements of the program, also those that failed or were undone. It only grows, so the sandbox can
-        # follow it. At READ COMMITTED, plain reads promise nothing, and are left out.
+        # The statements of the program, also those that failed or were undone. At READ COMMITTED, plain reads
+        # promise nothing, and are left out.
         self.steps: list[Step | SavepointStep] = []
         # What the commit applies: the writes among the steps that were not undone.
         self.writes: list[Write] = []
@@ -96,21 +127,22 @@ class Log:
         # The last of `writes` that is DDL, and whether there is one.
         self.last_ddl: Write | None = None
         self.changes_schema = False
-        # All steps were ordinary, also those that do not count any more.
+        # Every step so far had a complete read set, void ones included. If so, `needs_replay` need not scan them.
         self.has_complete_read_set = True
-        # A node or a file that may lack a write has answered a read.
+        # A follower or a replica, which may lag behind the leader, has answered a read.
         self.has_read_follower = False
         self.replica_reads = replica_reads
         # One of `writes` is neither DDL nor a write of rows.
         self.has_pragma = False
-        # They hold for all writes. With foreign keys off, `checks_keys` has the commit check those.
+        # The PRAGMAs apply to all writes. `checks_keys` makes the commit run a foreign key check, for a transaction
+        # that has turned enforcement off.
         self.pragmas, self.checks_keys = NO_PRAGMAS, False
         self.row_cache = RowCache()
         self.deferred = DeferredCopies()
         self.keys = OwnKeys()
         # The columns into which triggers have stored values that the commit replaces.
         self.provisional: frozenset[ColumnName] = frozenset()
-        # It stands for the reads that are not kept any more.
+        # The placeholder for the reads that were merged into their regions. It cannot run again.
         self.compacted: Step | None = None
         # What `writes` change. The regions keep their order, so that a savepoint is a length.
         self._write_set: dict[Region, None] = {}
@@ -120,9 +152,9 @@ class Log:
         self._tables_of_writes: set[str] = set()
         # The tables into which each run of the writes may store other values.
         self._volatile_tables: set[str] = set()
-        # So many of `writes` have been part of a dry run.
+        # The length of the prefix of `writes` that has been part of a dry run.
         self._followed_writes = 0
-        # The only step that may still have its rows.
+        # The latest result of more than one small row. Earlier ones have been replaced by their digests.
         self._unsealed: Step | None = None
         self._has_results = self._keeps_all = False
 
@@ -133,7 +165,7 @@ class Log:
 
     @property
     def has_only_reads(self) -> bool:
-        """Whether it has never had a write or a sandbox, and has no savepoint."""
+        """Whether the transaction has never had a write or a workspace, and has no savepoint."""
         return not (self.writes or self._tables_of_writes or self._keeps_all or self.savepoints)
 
     def without_statements(self, replica_reads: ReplicaReads | None) -> Log:
@@ -158,13 +190,13 @@ class Log:
         self.has_read_follower = True
 
     def keep_all(self) -> None:
-        """Never drop a step: the sandbox follows them."""
+        """Stop merging steps: from now on a workspace holds an index into them."""
         self._keeps_all = True
 
     # Steps
 
     def add_read(self, step: Step, keys: Sequence[Row] = (), *, is_partial: bool = False) -> None:
-        """Append a read that the server has answered. See `add_result`."""
+        """Append a read that the server has answered. `add_result` describes the arguments."""
         if self.changes_schema or not step.has_complete_read_set:
             step.has_complete_read_set, self.has_complete_read_set = False, False
         self.steps.append(step)
@@ -173,7 +205,7 @@ class Log:
             self._compact()
 
     def mark_deferred_read(self) -> None:
-        """Record that a replica has shown rows, and will add their step later."""
+        """Record that a replica has answered a query whose step `ReplicaReads.flush` will add later."""
         self._has_results = self.has_used_data = self.has_read_follower = True
 
     def merge_reads(self, regions: frozenset[Region], times: Iterable[int]) -> None:
@@ -183,7 +215,10 @@ class Log:
         self._merge()
 
     def add_error(self, step: Step, error: DatabaseError) -> None:
-        """Append a statement that has failed on the server. The cause is the schema, or any row."""
+        """Append a statement that has failed on the server, unless the error is the node's own.
+
+        An error does not say which row has caused it, so the step depends on its whole tables.
+        """
         if error.sqlite_errorname in NODE_ERRORS:
             return
         step.is_error = True
@@ -224,19 +259,19 @@ class Log:
             self._write_set[Region.unspecified_rows(rw_sets.inserted)] = None
 
     def forget_reads(self, start: int) -> None:
-        """Let nothing rest on the steps from this place on. The program has not been told of them."""
+        """Make the reads from index `start` on void. The program must not have seen their results."""
         for step in self.steps[start:]:
             assert type(step) is Step
             step.is_void = True
 
     def assume(self, step: Step, regions: Collection[Region]) -> None:
-        """Record that a write succeeds at the time of this step, and as long as these regions do not change."""
+        """Record that a write succeeds at `step.time`, and for as long as these regions do not change."""
         self.read_set.add(step, regions, ASSUMED)
 
     def cache_read(
         self, cached_read: CachedRead, values: Row, rows: Sequence[Row], read: Step, size: int
     ) -> None:
-        """Keep the rows of a plain read for the workspace. They have about so many bytes."""
+        """Keep the rows of a query for the workspace. `size` is their approximate size in bytes."""
         self.row_cache.add(cached_read, values, rows, read, size)
 
     def clear_row_cache(self) -> None:
@@ -244,7 +279,7 @@ class Log:
         self.row_cache = RowCache()
 
     def defer(self, write: Write) -> None:
-        """Leave the next write out of dry runs."""
+        """Leave a write out of dry runs. Call this before `add_write`."""
         self.deferred.add(write)
 
     def add_provisional(self, plan: Plan) -> None:
@@ -268,12 +303,12 @@ class Log:
 
     @property
     def statements(self) -> list[Step]:
-        """The steps that use data before the commit."""
+        """The steps that have used data so far: all but savepoints, void steps and deferred copies."""
         steps = (step for step in self.steps if isinstance(step, Step) and not step.is_void)
         return [step for step in steps if not (isinstance(step, Write) and step.is_deferred)]
 
     def in_order(self, wanted: Container[Step]) -> Iterator[Step | SavepointStep]:
-        """Yield what a dry run needs to run these steps again: they, the writes, and the savepoints."""
+        """Yield the `wanted` steps, all writes and the savepoints, in order, for a dry run."""
         for step in self.steps:
             if isinstance(step, SavepointStep):
                 yield step
@@ -326,11 +361,11 @@ class Log:
         is_wide: bool = False,
         is_partial: bool = False,
     ) -> None:
-        """Have the commit validate what the server has told about a step.
+        """Add the regions of a result from the server to the read set, so that the commit validates it.
 
-        `keys` are the rows of the query `step.rw_sets.keys`. If it `is_wide`, it may depend on any row of its
-        tables, as errors do. If it `is_partial`, only the rows that the transaction has written must stay as they
-        were, as at READ COMMITTED.
+        `keys` are the rows of the query `step.rw_sets.keys`, which finds the keys that the statement has met. With
+        `is_wide`, the result may depend on any row of its tables, as an error does. With `is_partial` (READ
+        COMMITTED), only what the transaction's earlier writes have read must stay unchanged.
         """
         self._keep_rows(step)
         rw_sets, before = step.rw_sets, _NO_REGIONS
@@ -342,7 +377,7 @@ class Log:
                     *(each.rw_sets.read_set for each in self.writes if not each.is_deferred)
                 )
             is_partial &= not rw_sets.wide <= before
-            is_wide |= self.changes_schema  # others do not note new indexes or columns
+            is_wide |= self.changes_schema  # other writers know no new index or column
         step.skips_writes = bool(self.writes) and not step.follows_writes
         if is_partial:
             regions, step.is_repeatable = before, False
@@ -360,7 +395,10 @@ class Log:
         self.read_set.add(step, regions, SHOWN)
 
     def _keep_rows(self, step: Step) -> None:
-        """A digest takes as long as the read, and is seldom compared. So small rows and the latest wait for it."""
+        """Bound the memory of results: keep single small rows and the latest result, and digest the others.
+
+        A digest takes as long as the read and is seldom compared, so it is computed as late as possible.
+        """
         if type(step.observed) is list and len(step.observed) <= 1 and 0 < step.size <= _SMALL_ROW:
             return
         if self._unsealed is not None:
@@ -372,7 +410,10 @@ class Log:
             step.seal()
 
     def _sequences_in(self, regions: frozenset[Region], rw_sets: ReadWriteSets) -> Iterator[Region]:
-        """A dry run that depends on a whole table of its writes may show the keys that SQLite has made for it."""
+        """Yield the key sequences that a result from a dry run depends on.
+
+        If it reads a whole table that the transaction writes, it may show keys that SQLite has generated.
+        """
         if (schema := self.schema.base) is None:
             return
         for name in self._tables_of_writes | rw_sets.written:
@@ -382,7 +423,11 @@ class Log:
                 yield Region.sequence(name)
 
     def add_keys(self, step: Step, keys: Sequence[Row]) -> None:
-        """Add the rows that a read has met when it ran again. Raises SerializationError if they are own ones."""
+        """Add to the read set the keys that a read has met when it ran again.
+
+        Raise SerializationError if the read ran without the transaction's writes, and now meets rows that they
+        change.
+        """
         new = self.read_set.lacking(step, step.rw_sets.with_keys(keys))
         if step.skips_writes and not (
             self._write_set.keys().isdisjoint(new) and self._undone_set.isdisjoint(new)
@@ -392,7 +437,7 @@ class Log:
             self.read_set.add(step, new, SHOWN)
 
     def asserted(self) -> dict[Region, int]:
-        """Return what must not be newer at the commit: the schema and the regions, each with its time."""
+        """Return the regions that the commit asserts, the schema included, each with the latest version allowed."""
         # Reads that are not kept could not be compared after a needless refusal.
         regions = self.read_set.asserted(is_exact=self.compacted is not None)
         if self.schema.latest is None:
@@ -429,7 +474,7 @@ class Log:
         self._compact()
 
     def rollback_to(self, name: str) -> list[Step]:
-        """Undo the steps after a savepoint, which stays, and return them. It looks at no earlier one."""
+        """Undo the steps after a savepoint, which stays, and return them. The cost depends only on their number."""
         depth = self._depth_of(name)
         del self.savepoints[depth + 1 :]
         savepoint = self.savepoints[depth]

@@ -1,4 +1,37 @@
-"""Steps: the statements that a transaction has run. Each has what the program was told, and how to run it again."""
+"""Steps: the statements that a transaction has run, each with its observed result and a way to run it again.
+
+A newer version of a region only says that a result *may* have changed. To decide, validation runs the step again
+and compares. Without steps, every write to a nearby row would be a conflict.
+
+- `Step`: a query, or a statement that has failed.
+- `Write`: a successful write, which the commit applies.
+- `PredicateStep`: rows fetched for the sandbox. It is in the read set, but not in `Log.steps`.
+- `SavepointStep`: SAVEPOINT, RELEASE or ROLLBACK TO.
+
+Who owns what: the code in `statements/` creates a step and fills in its result. Afterwards the log marks it as
+undone or void, and the read set advances `time` and `seen_at`. The workspace sets `observed` for a local step (one
+that the sandbox has answered), and owns the rows of a `PredicateStep`.
+
+rule                                                      without it
+
+`observed` is the result that the program got. Later it   Validation would compare with a result that the program
+is only replaced by its digest.                           has never seen.
+
+A step runs again where it first ran: in the sandbox if   It would miss the transaction's own writes, and report a
+`is_local`, else in a dry run if `follows_writes`.        false conflict.
+
+A step that is not `is_repeatable` is compared only if    A query with a clock or a random value would always
+one of its regions is newer.                              conflict.
+
+Steps compare and hash by identity.                       Two runs of one statement would be a single entry of the
+                                                          read set.
+
+A write that fails after the program saw it succeed is a  The program would get an IntegrityError at the commit, and
+SerializationError.                                       would not retry.
+
+An error of the node, such as a full disk, is never a     The program would retry in vain, and never see the cause.
+conflict.
+"""
 
 from __future__ import annotations
 
@@ -34,7 +67,7 @@ END_UNDONE = ("ROLLBACK TO _pyrqlite_undone", "RELEASE _pyrqlite_undone")
 
 
 def repeated_rows(width: int, results: Sequence[Result]) -> ResultRows:
-    """Return the rows in the last of these results, which is that of a `ReadPlan.repetition`."""
+    """Unpack the rows of a query that ran again as its `ReadPlan.repetition`, which is the last of `results`."""
     return unpack_spooled(results[-1].check().values[0], [("", "")] * width, "surrogateescape")
 
 
@@ -45,7 +78,7 @@ class Binding:
     plan: SandboxPlan
     rows: Sequence[Row]
     reserved: range = range(0)  # the keys that the driver has put among the values
-    # The scale of the limits for fetches at which the sandbox could not run it. It tries again when they grow.
+    # The scale of the fetch limits at which the sandbox could not run it; 0 if it could. A larger scale retries.
     refused_at: int = 0
     # The results of calls that read the clock, by function and arguments. Each run gets the same ones.
     readings: dict[tuple[Value, ...], Value] = field(default_factory=dict)
@@ -60,10 +93,10 @@ class Step:
     # The program's SQL, for error messages.
     statement: str
     rw_sets: ReadWriteSets
-    # The statements that run it on the server, and the function that finds `told` in their results.
+    # The statements that run it on the server, and the function that turns their results into rows to compare.
     items: Sequence[Item] = ()
     read: Callable[[Sequence[Result]], ResultRows] | None = None
-    # What the program was told; None if there is nothing to compare. `seal` replaces rows by their digest.
+    # The result that the program got; None if there is nothing to compare. `seal` replaces rows by their digest.
     observed: ResultRows | Digest | None = None
     # When the server last gave this result, by the clock of the version table.
     time: int = 0
@@ -77,20 +110,20 @@ class Step:
     is_ordered: bool = False
     # About how many bytes its result has.
     size: int = 0
-    # Another result proves a conflict. If not, as with a clock in it, it runs again only when a region is newer.
+    # The same data gives the same result. If not, as with a clock, it runs again only when a region is newer.
     is_repeatable: bool = True
-    # Its regions can be relied on. Else the commit replays the transaction.
+    # Its regions include all that its result depends on. Otherwise the commit replays the transaction.
     has_complete_read_set: bool = True
     is_error: bool = False
     # ROLLBACK TO has undone it. The commit does not apply it, but the program may have acted on its result.
     is_undone: bool = False
     # Nothing rests on it, so it never runs again.
     is_void: bool = False
-    # When its result was last compared, by `_clock.now`.
+    # When its result was last compared, by `_monotonic.now`.
     seen_at: float = 0.0
 
     def seal(self) -> Digest:
-        """Give up the rows, and return their digest."""
+        """Replace the observed rows by their digest, to free memory, and return it."""
         assert self.observed is not None
         if not isinstance(self.observed, Digest):
             lists_schema = "sqlite_master" in self.rw_sets.tables
@@ -100,7 +133,7 @@ class Step:
         return self.observed
 
     def compare(self, results: Sequence[Result]) -> None:
-        """Raise SerializationError unless the results of `items` are what the program was told."""
+        """Raise SerializationError unless these results of `items` equal the observed result."""
         if self.read is None:
             return
         try:
@@ -125,7 +158,7 @@ class Step:
 
 @dataclass(slots=True, eq=False)
 class PredicateStep(Step):
-    """The fetch of a cover. It is watched until something of it is shown."""
+    """The rows that were fetched for a predicate. The commit validates them once a result depends on them."""
 
     predicate: Predicate = Predicate("")
     rows: Sequence[Row] = ()  # on the server, without the writes of the transaction
@@ -151,7 +184,7 @@ class Write(Step):
     # The schema that it was planned with, and the one after DDL, if that is known.
     schema: Schema | None = None
     schema_after: Schema | None = None
-    # The count that the program was told; -1 if there is none.
+    # The rowcount that the program got; -1 if there is none.
     rowcount: int = -1
     # The last rowid that SQLite has made for it in the sandbox. On the server it has to make the same.
     local_key: int | None = None
@@ -160,16 +193,16 @@ class Write(Step):
     rowid_step: Step | None = None
     # It may store a clock or a random number that is no constant.
     is_volatile: bool = False
-    # Its target, if such values cannot get there.
+    # Its target table, if clocks and random numbers cannot end up there.
     steady_table: str | None = None
     # Only the commit runs it: see `_transaction/log/deferred_copies.py`.
     is_deferred: bool = False
-    # It is DDL after such a write, so only the commit finds the rows that violate it.
+    # It is DDL after a deferred copy, so only the commit finds the rows that violate it.
     has_missed_rows: bool = False
 
     @property
     def dry_run_items(self) -> Sequence[Item]:
-        """What a dry run has in the places of `items`."""
+        """The statements for a dry run: `items`, or as many no-ops if the write is deferred."""
         return ["SELECT 1"] * len(self.items) if self.is_deferred else self.items
 
     @property
@@ -183,7 +216,7 @@ class Write(Step):
         return EVERYTHING not in self.rw_sets.written
 
     def check(self, results: Sequence[Result], *, is_doubted: bool = False) -> None:
-        """Raise an error if it has failed in a dry run, or has another result than the program was told."""
+        """Raise an error if the write has failed in a dry run, or its result differs from the observed one."""
         for result in results:
             if result.error is not None:
                 raise self.failure(result.error)
@@ -217,7 +250,7 @@ class Write(Step):
 
 
 class SavepointStep(NamedTuple):
-    """A statement about a savepoint. It tells the program nothing, but decides which writes later steps see."""
+    """A savepoint statement. It has no result, but decides which writes later steps see."""
 
     verb: Literal["SAVEPOINT", "RELEASE", "ROLLBACK TO"]
     name: str

@@ -1,4 +1,8 @@
-"""What each answer tells a transaction in passing: the time, the newer regions, and whether the schema is old."""
+"""Update a transaction from the clock, the changed regions and the schema version that come with an answer.
+
+The requests of a transaction ask for these in the same snapshot as their data. Otherwise each statement would need
+a second round trip to learn whether earlier results still hold, and whether the cached schema is stale.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +17,7 @@ from pyrqlite._transport.sans_io import Flow
 
 
 def take_clock(session: Session, log: Log, clock: Result, *, is_of_leader: bool = True) -> int:
-    """Take the result of `versions.CLOCK`, and return its time."""
+    """Record the result of `version_table.CLOCK`, and return its time; 0 if there is no version table."""
     if log.replica_reads is not None:
         log.replica_reads.stop_revalidating()  # the next step rests on a node
     if clock.error is not None:  # there is no version table yet
@@ -23,7 +27,7 @@ def take_clock(session: Session, log: Log, clock: Result, *, is_of_leader: bool 
 
 
 def take_time(session: Session, log: Log, time: int, version: int, *, is_of_leader: bool) -> int:
-    """Take the clock and the version of the schema that a node or a file has shown, and return that time."""
+    """Record the clock and the schema version that a node or a replica has shown, and return `time`."""
     check_version(session, version, is_of_leader=is_of_leader)
     # This is the only trace of DDL by a program without the driver.
     if version not in log.schema.versions and log.schema.add_version(version):
@@ -41,7 +45,7 @@ def take_probe(
     *,
     is_of_leader: bool = True,
 ) -> int:
-    """Do the same, and take the result of a probe from the same snapshot."""
+    """Record the clock and the result of a probe from the same snapshot, and return the time."""
     time = take_clock(session, log, clock, is_of_leader=is_of_leader)
     # A follower that lags knows nothing new. A leader with an earlier clock was restored.
     if probe is not None and probed is not None and (is_of_leader or time >= probe.latest):

@@ -1,4 +1,35 @@
-"""Commit a transaction: apply its writes if nothing that it has read has changed."""
+"""Commit a transaction: apply its writes if nothing that it has read has changed.
+
+One request asserts that no region of the read set has a newer version, and applies the writes. If the assertion
+fails, nothing is applied. That need not be a conflict, since a region holds many rows: `validate` runs the affected
+steps again, and if their results are the same, the request is sent again. A transaction without writes validates
+only if it has doubts, or results from different times.
+
+Who owns what: a `Commit` lives for one commit, and owns only its count of `conflicts`. It borrows the log, the
+workspace and the lock from the `Transaction`, which sets the status and cleans up whatever the outcome.
+`send_write` owns delivery: it applies a request at most once, even if an answer is lost.
+
+rule                                                      without it
+
+The assertion and the writes are one transaction on the   Another client could write between the check and the
+server.                                                   writes.
+
+Doubts about observed results are settled before each     The assertion, which looks only for versions after the
+attempt.                                                  read set's time, would miss a change that is known
+                                                          already.
+
+Reads that are not recent, or came from a follower, run   An update by a program without the driver, which sets no
+again before the first attempt.                           versions, would be lost. A short window remains.
+
+With an incomplete read set, the transaction is replayed  A result could depend on rows that no assertion checks.
+in a dry run, and whole tables are asserted.
+
+Attempts are bounded, and the later ones take the         A transaction that reads a busy table might never end.
+database lock.
+
+A rowcount that differs after the writes were applied is  The program would repeat a transaction that has committed.
+a warning.
+"""
 
 from __future__ import annotations
 
@@ -43,13 +74,13 @@ from pyrqlite.errors import (
     warn,
 )
 
-# Other clients may change the same names all the time, but not what was read.
+# Other clients may keep changing the same regions without changing a result.
 _MOST_ATTEMPTS = 30
 # After more conflicts it is faster if the next transaction takes a lock first.
 _ATTEMPTS_BEFORE_LOCK = 2
 # After more attempts the others have to wait. Else a transaction that reads a whole table might never end.
 _ATTEMPTS_BEFORE_DATABASE_LOCK = 10
-# Other programs do not note what they write. If the first read is older, the reads are repeated.
+# Programs without the driver set no versions. If the first read is older than this, the reads are repeated.
 _MAX_UNCHECKED_SECONDS = 0.02
 
 
@@ -68,7 +99,7 @@ class Commit:
         """
         log = self._log
         if self._workspace is not None and log.has_read_follower:
-            self._workspace.predicates.leave_follower()  # no last look would follow a further fetch
+            self._workspace.predicates.leave_follower()  # a later fetch would not be rechecked
         if not log.writes:
             if log.has_read_follower and log.replica_reads is not None:
                 log.replica_reads.find_one_time(self._session, log)
@@ -90,7 +121,7 @@ class Commit:
         return validate(self._session, self._log, self._workspace, steps, replays=replays)
 
     def _steps_to_recheck(self) -> list[Step]:
-        """Return the steps that may be stale although no version says so, which would be a lost update."""
+        """Return the steps to run again although no version is newer: a change to them would be a lost update."""
         log, read_set = self._log, self._log.read_set
         recently = _monotonic.now() - _MAX_UNCHECKED_SECONDS
         is_old = read_set.began is not None and read_set.began < recently
@@ -172,14 +203,14 @@ class Commit:
         raise error
 
     def _expected_definitions(self) -> Fingerprint | None:
-        """Return what the commit asserts. It also finds out that others have begun to reserve keys."""
+        """Return the definitions that the commit asserts. They also reveal if others now reserve keys."""
         names = frozenset(self._log.schema.names)
         if not self._session.database.has_table(ROW_KEYS):
             names |= {ROW_KEYS}
         return expected_definitions(self._log.schema.latest, names)
 
     def _form(self) -> WriteForm:
-        """Return the statements around the writes. With a lock they go alone: others may be waiting for that."""
+        """Describe the request around the writes. With a lock it joins no group commit: others may be waiting."""
         log, schema = self._log, self._session.database.schema_cache.schema
         joins = not (self._lock.tickets or log.checks_keys) and may_join(schema, log.write_set)
         return WriteForm(
@@ -243,7 +274,7 @@ def _failure_in(writes: Sequence[Write], results: Sequence[Result]) -> DatabaseE
 
 
 def _compare_counts(log: Log, results: Sequence[Result]) -> None:
-    """Warn if the workspace has told another count than the commit had. An error would make programs repeat it."""
+    """Warn if a rowcount from the sandbox differs from the commit's. An error would make programs repeat it."""
     if results[0].rows_affected < 0:
         return  # the answer was lost
     end = 0
@@ -261,7 +292,7 @@ def _compare_counts(log: Log, results: Sequence[Result]) -> None:
 
 
 def needs_replay(log: Log) -> bool:
-    """Return whether the commit has to run the transaction again, since regions may not cover what it has seen."""
+    """Return whether the commit has to run the transaction again, since a step has an incomplete read set."""
     return not (
         log.has_complete_read_set or all(step.has_complete_read_set for step in log.statements)
     )

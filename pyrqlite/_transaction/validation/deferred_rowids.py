@@ -1,7 +1,7 @@
 """The rowids that SQLite makes at the commit: those of upserts, and of tables without an INTEGER PRIMARY KEY.
 
-To tell one earlier takes a dry run, and then any other INSERT into the table is a conflict. So the driver does
-that only if the program asks.
+Finding one earlier takes a dry run, and then any other INSERT into the table is a conflict. So a write gets a
+`PendingRowid`, which is resolved from the results of the commit, unless the program asks for it before.
 """
 
 from __future__ import annotations

@@ -1,4 +1,12 @@
-"""Validate: run the steps that are in doubt again, and compare their results with what the program was told."""
+"""Validate a transaction: run the steps in doubt again, and compare their results with the observed ones.
+
+A step is in doubt if another client has written to one of its regions. A region holds many rows, so the result is
+often the same; without this comparison each such write would abort the transaction.
+
+Queries run again on the leader, in a dry run if they followed the transaction's writes. For steps of the sandbox,
+the rows are fetched again, and the sandbox repeats the steps if those differ. Each request also probes the read
+set, and may find new doubts. So validation goes in rounds, until all results hold at one time.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +40,7 @@ _ROUND_OF_ALL = 2
 _MOST_ROUNDS = 30
 # The reads in one request of the first round have results of about so many bytes. Each counts with its text.
 _BYTES_OF_REQUEST, _BYTES_OF_TEXT = 2 << 20, 500
-# The answer for a cover is not spooled, and to parse it takes many times its size.
+# The answer for a predicate is not spooled, and to parse it takes many times its size.
 _WEIGHT_OF_PREDICATE = 4
 
 
@@ -97,7 +105,7 @@ def validate(
 
 
 def _parts(steps: Iterable[Step], replays: bool) -> Iterator[list[Step]]:
-    """Divide plain reads and covers among requests, so that they are never all in memory. The others come last."""
+    """Divide queries and predicates among requests, to bound memory. Steps that follow writes go in the last."""
     part, others, size = list[Step](), list[Step](), 0
     for step in dict.fromkeys(steps):
         if type(step) is not PredicateStep and (replays or step.follows_writes or step.is_local):

@@ -1,4 +1,9 @@
-"""The queries for covers, the node that answers them, and their results."""
+"""Build the queries that fetch the rows of predicates, send them, and decode their results.
+
+A predicate is a condition on one table whose rows the sandbox needs. Its rows arrive packed into one JSON text.
+Predicates that differ only in their values share a statement, or `executemany` would send one for each row. Every
+fetch has limits, or one broad condition would download a whole table.
+"""
 
 from __future__ import annotations
 
@@ -21,26 +26,26 @@ from pyrqlite._transaction.log.digest import encode
 from pyrqlite._transport.sans_io import Flow, Sleep
 from pyrqlite.types import Value
 
-# Beyond these, a dry run is cheaper. The covers of one request share the second.
+# Beyond these limits a dry run is cheaper. The predicates of one request share the second.
 _OF_ONE_PREDICATE = Limits(rows=2000, bytes=1 << 20)
 _OF_ONE_REQUEST = Limits(rows=20_000, bytes=16 << 20)
 _LARGEST_SCALE = 64
 LARGEST_LIMITS = Limits(*(limit * _LARGEST_SCALE for limit in _OF_ONE_PREDICATE))
-# For covers that have given results already. A plain read may have brought their rows, of any size.
+# For predicates that results depend on already. The row cache may have supplied their rows, of any size.
 FOR_VALIDATION = LARGEST_LIMITS._replace(bytes=1 << 40)
 _CHARACTERS_AT_ONCE = 1 << 18
-# For a row that no write has asked for yet.
+# For a row that is fetched along with a query, in case a write follows.
 FOR_ROW_CACHE = Limits(rows=1, bytes=8192)
-# A statement for several covers stays well within SQLite's limits for placeholders and columns.
+# A statement for several predicates stays well within SQLite's limits for placeholders and columns.
 _VALUES_OF_STATEMENT, _MOST_COLUMNS = 10_000, 100
 _KEYS = f"{INTERNAL_PREFIX}keys"
 
-# The covers that one statement fetches, in the order of the values in its result.
+# The predicates that one statement fetches, in the order of the values in its result.
 PredicateBatch = Sequence[Predicate]
 
 
 def scale_for(cost: int) -> int:
-    """Return by how much the limits grow once dry runs have cost as much as a fetch of so many rows."""
+    """Return the factor for the fetch limits, given the `cost` of the dry runs so far, in rows."""
     scale = 1
     while cost >= 4 * scale * _OF_ONE_PREDICATE.rows:
         scale *= 4
@@ -49,7 +54,7 @@ def scale_for(cost: int) -> int:
 
 @lru_cache(64)
 def limits_for(predicates: int, scale: int = 1) -> Limits:
-    """Return the limits for each of so many covers in one request."""
+    """Return the limits for each predicate of a request that fetches this many."""
     shares = (total // predicates for total in _OF_ONE_REQUEST)
     return Limits(
         *(
@@ -62,7 +67,7 @@ def limits_for(predicates: int, scale: int = 1) -> Limits:
 def fetch_item(
     layout: Layout, predicate: Predicate, limits: Limits, capabilities: Capabilities
 ) -> Item:
-    """Return the statement that fetches a cover."""
+    """Return the statement that fetches the rows of one predicate."""
     text = layout.fetch_query(
         predicate.columns, predicate.condition, limits, capabilities.has_exact_json_reals
     )
@@ -72,7 +77,7 @@ def fetch_item(
 def fetch_items(
     layouts: Layouts, predicates: Sequence[Predicate], limits: Limits, capabilities: Capabilities
 ) -> tuple[list[PredicateBatch], list[Item]]:
-    """Return the statements that fetch covers, and the covers of each."""
+    """Return the predicates in batches, and for each batch the statement that fetches it."""
     batches: list[PredicateBatch] = []
     items, is_exact = [], capabilities.has_exact_json_reals
     for shapes in [[predicates]] if len(predicates) == 1 else _by_statement(predicates):
@@ -90,9 +95,10 @@ def fetch_items(
 
 
 def _by_statement(predicates: Iterable[Predicate]) -> list[list[Sequence[Predicate]]]:
-    """Return the covers of each statement, by their shapes. All its shapes have the same values, in the same order.
+    """Divide predicates among statements, and within a statement by shape (table, columns and condition).
 
-    So keys travel once, even if several tables refer to them.
+    All shapes of a statement have the same values in the same order. So keys travel once, even if several tables
+    refer to them.
     """
     shapes: dict[tuple[object, ...], dict[bytes, Predicate]] = {}
     for predicate in predicates:
@@ -115,7 +121,7 @@ def _by_statement(predicates: Iterable[Predicate]) -> list[list[Sequence[Predica
 
 
 def _for_each(queries: Iterable[str], predicates: Sequence[Predicate]) -> Item:
-    """Return the statement with a row for the values of each cover, and a column for each query."""
+    """Return the statement with a row for the values of each predicate, and a column for each query."""
     width = len(predicates[0].values)
     bound = bind_stored([value for predicate in predicates for value in predicate.values])
     marks = ["?"] * len(bound.values)
@@ -154,7 +160,7 @@ def _item(text: str, values: Sequence[Value]) -> Item:
 def fetch_statement(
     predicates: Mapping[Predicate, Layout], capabilities: Capabilities
 ) -> Statement:
-    """Return an ordinary query of one row, with a value for each cover. The covers share its placeholders."""
+    """Return a query of one row, with the packed rows of each predicate as a column. They share placeholders."""
     is_exact = capabilities.has_exact_json_reals
     queries = (
         layout.fetch_query(each.columns, each.condition, LARGEST_LIMITS, is_exact)
@@ -176,7 +182,7 @@ def rows_in_value(layout: Layout, value: str | int) -> Sequence[Row]:
 def send_as_one(
     send: Callable[[Sequence[Item]], Flow[Answer]], items: Sequence[Item]
 ) -> Flow[Answer]:
-    """Send CLOCK, the fetch of a cover by columns, and perhaps a probe as one statement.
+    """Send CLOCK, the fetch of a predicate by columns, and perhaps a probe as one statement.
 
     The server then needs no transaction, and takes a fifth less time.
     """
@@ -204,7 +210,8 @@ def ask_follower(
 ) -> Flow[Sequence[Result] | None]:
     """Return the results of the clock and of fetches from any node; None if the leader has to be asked.
 
-    That is so unless reads with these options accept a follower, and it has all that this process knows of.
+    The options must allow reading from a follower, and its clock must have reached every write that this process
+    knows of.
     """
     clock = session.database.clock
     if options.read_kind.led:
@@ -228,7 +235,7 @@ def fetched_rows(predicate: Predicate, result: Result) -> Sequence[Row]:
 def unpack_predicates(
     batches: Iterable[PredicateBatch], results: Iterable[Result]
 ) -> Flow[dict[Predicate, list[Row] | str]]:
-    """Return the rows of each cover, or why there are none. Other tasks get their turns meanwhile."""
+    """Return the rows of each predicate, or why there are none. Other tasks get their turns meanwhile."""
     found: dict[Predicate, list[Row] | str] = {}
     work = 0
     for predicates, result in zip(batches, results, strict=False):
@@ -263,7 +270,7 @@ def _parts(text: str) -> Iterator[str]:
 
 
 def _text(predicate: Predicate, result: Result, text: Value) -> str:
-    """Return the packed rows of a cover, given its value in a result; that is None if it has no row."""
+    """Return the packed rows of a predicate, given its value in a result; that is None if it has no row."""
     if result.error is not None:
         raise NeedsServer(f"the rows of {predicate.table} cannot be fetched: {result.error}")
     if text is None:

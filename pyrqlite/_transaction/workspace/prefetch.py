@@ -1,4 +1,21 @@
-"""The covers of a transaction: fetch them, take them from its reads, and renew them."""
+"""Fetch and keep the server's rows for the predicates that a transaction's sandbox needs.
+
+A predicate is a condition on one table, such as `id = 7`. With all rows that match it, the sandbox also knows which
+rows do not exist. The rows come from the row cache, a replica, a follower or the leader.
+
+rule                                                      without it
+
+A predicate has all of its rows, or is refused with       The sandbox would take a truncated result for the whole.
+NeedsServer.
+
+Each predicate joins the read set, with the time of its   A change by another client would go unnoticed.
+rows.
+
+A fetch from a node also probes the read set.             A result could combine rows of different times.
+
+Wide rows beyond a limit move to a temporary file, and    Memory would run out, or each later write would need a dry
+are not dropped.                                          run.
+"""
 
 from __future__ import annotations
 
@@ -34,9 +51,7 @@ from pyrqlite._transaction.workspace.read_dependencies import Dependencies
 from pyrqlite._transport.sans_io import Flow, Sleep
 from pyrqlite.errors import OperationalError
 
-# Where the rows of covers are kept: in memory, and beyond a limit the wide ones in a temporary file.
-#
-# To give them up would make each later write a dry run, and a loop quadratic.
+# Wide rows beyond this total go to a temporary file.
 
 _MOST_BYTES = 2 << 20
 # For a smaller row, its place in the file and its regions take as much memory as it does.
@@ -58,14 +73,14 @@ class _RowsInFile(Sequence[Row]):
 
 
 class KeptRows:
-    """The rows of all covers of a transaction."""
+    """The storage for fetched rows: memory, and a temporary file for wide rows beyond `_MOST_BYTES`."""
 
     def __init__(self) -> None:
         self._wide_bytes = 0
         self.file: ScratchFile | None = None  # if they are too many for memory
 
     def keep(self, rows: Sequence[Row], size: int) -> Sequence[Row]:
-        """Return what to keep for rows of so many bytes."""
+        """Return these rows, or a view of their copy in the file. `size` is their size in bytes."""
         if size <= _WIDE_ROW * len(rows):
             return rows
         self._wide_bytes += size
@@ -89,12 +104,12 @@ class SiblingPrefetch(NamedTuple):
     columns: Mapping[str, str]  # for each of the parent's, sorted, that of the child
 
     def parent_of(self, child: Predicate) -> Predicate:
-        """Return the cover of the parent, given a cover by the key."""
+        """Return the predicate of the parent row, given one on the child's unique key."""
         values = [child.values[self.key.index(name)] for name in self.columns.values()]
         return Predicate(self.parent, tuple(self.columns), tuple(values))
 
     def siblings_of(self, child: Predicate) -> Predicate:
-        """Return the cover of all children of that parent."""
+        """Return the predicate of all rows that have the same parent as `child`."""
         columns = tuple(sorted(self.columns.values()))
         return Predicate(
             child.table, columns, tuple([child.values[self.key.index(n)] for n in columns])
@@ -102,7 +117,7 @@ class SiblingPrefetch(NamedTuple):
 
 
 def sibling_prefetches_of(layout: Layout, schema: Schema) -> list[SiblingPrefetch]:
-    """Return the families in which a table has the children."""
+    """Return the foreign keys of a table that are a proper prefix of one of its unique keys."""
     return [*_sibling_prefetches(layout, schema)]
 
 
@@ -124,14 +139,14 @@ _MOST_PREDICATES = 5000  # in one request
 
 
 class NewRows(NamedTuple):
-    """What a second fetch has found for a cover."""
+    """What a second fetch has found for a predicate whose rows have changed."""
 
     rows: Sequence[Row] | str  # or why there are none
     has_same_keys: bool  # only other values differ
 
 
 class FetchedPredicates:
-    """The rows that a transaction has of the server, without its own writes."""
+    """The server's rows for each predicate of a transaction, without the transaction's own writes."""
 
     def __init__(
         self, session: Session, log: Log, schema: Schema, dependencies: Dependencies
@@ -145,23 +160,23 @@ class FetchedPredicates:
         # The options of the running statement, if a follower or a local file may answer its fetches.
         self.read_options: CallOptions | None = None
         self._avoids_follower = False
-        # A cover is from an earlier read, and nobody has asked since whether it has changed.
+        # Some rows came from the row cache, and no request has checked since whether they have changed.
         self.has_stale_cached_read = False
 
     @property
     def has_follower_rows(self) -> bool:
-        """Whether a node that may lack a write has given some of them."""
+        """Whether some rows may have come from a follower or a replica that lags."""
         return self._log.has_read_follower and not self._avoids_follower
 
     def leave_follower(self) -> list[PredicateStep]:
-        """Ask only the leader from now on. Return all covers, which the caller has to validate."""
+        """Ask only the leader from now on. Return the steps of all predicates, for the caller to validate."""
         self._avoids_follower = True
         if self._log.has_read_follower:
             self._log.clear_row_cache()
         return [*self.steps.values()]
 
     def doubted(self) -> list[PredicateStep]:
-        """Return those that others may have changed."""
+        """Return the steps of the predicates whose rows other clients may have changed."""
         doubted = self._log.read_set.doubted(Reliance.WATCHED)
         return [step for step in doubted if type(step) is PredicateStep]
 
@@ -170,7 +185,7 @@ class FetchedPredicates:
         self.scale, self._refused = scale, {}
 
     def widened(self, predicate: Predicate) -> Predicate:
-        """Return what to fetch for a cover. The children of a new parent need one fetch, not one each."""
+        """Return the predicate to fetch in place of this one. The children of a new parent share one fetch."""
         if len(predicate.columns) < 2 or predicate in self.steps:
             return predicate
         sibling_prefetches: list[SiblingPrefetch] = self._schema.keep(
@@ -188,7 +203,10 @@ class FetchedPredicates:
         return predicate
 
     def is_available(self, predicate: Predicate) -> bool:
-        """Return whether a cover is among the `steps`, or a read has brought it. Raises NeedsServer."""
+        """Return whether the rows of a predicate need no fetch; take them from the row cache if it has them.
+
+        Raise NeedsServer if an earlier fetch of the predicate was refused.
+        """
         if predicate in self._refused:
             raise NeedsServer(self._refused[predicate])
         if predicate in self.steps:
@@ -215,7 +233,7 @@ class FetchedPredicates:
         self.steps[step.predicate] = step
 
     def fetch(self, missing: Sequence[Predicate] = ()) -> Flow[None]:
-        """Fetch covers. The same request asks whether anything that the transaction has seen is newer."""
+        """Fetch the rows of these predicates, and probe the read set in the same request."""
         if len(missing) > _MOST_PREDICATES:
             raise NeedsServer("it uses too many rows")
         session, log, steps = self._session, self._log, self.steps
@@ -266,7 +284,7 @@ class FetchedPredicates:
     # Validation
 
     def refetch(self, steps: Sequence[PredicateStep]) -> tuple[list[PredicateBatch], list[Item]]:
-        """Return the statements that fetch covers again, after their groups. `find_changes` takes the results."""
+        """Return the batches of predicates and the statements that fetch them again, for `find_changes`."""
         predicates = [*dict.fromkeys([step.predicate for step in steps])]
         return fetch_items(
             self._layouts, predicates, FOR_VALIDATION, self._session.database.capabilities
@@ -278,7 +296,7 @@ class FetchedPredicates:
         batches: Sequence[PredicateBatch],
         results: Sequence[Result],
     ) -> Flow[dict[PredicateStep, NewRows]]:
-        """Return the covers that have other rows now. Other tasks get their turns meanwhile."""
+        """Return the steps whose rows differ in the results of `refetch`. Other tasks run meanwhile."""
         found = yield from unpack_predicates(batches, results)
         changes, work = dict[PredicateStep, NewRows](), 0
         for step in steps:
@@ -300,7 +318,7 @@ class FetchedPredicates:
         return changes
 
     def replace(self, changes: Mapping[PredicateStep, NewRows], time: int) -> None:
-        """Take the rows that covers have at this time."""
+        """Store the rows that predicates have at this time. Drop a predicate that can no longer be fetched."""
         for step, (rows, _) in changes.items():
             if isinstance(rows, str):
                 self._refused[step.predicate], step.is_void = rows, True
@@ -310,7 +328,7 @@ class FetchedPredicates:
 
 
 def _are_same(before: Sequence[Row], after: Sequence[Row]) -> bool:
-    """Unlike `==`, this tells 1 from 1.0."""
+    """Compare rows by value and type: unlike `==`, this tells 1 from 1.0."""
     return encode(tuple(before)) == encode(tuple(after))
 
 

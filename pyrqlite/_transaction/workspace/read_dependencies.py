@@ -1,4 +1,12 @@
-"""What the results of a workspace rest on. A cover is validated only once something of it was shown."""
+"""Decide which fetched rows the results of the sandbox depend on, and add those to the read set.
+
+Fetching a row does not yet make it a dependency. `UPDATE t SET n = n + 1 WHERE id = 7` shows the program only that
+the row exists, and the commit runs it again on the current value. If all fetched rows were validated, two such
+increments would conflict.
+
+Values are tracked by table. A result that shows a table depends on all predicates loaded for it, and for every
+table from which a write may have copied values into it.
+"""
 
 from __future__ import annotations
 
@@ -22,22 +30,22 @@ _EXISTENCE, _NOTHING = Shows.EXISTENCE, Shows.NOTHING
 
 
 class Dependencies:
-    """Tells the read set which regions each result of the sandbox depends on. It sends nothing."""
+    """Adds to the read set the regions that each result of the sandbox depends on. It sends nothing."""
 
     def __init__(self, log: Log) -> None:
         self._log, self._read_set = log, log.read_set
-        # By table: the loaded covers that no result rests on yet, and the tables whose rows may have gone into it.
+        # By table: the loaded predicates that no result depends on yet, and the tables that writes copied from.
         self._unshown: defaultdict[str, dict[PredicateStep, None]] = defaultdict(dict)
         self._sources: defaultdict[str, set[str]] = defaultdict(set)
-        self._fetched: set[str] = set()  # the tables that have a cover
+        self._fetched: set[str] = set()  # the tables that have a fetched predicate
         self._shown: set[str] = set()  # the tables on whose values a result has ever rested
         # The tables in which a trigger, a cascade or REPLACE has kept or made rows because of what it has read.
         self._with_uncertain_keys: set[str] = set()
 
-    # Covers
+    # Predicates
 
     def watch(self, layout: Layout, step: PredicateStep) -> None:
-        """Have later requests ask whether the rows of a cover have changed."""
+        """Have later requests ask whether the rows of a predicate have changed."""
         read_set, predicate = self._read_set, step.predicate
         step.regions = regions_of(layout, predicate, step.rows)
         read_set.add(step, step.regions, SHOWN if step.is_shown else WATCHED)
@@ -54,7 +62,7 @@ class Dependencies:
         return table in schema.references or self._log.changes_schema
 
     def add_loaded(self, step: PredicateStep) -> None:
-        """Record that the next result from its table may show this cover."""
+        """Record that the next result from its table may show the rows of this predicate."""
         if not step.is_shown:
             self._unshown[step.predicate.table][step] = None
 
@@ -107,7 +115,7 @@ class Dependencies:
         """Return the regions of a write that shows only that its rows exist. So increments do not conflict."""
         if attempt.plan.shows is not _EXISTENCE or attempt.error or step.is_undone:
             return None
-        if self._log.changes_schema:  # others do not note the values of a new unique index
+        if self._log.changes_schema:  # other writers set no versions for a new unique index
             return None
         layout, scan, binding = attempt.plan.target, attempt.plan.changed, step.binding
         assert layout is not None

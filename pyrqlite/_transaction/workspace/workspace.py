@@ -1,7 +1,40 @@
-"""The workspace of a transaction: a sandbox that follows its log, and the covers that this needs.
+"""The workspace of a transaction: a sandbox that follows its log, and the fetched rows that this needs.
 
-The state of the sandbox follows from the log and the covers. So one mechanism, `_catch_up`, does all of this: it
-runs what was put off, repairs the sandbox after an interruption, and validates the steps after a cover has changed.
+A statement has to see the transaction's earlier writes, which the server does not have yet. A dry run can show
+them, but it sends all of them again, so a long transaction would take quadratic time. Instead the statement runs in
+the sandbox, a local SQLite. The sandbox reports the predicates (conditions on one table, such as `id = 7`) whose
+rows it lacks; these are fetched, and the statement runs again.
+
+Who owns what: the `Transaction` creates and closes the workspace. The workspace borrows a sandbox from a pool of
+the schema, and owns the fetched rows (`predicates`) and its position in the log. It never appends to `Log.steps`:
+the caller uses `run`, appends the step, and then calls `accept`.
+
+The sandbox's state follows from the log and the fetched rows alone. So one mechanism, `_catch_up`, runs writes that
+were put off, repairs the sandbox after an interruption, and validates the steps after fetched rows have changed.
+
+rule                                                      without it
+
+The sandbox holds the first `_applied` steps. If it may   A statement that was abandoned or interrupted would leave
+hold more, `_extra` says so, and it is reset before its   rows that later ones see.
+next use.
+
+`_extra` is set to True before a statement runs in the    An exception from a signal handler would leave half a
+sandbox, and is cleared only afterwards.                  statement unnoticed.
+
+Fetched rows are kept as the server has them, without     The sandbox could not be rebuilt, nor the rows compared
+the transaction's writes.                                 with a second fetch.
+
+A result counts only if its run has missed no predicate.  A row that was not fetched would look like a row that does
+                                                          not exist.
+
+Whenever a local step runs again, its result is compared  The transaction would continue on rows that contradict
+with the observed one.                                    what the program has seen.
+
+A write that only the server can run marks what it        The sandbox would answer from the rows before that write.
+changes as stale.
+
+A new statement that cannot run here raises NeedsServer,  The result could differ from that of the server.
+and gets a dry run.
 """
 
 from __future__ import annotations
@@ -28,7 +61,7 @@ from pyrqlite._transaction.workspace.read_dependencies import Dependencies
 from pyrqlite._transport.sans_io import Flow, Sleep
 from pyrqlite.errors import OperationalError
 
-# Keep sandboxes between transactions: to make their tables and hooks takes longer than most of them.
+# Sandboxes are pooled: creating their tables and hooks takes longer than most transactions.
 
 if TYPE_CHECKING:
     from pyrqlite._sandbox.transaction_sandbox import TransactionSandbox
@@ -70,14 +103,14 @@ _WORK_OF_STATEMENT = 5  # a statement takes as long as so many rows
 
 
 class _Missing(Exception):
-    """The sandbox cannot go on before these covers are fetched; with none, before a pause."""
+    """The sandbox has to wait until these predicates are fetched; if there are none, until other tasks have run."""
 
     def __init__(self, predicates: Sequence[Predicate] = ()) -> None:
         self.predicates = predicates
 
 
 class Workspace:
-    """Gives the results of statements after the writes of a transaction."""
+    """Runs statements locally, after the writes of a transaction."""
 
     def __init__(self, session: Session, log: Log, schema: Schema) -> None:
         self._session, self._log = session, log
@@ -86,25 +119,25 @@ class Workspace:
         self._encoding, self.overridden = capabilities.encoding, capabilities.overridden
         self._dependencies = Dependencies(log)
         self.predicates = FetchedPredicates(session, log, schema, self._dependencies)
-        # A cover has changed, and the results of the steps were not compared since.
+        # Fetched rows have changed, and the results of the steps have not been compared since.
         self.has_new_rows = False
         self._sandbox: TransactionSandbox | None = None
-        # So many steps of the log are in the sandbox, and so many rows of the next one.
+        # How many steps of the log the sandbox holds, and how many parameter rows of the next one.
         self._applied = self._applied_rows = 0
-        # What else it has: a step that is not in the log yet, or True after an interruption.
+        # What the sandbox holds beyond that: nothing (False), a step not yet accepted, or anything (True).
         self._extra: Step | bool = False
         self._work = 0
-        # The covers that a statement has missed, and that are not loaded yet; the next one last.
+        # The predicates that a statement has missed, and that are not loaded yet; the next one last.
         self._loading: tuple[Binding, list[Predicate]] | None = None
-        # The tables that the first steps, so many, have dropped or altered, or written on the server alone.
+        # The tables that the first `_examined` steps have dropped, altered or written without the sandbox.
         self._disturbed: set[str | None] = set()
         self._examined = 0
         self._is_closed = False
-        self.cost = -1  # of the dry runs, as the limits of fetches know it
+        self.cost = -1  # the `DryRunCost.rows` for which the fetch limits were last set
         log.keep_all()
 
     def close(self) -> None:
-        """Free the rows."""
+        """Return the sandbox to the pool, if it can be reused. Later statements raise OperationalError."""
         sandbox, self._sandbox, self._is_closed = self._sandbox, None, True
         if sandbox is None or self._extra is True or sandbox.is_in_file:
             return
@@ -124,7 +157,7 @@ class Workspace:
         return not self._capabilities.has_exact_json_reals
 
     def raise_limits(self, cost: int) -> None:
-        """Fetch more once dry runs have cost as much as so many rows, and try their writes again."""
+        """Raise the fetch limits to match the `cost` of the dry runs so far, in rows, and retry refused writes."""
         self.cost = cost
         if (scale := scale_for(cost)) != self.predicates.scale:
             self.predicates.raise_limits(scale)
@@ -169,12 +202,12 @@ class Workspace:
         return self._dependencies.shows_doubted(step, attempt, self.predicates.steps)
 
     def accept(self, step: Step, attempt: Attempt | None = None) -> None:
-        """Take the step that has just run as the last one of the log, and have the commit validate its result."""
+        """Confirm that the step which has just run is now in the log, and record what its result depends on."""
         if attempt is not None:
             observed = attempt.told  # the program gets the rows, and they may be large
             step.observed = Digest.of(observed, step.is_ordered) if attempt.rows else observed
             self._dependencies.record_result(step, attempt)
-        # Else another task has used the transaction meanwhile, and `_catch_up` puts that in order.
+        # If this fails, another task has used the transaction meanwhile, and `_catch_up` repairs the sandbox.
         extra = self._extra
         if (extra is step or extra is False) and self._applied == len(self._log.steps) - 1:
             self._applied += extra is step or type(step) is not Write
@@ -226,7 +259,7 @@ class Workspace:
     # Validation
 
     def replace_rows(self, changes: Mapping[PredicateStep, NewRows], time: int) -> None:
-        """Take the rows that covers have at this time. `compare` has to follow."""
+        """Store the rows that a second fetch has found at this time. The caller must then run `compare`."""
         if not changes:
             return
         self._extra = True
@@ -238,14 +271,14 @@ class Workspace:
         self.predicates.replace(changes, time)
 
     def compare(self) -> Flow[None]:
-        """Run the steps on new rows. Raises SerializationError if a result is another now."""
+        """Run the steps again if fetched rows have changed. Raise SerializationError if a result differs."""
         if self.has_new_rows:
             yield from self._catch_up()
 
     # The log
 
     def _catch_up(self) -> Flow[TransactionSandbox]:
-        """Bring the sandbox to the end of the log. Raises SerializationError if a result is another now."""
+        """Bring the sandbox to the end of the log. Raise SerializationError if a result differs now."""
         place, rounds = 0, 0
         while True:
             sandbox = self._clean_sandbox()
@@ -269,7 +302,7 @@ class Workspace:
                 step.binding.refused_at = self.predicates.scale
 
     def _clean_sandbox(self) -> TransactionSandbox:
-        """Return the sandbox with the first steps of the log, and nothing else."""
+        """Return a sandbox that holds the first `_applied` steps and nothing else; reset it if necessary."""
         if self._is_closed:
             raise OperationalError(
                 "the transaction was rolled back, by another task, while this statement ran: it has no effect"
@@ -316,7 +349,7 @@ class Workspace:
         return (step.is_local or isinstance(step, Write)) and not (step.is_void or is_forgotten)
 
     def _apply_statement(self, sandbox: TransactionSandbox, step: Step) -> bool:
-        """Return whether that was all of it."""
+        """Run a step of the log in the sandbox, or mark its tables stale. Return False if parameter rows remain."""
         binding = step.binding
         if binding is not None and step.is_local and step.observed is not None:
             attempt = self._attempt(sandbox, binding, binding.rows)
@@ -352,7 +385,10 @@ class Workspace:
     def _attempt(
         self, sandbox: TransactionSandbox, binding: Binding, rows: Sequence[Row]
     ) -> Attempt:
-        """Run a statement with the covers that are at hand. If it returns, the caller has to set `_extra`."""
+        """Run a statement, loading the available rows that it misses. Raise _Missing if some need a fetch.
+
+        On return `_extra` is True, and the caller has to set it.
+        """
         predicates = self.predicates
         self._extra = True
         try:
@@ -376,7 +412,7 @@ class Workspace:
         return attempt
 
     def _load(self, sandbox: TransactionSandbox, predicates: list[Predicate]) -> None:
-        """Load the covers that a statement has missed, from the last one on, unless a fetch has failed."""
+        """Load the rows of these predicates into the sandbox, last first. Stop at one whose fetch has failed."""
         steps = self.predicates.steps
         while predicates and (step := steps.get(predicates[-1])) is not None:
             if self._work > WORK_BEFORE_PAUSE:
@@ -390,6 +426,7 @@ class Workspace:
         self._loading = None
 
     def _wait_for(self, predicates: Sequence[Predicate], rounds: int) -> Flow[None]:
+        """Fetch the rows of these predicates; if there are none, only let other tasks run."""
         if rounds > _MOST_ROUNDS:  # with a clock in a key, each run asks for another row
             raise NeedsServer("its rows lead to ever more rows")
         self._work = 0
