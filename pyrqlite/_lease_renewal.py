@@ -49,13 +49,15 @@ def start_lease_renewal(session: Session) -> None:
         return
     arguments = (session.database, session.options)
     try:
-        threading.Thread(target=_keep, args=arguments, name="pyrqlite locks", daemon=True).start()
+        threading.Thread(
+            target=_renew_leases, args=arguments, name="pyrqlite locks", daemon=True
+        ).start()
     except RuntimeError as error:  # Python is exiting, and a function of `atexit` writes
         logger.debug("long transactions may lose their locks: %s", error)
         queue.retire_renewal(None)
 
 
-def _keep(database: Database, options: Options) -> None:
+def _renew_leases(database: Database, options: Options) -> None:
     queue = database.locks
     session = EngineSession(database, database.cluster, options, ConnectionState(), Mode())
     known: set[Ticket] = set()
@@ -81,7 +83,7 @@ def beat(session: Session, known: Set[Ticket]) -> Flow[None]:
     for ticket in known:
         if not ticket.is_alive():
             queue.leave(ticket)
-    kept, had_forgotten = [each.id for each in known if each.is_kept], queue.has_forgotten
+    kept, had_forgotten = [each.id for each in known if each.is_renewed], queue.has_forgotten
     if not (kept or had_forgotten):
         return
     if not (

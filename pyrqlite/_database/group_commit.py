@@ -4,16 +4,16 @@ A request that may be shared has a `Part`, which knows how to merge and split. A
 place of its transport, and gets a response or a TransportError as if the request had gone alone. So each member has
 its own failover, retries, deadline and events: no flow knows that it was in a group.
 
-Requests of one kind to one node form a *lane*, and whoever has the lane's turn sends:
+Requests of one kind to one node form a *queue*, and whoever has the queue's turn sends:
 
     who waits when the turn is free  what happens
     nobody                           the next request is sent at once, by its own thread or task
     one request                      the same
-    several                          a *carrier* sends them as one request, and then those that wait by then
+    several                          a *flusher* sends them as one request, and then those that wait by then
 
-A carrier is a thread or a task of its own, so a cancellation or a deadline ends only the member that has it.
-In an event loop, a read waits for no request: a carrier takes all that have come in the same round of the loop.
-A slow request loses the turn after PATIENCE. Threads share their lanes, and each event loop has its own
+A flusher is a thread or a task of its own, so a cancellation or a deadline ends only the member that has it.
+In an event loop, a read waits for no request: a flusher takes all that have come in the same round of the loop.
+A slow request loses the turn after PATIENCE. Threads share their queues, and each event loop has its own
 (`aio/_group_commit.py`): a blocking call must never wait for a loop that it may have stopped.
 """
 
@@ -43,23 +43,23 @@ _MOST_BYTES = 1 << 17
 
 
 class Member:
-    """A request in a lane. Its thread or task sleeps until `wake` is called, or for `Lanes.seconds_to_wait`."""
+    """A request in a queue. Its thread or task sleeps until `wake` is called, or for `GroupQueues.seconds_to_wait`."""
 
     # Sends a request to the node; an event loop awaits the result.
     send: Callable[[Node, Request], Any]
     wake: Callable[[], object] = bool
-    # A carrier has taken it, so it may reach the node.
+    # A flusher has taken it, so it may reach the node.
     is_taken = False
     # Its wait is over. Without an outcome it has to send its request itself.
     is_done = False
     outcome: Response | Exception | None = None
-    # When it gives up the wait for its group, by monotonic(), if that is before the carrier does.
+    # When it gives up the wait for its group, by monotonic(), if that is before the flusher does.
     end = inf
 
     def __init__(self, node: Node, request: Request, send: Callable[[Node, Request], Any]) -> None:
         assert request.part is not None
         self.node, self.request, self.send = node, request, send
-        self.lane = (request.part.kind, node, request.target, request.addresses)
+        self.queue_key = (request.part.kind, node, request.target, request.addresses)
 
     def finish(self, outcome: Response | Exception | None) -> None:
         """End its wait, unless that is over."""
@@ -77,7 +77,7 @@ class Member:
 
 
 def may_wait(request: Request) -> bool:
-    """Return whether a request with a part is fit for a lane."""
+    """Return whether a request with a part is fit for a queue."""
     return (
         (request.timeout is None or request.timeout >= _SHORTEST_TIMEOUT)
         and len(request.body or b"") <= _LARGEST_MEMBER
@@ -85,19 +85,19 @@ def may_wait(request: Request) -> bool:
     )
 
 
-class Alike:
+class Coalesced:
     """The part of a request that does for all of its kind what each of them would do."""
 
     def __init__(self, *kind: Hashable) -> None:
         self.kind: Hashable = kind
 
-    def merge(self, parts: Sequence[Alike], request: Request) -> tuple[Request, Split]:
+    def merge(self, parts: Sequence[Coalesced], request: Request) -> tuple[Request, Split]:
         """Return the request of the first, whose response all get."""
         return request, lambda response: [response] * len(parts)
 
 
 class Group:
-    """The members that a carrier sends as one request."""
+    """The members that a flusher sends as one request."""
 
     _split: Split | None = None
 
@@ -140,7 +140,7 @@ class Group:
 
     def fail(self, error: BaseException) -> None:
         """Give each member that still waits its own copy of the error that has ended the request."""
-        if not isinstance(error, Exception):  # only the carrier was cancelled
+        if not isinstance(error, Exception):  # only the flusher was cancelled
             kind = NotSent if isinstance(error.__cause__, NotSent) else AnswerLost
             error = kind(f"the request of a group has ended: {reason(error)}")
         for member in self.members:
@@ -150,7 +150,7 @@ class Group:
             member.finish(copy)
 
 
-class _Lane:
+class _Queue:
     """Who has the turn, since when, and who waits."""
 
     __slots__ = ("is_exclusive", "since", "turn", "waiting")
@@ -166,45 +166,45 @@ class _Lane:
         return monotonic() >= self.since + PATIENCE
 
 
-# Returns the next group of a carrier, or None if it has to end.
+# Returns the next group of a flusher, or None if it has to end.
 NextGroup = Callable[[], Group | None]
 
 
-class Lanes:
-    """The lanes that are in use. `start` starts a carrier, and returns whether that was possible. Thread safe."""
+class GroupQueues:
+    """The queues that are in use. `start` starts a flusher, and returns whether that was possible. Thread safe."""
 
     _lock: Any
 
     def __init__(self, start: Callable[[NextGroup], bool]) -> None:
         self._start = start
-        self._lanes: dict[Hashable, _Lane] = {}
-        with_lock(self, lambda lanes: lanes._lanes.clear())
+        self._queues: dict[Hashable, _Queue] = {}
+        with_lock(self, lambda queues: queues._queues.clear())
 
     def join(self, member: Member) -> bool:
         """Return True if the member has the turn; else it waits. `leave` has to follow in any case."""
         with self._lock:
-            lane = self._lanes.get(member.lane)
-            if lane is None:
-                self._lanes[member.lane] = _Lane(member)
+            queue = self._queues.get(member.queue_key)
+            if queue is None:
+                self._queues[member.queue_key] = _Queue(member)
                 return True
-            lane.waiting.append(member)
+            queue.waiting.append(member)
             return False
 
     def collect(self, member: Member) -> None:
-        """Have a carrier take the member as soon as it starts, whatever is under way. `leave` has to follow."""
+        """Have a flusher take the member as soon as it starts, whatever is under way. `leave` has to follow."""
         with self._lock:
-            lane = self._lanes.get(member.lane)
-            if lane is None:
-                lane = _Lane(object(), is_exclusive=False)
-                if not self._start(partial(self._next_group, member.lane, lane.turn)):
+            queue = self._queues.get(member.queue_key)
+            if queue is None:
+                queue = _Queue(object(), is_exclusive=False)
+                if not self._start(partial(self._next_group, member.queue_key, queue.turn)):
                     member.is_done = True
                     return
-                self._lanes[member.lane] = lane
-            lane.waiting.append(member)
+                self._queues[member.queue_key] = queue
+            queue.waiting.append(member)
 
     def seconds_to_wait(self, member: Member) -> float | None:
         """Return for how long a member may sleep; None if its wait is over. A slow request loses the turn here."""
-        carrier = None
+        flusher = None
         with self._lock:
             now = monotonic()
             if member.is_done:
@@ -214,71 +214,71 @@ class Lanes:
                     late = reason(TimeoutError(), "answer", member.request.timeout)
                     member.outcome, member.is_done = AnswerLost(late, timed_out=True), True
                 seconds = member.end - now
-            elif (lane := self._lanes.get(member.lane)) is None:
+            elif (queue := self._queues.get(member.queue_key)) is None:
                 member.is_done = True  # a signal handler has forked
                 return None
             else:
-                if lane.is_slow():
-                    carrier = self._pass_turn(member.lane, lane)
-                seconds = max(lane.since + PATIENCE - now, PATIENCE / 10)
-        self._start_carrier(carrier)
+                if queue.is_slow():
+                    flusher = self._pass_turn(member.queue_key, queue)
+                seconds = max(queue.since + PATIENCE - now, PATIENCE / 10)
+        self._start_flusher(flusher)
         return None if member.is_done else min(seconds, threading.TIMEOUT_MAX)
 
     def leave(self, member: Member) -> None:
-        """Take a member out of its lane, and pass the turn on if it has that."""
+        """Take a member out of its queue, and pass the turn on if it has that."""
         if member.is_taken and member.is_done:
             return
         with self._lock:
             member.is_done = True
-            lane = self._lanes.get(member.lane)
-            if lane is None or member.is_taken:
+            queue = self._queues.get(member.queue_key)
+            if queue is None or member.is_taken:
                 return
-            if member in lane.waiting:
-                lane.waiting.remove(member)
-            carrier = self._pass_turn(member.lane, lane) if lane.turn is member else None
-        self._start_carrier(carrier)
+            if member in queue.waiting:
+                queue.waiting.remove(member)
+            flusher = self._pass_turn(member.queue_key, queue) if queue.turn is member else None
+        self._start_flusher(flusher)
 
-    def _pass_turn(self, key: Hashable, lane: _Lane) -> NextGroup | None:
-        """Give the turn to those who wait. Return what `_start_carrier` has to get."""
-        if not lane.waiting:
-            del self._lanes[key]
+    def _pass_turn(self, key: Hashable, queue: _Queue) -> NextGroup | None:
+        """Give the turn to those who wait. Return what `_start_flusher` has to get."""
+        if not queue.waiting:
+            del self._queues[key]
             return None
-        lane.turn, lane.since = object(), monotonic()
-        if lane.is_exclusive and len(lane.waiting) == 1:
-            lane.turn = member = lane.waiting.pop()
+        queue.turn, queue.since = object(), monotonic()
+        if queue.is_exclusive and len(queue.waiting) == 1:
+            queue.turn = member = queue.waiting.pop()
             member.finish(None)
             return None
-        return partial(self._next_group, key, lane.turn)
+        return partial(self._next_group, key, queue.turn)
 
-    def _start_carrier(self, next_group: NextGroup | None) -> None:
+    def _start_flusher(self, next_group: NextGroup | None) -> None:
         # Not under the lock: the start waits for the new thread, in which a finalizer may send a request first.
         if next_group is not None and not self._start(next_group):
             dismiss(next_group)
 
     def _next_group(self, key: Hashable, turn: object) -> Group | None:
         with self._lock:
-            lane = self._lanes.get(key)
-            if lane is None or lane.turn is not turn:
+            queue = self._queues.get(key)
+            if queue is None or queue.turn is not turn:
                 return None
-            if not lane.waiting:
-                del self._lanes[key]
+            if not queue.waiting:
+                del self._queues[key]
                 return None
             count = size = 0
-            for member in lane.waiting[:MOST_MEMBERS]:
+            for member in queue.waiting[:MOST_MEMBERS]:
                 size += len(member.request.body or b"")
                 count += size <= _MOST_BYTES
-            group = Group(lane.waiting[:count])
-            del lane.waiting[:count]
-            lane.since = monotonic()
+            group = Group(queue.waiting[:count])
+            del queue.waiting[:count]
+            queue.since = monotonic()
             # A full group need not wait for the one before.
-            is_passed = lane.waiting or not lane.is_exclusive
-            carrier = self._pass_turn(key, lane) if is_passed else None
-        self._start_carrier(carrier)
+            is_passed = bool(queue.waiting) or not queue.is_exclusive
+            flusher = self._pass_turn(key, queue) if is_passed else None
+        self._start_flusher(flusher)
         return group
 
 
 def dismiss(next_group: NextGroup) -> None:
-    """Let the members of a carrier that does not run send their requests themselves."""
+    """Let the members of a flusher that does not run send their requests themselves."""
     while group := next_group():
         for member in group.members:
             member.finish(None)
@@ -289,7 +289,7 @@ def dismiss(next_group: NextGroup) -> None:
 
 class _Thread(threading.local):
     # A signal handler or a finalizer may send a request meanwhile. It must not wait for what it has interrupted.
-    is_in_lane = False
+    is_in_queue = False
 
 
 _thread = _Thread()
@@ -299,36 +299,36 @@ def send_in_group(
     node: Node, request: Request, send: Callable[[Node, Request], Response]
 ) -> Response:
     """Do what `send` does, perhaps in one request with other threads."""
-    if _thread.is_in_lane or not may_wait(request) or sys.is_finalizing():
+    if _thread.is_in_queue or not may_wait(request) or sys.is_finalizing():
         return send(node, request)
     member = Member(node, request, send)
     try:
-        _thread.is_in_lane = True
-        if _lanes.join(member):
+        _thread.is_in_queue = True
+        if _queues.join(member):
             return send(node, request)
         try:
             bell = threading.Lock()
             bell.acquire()
             member.wake = bell.release
-            while (seconds := _lanes.seconds_to_wait(member)) is not None:
+            while (seconds := _queues.seconds_to_wait(member)) is not None:
                 if bell.acquire(timeout=seconds):
                     break
         except BaseException as error:
-            raise_interruption(_lanes, member, error)
+            raise_interruption(_queues, member, error)
         outcome = member.outcome
         if isinstance(outcome, Exception):
             raise outcome
         return outcome or send(node, member.alone())
     finally:
         try:
-            _lanes.leave(member)
+            _queues.leave(member)
         finally:
-            _thread.is_in_lane = False
+            _thread.is_in_queue = False
 
 
-def raise_interruption(lanes: Lanes, member: Member, error: BaseException) -> NoReturn:
+def raise_interruption(queues: GroupQueues, member: Member, error: BaseException) -> NoReturn:
     """Raise the error that has ended the wait of a member; from NotSent if its request will never be sent."""
-    lanes.leave(member)
+    queues.leave(member)
     if member.is_taken:
         raise error
     raise error from NotSent("it was interrupted before it was sent")
@@ -337,15 +337,15 @@ def raise_interruption(lanes: Lanes, member: Member, error: BaseException) -> No
 def _start_thread(next_group: NextGroup) -> bool:
     try:
         threading.Thread(
-            target=_carry, args=[next_group], name="pyrqlite groups", daemon=True
+            target=_flush, args=[next_group], name="pyrqlite groups", daemon=True
         ).start()
     except RuntimeError:  # Python is exiting, or there are too many threads
         return False
     return True
 
 
-def _carry(next_group: NextGroup) -> None:
-    _thread.is_in_lane = True
+def _flush(next_group: NextGroup) -> None:
+    _thread.is_in_queue = True
     while group := next_group():
         try:
             group.answer(group.send(group.node, group.request(partial(_watch, group))))
@@ -362,4 +362,4 @@ def _watch(group: Group) -> bool:
     )  # its deadline may have cut the watch short
 
 
-_lanes = Lanes(_start_thread)
+_queues = GroupQueues(_start_thread)

@@ -115,8 +115,8 @@ class Lock:
         # That includes its rows. Their lock may belong to a writer that waits for this transaction.
         if regions and not self.has_database:
             own = self.tickets
-            is_new = regions.difference(*(each.names for each in own))
-            is_loop = is_new and len(own) >= MOST_TICKETS
+            missing = regions.difference(*(each.names for each in own))
+            is_loop = bool(missing) and len(own) >= MOST_TICKETS
             yield from self.acquire(WHOLE_DATABASE if is_loop else _names_of(regions))
 
     def acquire_optional(self, regions: frozenset[str]) -> Flow[None]:
@@ -270,7 +270,7 @@ class _Wait:
                 silent = {each: silent.get(each, -1) + 1 for each in ahead.items()}
                 beat_at = monotonic() + BEAT_SECONDS
             known = [*filter(None, map(of_this_process, ahead))]
-            living = [each for each in known if each.is_kept]
+            living = [each for each in known if each.is_renewed]
             dead = {each for (each, _), beats in silent.items() if beats >= _SILENT_BEATS}
             dead -= {each.id for each in living}
             dead |= {each.id for each in known if self._has_ended(each)}

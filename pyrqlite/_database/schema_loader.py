@@ -11,9 +11,9 @@ from pyrqlite._database.delivery.request_builder import SqlRequest
 from pyrqlite._database.state.session import (
     Replica,
     Session,
+    coalesce_identical,
     send_query,
     send_repeatable,
-    shared_if_alike,
 )
 from pyrqlite._database.system_tables import tracked_tables, version_table
 from pyrqlite._plan.conflicts.read_write_sets import DEFINITION
@@ -98,7 +98,7 @@ def _load(session: Session) -> Flow[list[Item]]:
             answer = yield from send_query(session, items)
         else:
             # All threads miss the schema at the same time, and each of these reads is an entry of the Raft log.
-            share = shared_if_alike(session, dumps(items))
+            share = coalesce_identical(session, dumps(items))
             answer = yield from send_query(session, items, "strong", share)
     except AccessDeniedError:
         cache.put(None)

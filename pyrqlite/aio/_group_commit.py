@@ -9,7 +9,7 @@ from functools import partial
 
 from pyrqlite._database.group_commit import (
     Group,
-    Lanes,
+    GroupQueues,
     Member,
     NextGroup,
     dismiss,
@@ -29,16 +29,16 @@ async def send_in_group(
     if not may_wait(request):
         return await send(node, request)
     loop = asyncio.get_running_loop()
-    # Only the loop refers to its lanes, so that a loop that nobody closes is still collected.
-    lanes: Lanes | None = vars(loop).get("_pyrqlite_lanes")
-    if lanes is None:
-        lanes = vars(loop)["_pyrqlite_lanes"] = Lanes(partial(_start_task, loop, set()))
+    # Only the loop refers to its queues, so that a loop that nobody closes is still collected.
+    queues: GroupQueues | None = vars(loop).get("_pyrqlite_queues")
+    if queues is None:
+        queues = vars(loop)["_pyrqlite_queues"] = GroupQueues(partial(_start_task, loop, set()))
     member = Member(node, request, send)
     try:
         is_read = request.kind in _READS
         if is_read:
-            lanes.collect(member)
-        elif lanes.join(member):
+            queues.collect(member)
+        elif queues.join(member):
             return await send(node, request)
         try:
             while not member.is_done:
@@ -46,20 +46,20 @@ async def send_in_group(
                 member.wake = partial(_wake, woken)
                 if is_read and request.until is None:  # its group has the same time-out
                     await woken
-                elif (seconds := lanes.seconds_to_wait(member)) is not None:
+                elif (seconds := queues.seconds_to_wait(member)) is not None:
                     timer = loop.call_later(seconds, member.wake)
                     try:
                         await woken
                     finally:
                         timer.cancel()
         except BaseException as error:
-            raise_interruption(lanes, member, error)
+            raise_interruption(queues, member, error)
         outcome = member.outcome
         if isinstance(outcome, Exception):
             raise outcome
         return outcome or await send(node, member.alone())
     finally:
-        lanes.leave(member)
+        queues.leave(member)
 
 
 def _wake(woken: asyncio.Future[None]) -> None:
@@ -73,8 +73,8 @@ def _start_task(
 ) -> bool:
     if not loop.is_running():
         return False
-    # Not by the loop's factory: an eager task would take its group while the lane is being changed.
-    task = asyncio.Task(_carry(next_group), loop=loop, name="pyrqlite groups", context=Context())
+    # Not by the loop's factory: an eager task would take its group while the queue is being changed.
+    task = asyncio.Task(_flush(next_group), loop=loop, name="pyrqlite groups", context=Context())
     running.add(task)
     task.add_done_callback(partial(_end_task, running, next_group))
     return True
@@ -88,7 +88,7 @@ def _end_task(
         dismiss(next_group)
 
 
-async def _carry(next_group: NextGroup) -> None:
+async def _flush(next_group: NextGroup) -> None:
     while group := next_group():
         try:
             group.answer(await group.send(group.node, group.request(partial(_watch, group))))

@@ -263,14 +263,14 @@ def test_a_lost_answer_is_asked_for_again(run: Callable[[Test], None], wire: Wir
     run(test)
 
 
-@pytest.mark.parametrize("victim", ["member", "waiting member", "carrier", "new carrier"])
+@pytest.mark.parametrize("victim", ["member", "waiting member", "flusher", "new flusher"])
 def test_a_cancellation_ends_no_other_read(
     run: Callable[[Test], None], wire: Wire, victim: str
 ) -> None:
     async def test(connection: aio.AsyncConnection) -> None:
         async def cancel() -> None:
-            carriers = [each for each in asyncio.all_tasks() if "groups" in each.get_name()]
-            (carriers if "carrier" in victim else tasks[MOST_ALONE:])[0].cancel()
+            flushers = [each for each in asyncio.all_tasks() if "groups" in each.get_name()]
+            (flushers if "flusher" in victim else tasks[MOST_ALONE:])[0].cancel()
             await asyncio.sleep(0)
 
         keys = [1] * (MOST_ALONE + 1) + [2, 9]
@@ -281,7 +281,7 @@ def test_a_cancellation_ends_no_other_read(
             wire.before = cancel
         first, *others = (await asyncio.gather(*tasks, return_exceptions=True))[MOST_ALONE:]
         assert others == [[("2",)], []]
-        assert isinstance(first, list if "carrier" in victim else asyncio.CancelledError)
+        assert isinstance(first, list if "flusher" in victim else asyncio.CancelledError)
 
     run(test)
 
@@ -318,7 +318,7 @@ def test_only_equal_timeouts_share_a_load_of_the_schema(
 
 def test_threads_share_a_request(server: RunningServer, monkeypatch: pytest.MonkeyPatch) -> None:
     waiting, gate, bodies = threading.Semaphore(0), threading.Event(), list[bytes]()
-    send, join = Urllib3Transport.send, group_commit.Lanes.join
+    send, join = Urllib3Transport.send, group_commit.GroupQueues.join
 
     def held(transport: Urllib3Transport, node: Node, request: Request) -> Response:
         if request.path == "/db/query":
@@ -327,8 +327,8 @@ def test_threads_share_a_request(server: RunningServer, monkeypatch: pytest.Monk
             assert gate.wait(SECONDS)
         return send(transport, node, request)
 
-    def counted(lanes: group_commit.Lanes, member: group_commit.Member) -> bool:
-        if not (has_turn := join(lanes, member)):
+    def counted(queues: group_commit.GroupQueues, member: group_commit.Member) -> bool:
+        if not (has_turn := join(queues, member)):
             waiting.release()
         return has_turn
 
@@ -340,8 +340,8 @@ def test_threads_share_a_request(server: RunningServer, monkeypatch: pytest.Monk
         connection.executescript(SCRIPT)
         expected = [*map(read, keys)]
         monkeypatch.setattr(Urllib3Transport, "send", held)
-        monkeypatch.setattr(group_commit.Lanes, "join", counted)
-        monkeypatch.setattr(group_commit._Lane, "is_slow", lambda _: False)
+        monkeypatch.setattr(group_commit.GroupQueues, "join", counted)
+        monkeypatch.setattr(group_commit._Queue, "is_slow", lambda _: False)
         with ThreadPoolExecutor(len(keys)) as pool:
             results = []
             for key in keys:

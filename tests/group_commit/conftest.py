@@ -30,16 +30,16 @@ class Gathering:
     def __init__(self, pool: ThreadPoolExecutor, kind: type) -> None:
         self._pool, self._kind = pool, kind
         self._joined = threading.Semaphore(0)
-        self.held: dict[Any, group_commit.Lanes] = {}
+        self.held: dict[Any, group_commit.GroupQueues] = {}
 
-    def join(self, lanes: group_commit.Lanes, member: group_commit.Member) -> bool:
+    def join(self, queues: group_commit.GroupQueues, member: group_commit.Member) -> bool:
         if not isinstance(member.request.part, self._kind):
-            return _JOIN(lanes, member)
-        if member.lane not in self.held:
-            self.held[member.lane] = lanes
-            lanes._lanes[member.lane] = group_commit._Lane(self)
+            return _JOIN(queues, member)
+        if member.queue_key not in self.held:
+            self.held[member.queue_key] = queues
+            queues._queues[member.queue_key] = group_commit._Queue(self)
         try:
-            return _JOIN(lanes, member)
+            return _JOIN(queues, member)
         finally:
             self._joined.release()
 
@@ -52,7 +52,7 @@ class Gathering:
         return future
 
 
-_JOIN = group_commit.Lanes.join
+_JOIN = group_commit.GroupQueues.join
 
 
 @contextmanager
@@ -60,26 +60,26 @@ def gathering(kind: type = WriteRequest) -> Iterator[Gathering]:
     """Return a block at whose end the writes that wait are sent. It ends when all calls have."""
     with ThreadPoolExecutor(40) as pool, pytest.MonkeyPatch.context() as patch:
         made = Gathering(pool, kind)
-        patch.setattr(group_commit._Lane, "is_slow", lambda lane: False)
-        patch.setattr(group_commit.Lanes, "join", lambda *given: made.join(*given))
+        patch.setattr(group_commit._Queue, "is_slow", lambda queue: False)
+        patch.setattr(group_commit.GroupQueues, "join", lambda *given: made.join(*given))
         for database in _databases.values():
             patch.setattr(database, "writes", {made})
         try:
             yield made
         finally:
-            patch.setattr(group_commit.Lanes, "join", _JOIN)
-            for key, lanes in made.held.items():
-                if lanes is group_commit._lanes:
-                    _pass_turn(lanes, key)
+            patch.setattr(group_commit.GroupQueues, "join", _JOIN)
+            for key, queues in made.held.items():
+                if queues is group_commit._queues:
+                    _pass_turn(queues, key)
                 else:
-                    loop().call_soon_threadsafe(_pass_turn, lanes, key)
+                    loop().call_soon_threadsafe(_pass_turn, queues, key)
             pool.shutdown()
 
 
-def _pass_turn(lanes: group_commit.Lanes, key: Any) -> None:
-    with lanes._lock:
-        carrier = lanes._pass_turn(key, lanes._lanes[key])
-    lanes._start_carrier(carrier)
+def _pass_turn(queues: group_commit.GroupQueues, key: Any) -> None:
+    with queues._lock:
+        flusher = queues._pass_turn(key, queues._queues[key])
+    queues._start_flusher(flusher)
 
 
 def together(calls: Sequence[Call]) -> list[Any]:

@@ -19,7 +19,7 @@ from pyrqlite import (
     ProgrammingError,
     SerializationError,
 )
-from pyrqlite._database.group_commit import Alike
+from pyrqlite._database.group_commit import Coalesced
 from pyrqlite._plan.binding.system_table_names import VERSIONS
 from tests.exactly_once.proxy import (
     APPLY,
@@ -37,7 +37,7 @@ from tests.support.worlds import SYNC
 
 TABLE = "CREATE TABLE t (id INTEGER PRIMARY KEY, n UNIQUE)"
 INSERT = "INSERT INTO t (n) VALUES (?)"
-# The waiting is the same for all writes: `test_lanes.py` tries it with threads and tasks.
+# The waiting is the same for all writes: `test_queues.py` tries it with threads and tasks.
 blocking = pytest.mark.parametrize("world", [SYNC], ids=["sync"])
 
 
@@ -369,7 +369,7 @@ def test_what_goes_alone_waits_for_no_group(site: Site) -> None:
 @blocking
 def test_the_writers_of_a_new_process_prepare_together(site: Site) -> None:
     site.post(json.dumps([TABLE]).encode())
-    with gathering(Alike) as group:
+    with gathering(Coalesced) as group:
         futures = [*map(group.add, inserts(site, *range(8)))]
     assert sorted(each.result() for each in futures) == [(1, 1 + each) for each in range(8)]
     first, second, *_ = site.proxy.seen

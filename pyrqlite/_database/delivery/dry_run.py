@@ -63,7 +63,7 @@ def _dry_run(
     session: Session, items: Sequence[Item], endpoint: Endpoint, ends_at_error: bool
 ) -> Flow[DryRun]:
     # rqlite's own transactions end at an error, so they cannot undo a setting.
-    has_own_begin = endpoint.pragmas or not ends_at_error
+    has_own_begin = bool(endpoint.pragmas) or not ends_at_error
     is_parsed = any(_text(each).startswith(PREAMBLE) for each in items)
     request = SqlRequest()
     request.add(TAKE_LOCK)

@@ -37,10 +37,10 @@ from pyrqlite._database.state.session import (
     PendingWrite,
     Session,
     Share,
+    coalesce_identical,
     pending_writes,
     send_repeatable,
     send_statements,
-    shared_if_alike,
 )
 from pyrqlite._database.system_tables import version_table
 from pyrqlite._database.system_tables.idempotency_keys import (
@@ -329,7 +329,7 @@ def _create_tables(
         items += [version_table.begin(clock.next()), version_table.raise_watermark(clock)]
     items += [*map(create, tables), *then]
     # All threads of a new process come here. Their values are only times and a random number: any will do.
-    share = shared_if_alike(
+    share = coalesce_identical(
         session, *[each if isinstance(each, str) else each[0] for each in items]
     )
     try:

@@ -48,7 +48,7 @@ class Ticket:
         return self._taker() is _caller()
 
     @property
-    def is_kept(self) -> bool:
+    def is_renewed(self) -> bool:
         """Whether its process beats for it."""
         return not (self.is_optional and self.first_since is not None) and self.is_alive()
 

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypedDict
 
 from pyrqlite._cluster.cluster import Cluster
 from pyrqlite._cluster.failover import attempt_at, request_error_at, send_request, unknown_outcome
-from pyrqlite._database.group_commit import Alike
+from pyrqlite._database.group_commit import Coalesced
 from pyrqlite._database.state.database import Database
 from pyrqlite._database.state.outcome import ConnectionState as ConnectionState
 from pyrqlite._database.state.outcome import Outcome as Outcome
@@ -436,11 +436,11 @@ def _read_with_clock(
     return answer, version_table.time_in(answer.results.pop(0))
 
 
-def shared_if_alike(session: Session, *kind: Hashable) -> Share | None:
+def coalesce_identical(session: Session, *kind: Hashable) -> Share | None:
     """Return how one request serves all with this kind and time-out; None for a server in this process."""
     if session.options.is_embedded:
         return None
-    return lambda _: Alike(session.database.clock, session.options.timeout, *kind)
+    return lambda _: Coalesced(session.database.clock, session.options.timeout, *kind)
 
 
 def send_query(

@@ -33,7 +33,7 @@ from tests.support import worlds
 
 NODE = Node("http", "a", 4001)
 SECONDS = 20.0
-IS_SLOW = group_commit._Lane.is_slow
+IS_SLOW = group_commit._Queue.is_slow
 
 
 class Word:
@@ -121,17 +121,17 @@ class Callers:
 
 @pytest.fixture(params=[False, True], ids=["threads", "tasks"])
 def callers(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Iterator[Callers]:
-    made, join = Callers(request.param), group_commit.Lanes.join
+    made, join = Callers(request.param), group_commit.GroupQueues.join
 
-    def counted(lanes: group_commit.Lanes, member: group_commit.Member) -> bool:
+    def counted(queues: group_commit.GroupQueues, member: group_commit.Member) -> bool:
         try:
-            return join(lanes, member)
+            return join(queues, member)
         finally:
             made.joined.release()
 
-    monkeypatch.setattr(group_commit.Lanes, "join", counted)
+    monkeypatch.setattr(group_commit.GroupQueues, "join", counted)
     # Members still wake up as often as ever, but no request is ever slow.
-    monkeypatch.setattr(group_commit._Lane, "is_slow", lambda _: False)
+    monkeypatch.setattr(group_commit._Queue, "is_slow", lambda _: False)
     monkeypatch.setattr(Word, "kind", object())
     yield made
     assert made.requests.empty()
@@ -189,7 +189,7 @@ def test_some_requests_wait_for_nobody(callers: Callers, fields: dict[str, Any])
 
 
 def test_a_slow_request_loses_the_turn(callers: Callers, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(group_commit._Lane, "is_slow", IS_SLOW)
+    monkeypatch.setattr(group_commit._Queue, "is_slow", IS_SLOW)
     stuck, [waiting] = callers.behind_one(b"a")
     assert answered(callers.next()) == waiting.result(SECONDS) == b"a"
     stuck.answer()
@@ -275,7 +275,7 @@ def echo(_: Node, request: Request) -> Response:
 def at_once(callers: Callers, word: bytes) -> bytes:
     """Send a word from this thread, which must not have to wait."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.delattr(group_commit.Lanes, "seconds_to_wait")
+        patch.delattr(group_commit.GroupQueues, "seconds_to_wait")
         return _runner.run(callers.flow(word), echo)
 
 
@@ -337,7 +337,7 @@ def test_a_child_neither_waits_for_its_parent_nor_sends_its_requests(callers: Ca
 
 
 @only_threads
-def test_a_finalizer_in_a_carrier_that_starts_may_send_a_request(
+def test_a_finalizer_in_a_flusher_that_starts_may_send_a_request(
     callers: Callers, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     # `start` waits for the new thread, in which the garbage collector may run first.
