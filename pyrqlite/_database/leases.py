@@ -223,6 +223,12 @@ class _Wait:
         self._suspect_at = math.inf if is_in_order else began + _DEADLOCK_SECONDS
         # A ticket for all rows waits for this transaction, and so do the rows behind that one. So it passes them.
         self._passes = self._held >= SOME_ROWS and tickets.are_rows(ticket.names)
+        # For each ticket ahead and its counter: during how many heartbeats of this waiter it has stood still.
+        self._silent: dict[tuple[int, int], int] = {}
+        # The counters at the first poll. Any change since then is a sign of life.
+        self._first_ahead: dict[int, int] | None = None
+        # When the next heartbeat is due, and the seconds of the last pause between polls.
+        self._beat_at, self._backoff = began, 0.0
 
     def run(self) -> Flow[bool]:
         """Wait for the lock, and return True; False if it has to wait for all rows first. Raises _GaveUpError."""
@@ -239,27 +245,17 @@ class _Wait:
         return (yield from self._in_cluster())
 
     def _in_cluster(self) -> Flow[bool]:
-        session, ticket = self._session, self._ticket
-        query = tickets.ahead(ticket.id, ticket.names)
-        # For each ticket ahead and its counter, how many beats of this one have found it so.
-        silent: dict[tuple[int, int], int] = {}
+        """Put the ticket in the queue on the server, and poll until none is ahead of it. Return as `run` does."""
+        ticket = self._ticket
         take = tickets.take(ticket.id, ticket.names, passes=self._passes)
         changes = [take]
         # Two transactions that have rows, and then need the database, must not wait for each other.
         minds_rows = ticket.names == WHOLE_DATABASE and self._held.isdisjoint(SOME_ROWS | ALL_ROWS)
-        first_seen, beat_at, pause = None, monotonic(), 0.0
+        self._beat_at = monotonic()
         while True:
-            if minds_rows and changes == [take]:
-                any_rows = tickets.others_with(SOME_ROWS, ())
-                *_, rows, result = yield from _change_queue(session, changes, any_rows, query)
-                if rows.values:
-                    return False
-            elif changes:
-                *_, result = yield from _change_queue(session, changes, query)
-            else:
-                [result] = (yield from send_query(session, [query])).results
-            is_gone = result.error == f"no such table: {QUEUE}"
-            ahead: dict[int, int] = {} if is_gone else dict(map(tuple, result.check().values))
+            ahead = yield from self._poll(changes, minds_rows=minds_rows and changes == [take])
+            if ahead is None:
+                return False
             if ahead.pop(ticket.id, None) is None:
                 # A restore has ended all locks, or this process was frozen and others have evicted it.
                 changes = [take]
@@ -267,26 +263,62 @@ class _Wait:
             if not ahead:
                 return True
             if changes:
-                silent = {each: silent.get(each, -1) + 1 for each in ahead.items()}
-                beat_at = monotonic() + BEAT_SECONDS
+                self._count_beat(ahead)
             known = [*filter(None, map(of_this_process, ahead))]
             living = [each for each in known if each.is_renewed]
-            dead = {each for (each, _), beats in silent.items() if beats >= _SILENT_BEATS}
-            dead -= {each.id for each in living}
-            dead |= {each.id for each in known if self._has_ended(each)}
-            if changes := [tickets.evict(each, ahead[each]) for each in sorted(dead & {*ahead})]:
-                silent = {each: beats - 1 for each, beats in silent.items()}  # this is no beat
-                continue
-            is_same = self._see_first(next(iter(ahead)))
-            first_seen = first_seen or ahead
-            # Who gives up before a sign of life leaves a dead ticket to the next one, who may do the same.
-            if living or ahead != first_seen or ticket.is_optional:
-                yield from self._consider_giving_up(living)
-            pause = pause * _PAUSE_GROWTH if is_same else _FIRST_PAUSE_SECONDS * len(ahead)
-            pause = min(pause or _FIRST_PAUSE_SECONDS, _LONGEST_PAUSE_SECONDS)
-            yield Sleep(min(pause, max(beat_at - monotonic(), 0.0)))
-            if monotonic() >= beat_at:
-                changes = [tickets.beat([ticket.id])]
+            changes = self._evictions(ahead, known, living)
+            if not changes:
+                changes = yield from self._pause(ahead, living)
+
+    def _poll(self, changes: Sequence[Item], *, minds_rows: bool) -> Flow[dict[int, int] | None]:
+        """Apply `changes`, and return the heartbeat counters of this ticket and of those ahead, by id.
+
+        With `minds_rows`, return None if another transaction has locked rows.
+        """
+        session, query = self._session, tickets.ahead(self._ticket.id, self._ticket.names)
+        if minds_rows:
+            any_rows = tickets.others_with(SOME_ROWS, ())
+            *_, rows, result = yield from _change_queue(session, changes, any_rows, query)
+            if rows.values:
+                return None
+        elif changes:
+            *_, result = yield from _change_queue(session, changes, query)
+        else:
+            [result] = (yield from send_query(session, [query])).results
+        is_gone = result.error == f"no such table: {QUEUE}"
+        return {} if is_gone else dict(map(tuple, result.check().values))
+
+    def _count_beat(self, ahead: dict[int, int]) -> None:
+        """Count one more heartbeat of this waiter against each ticket ahead whose counter has not moved."""
+        self._silent = {each: self._silent.get(each, -1) + 1 for each in ahead.items()}
+        self._beat_at = monotonic() + BEAT_SECONDS
+
+    def _evictions(
+        self, ahead: dict[int, int], known: Sequence[Ticket], living: Sequence[Ticket]
+    ) -> list[Item]:
+        """Return the statements that delete the tickets ahead whose lease has expired.
+
+        The `known` tickets belong to this process, which still renews the `living` ones among them.
+        """
+        dead = {each for (each, _), beats in self._silent.items() if beats >= _SILENT_BEATS}
+        dead -= {each.id for each in living}
+        dead |= {each.id for each in known if self._has_ended(each)}
+        evictions = [tickets.evict(each, ahead[each]) for each in sorted(dead & {*ahead})]
+        if evictions:  # `_count_beat` will count their request, which is no heartbeat
+            self._silent = {each: beats - 1 for each, beats in self._silent.items()}
+        return evictions
+
+    def _pause(self, ahead: dict[int, int], living: Sequence[Ticket]) -> Flow[list[Item]]:
+        """Sleep until the next poll, and return a heartbeat for it if one is due. Raises _GaveUpError."""
+        is_same = self._see_first(next(iter(ahead)))
+        self._first_ahead = self._first_ahead or ahead
+        # Giving up before a sign of life would leave a dead ticket to the next waiter, who may do the same.
+        if living or ahead != self._first_ahead or self._ticket.is_optional:
+            yield from self._consider_giving_up(living)
+        pause = self._backoff * _PAUSE_GROWTH if is_same else _FIRST_PAUSE_SECONDS * len(ahead)
+        self._backoff = min(pause or _FIRST_PAUSE_SECONDS, _LONGEST_PAUSE_SECONDS)
+        yield Sleep(min(self._backoff, max(self._beat_at - monotonic(), 0.0)))
+        return [tickets.beat([self._ticket.id])] if monotonic() >= self._beat_at else []
 
     def _has_ended(self, other: Ticket) -> bool:
         """Return whether to remove this ticket of the own process. An optional lock is no reason for an error."""

@@ -130,9 +130,7 @@ def prepare(
         _warn_of_reals(session, plan, rows)
     if not plan.is_constant:
         _check(session, plan.constants, options)
-        completed, calls = plan.completed or plan, plan.constants.calls
-        # A query may read the clock of its node. Only functions that depend on the connection have to be replaced.
-        is_read = statement.kind is StatementKind.READ and not constant
+        completed = plan.completed or plan
         if len(rows) == 1 and (times := completed.with_bound_times):
             now = time_text(_now(session))
             values = *rows[0], *map(now.__getitem__, times.parts)
@@ -140,22 +138,38 @@ def prepare(
                 times.statement,
                 [PlainRow(values) if type(rows[0]) is PlainRow else values],
             )
-        elif completed is not plan or calls.uses_state or (calls.all and not is_read):
-            sources, original = context(session, schema), (statement, plan.calls)
-            if state is not None:
-                sources = replace(sources, connection=state)
-            elif calls.uses_state and isinstance(completed, WritePlan):
-                _refuse_changing_state(completed, len(rows))
-            text, rows = freeze(completed.statement, rows, sources, original, calls)
-            frozen = completed.statement
-            if text != frozen.text:
-                frozen = statement.variant(text) if calls.lasts_a_second else parse_once(text)
+        elif completed is not plan or _needs_freezing(plan, constant):
+            frozen, rows = _freeze_calls(session, plan, completed, rows, state)
     if type(rows[0]) is PlainRow:
         return Prepared(statement, schema, completed, given, frozen, rows, frozen, rows[0])
     sent, bound = frozen, bind_stored(rows[0])
     if bound.templates:
         sent = frozen.variant(apply_templates(frozen.text, frozen.placeholders, bound.templates))
     return Prepared(statement, schema, completed, given, frozen, rows, sent, bound.values)
+
+
+def _needs_freezing(plan: Plan, constant: bool) -> bool:
+    """Return whether a statement calls a function that has to be replaced by a value."""
+    calls = plan.constants.calls
+    # A query may read the clock of its node. Only functions that depend on the connection have to be replaced.
+    is_read = plan.statement.kind is StatementKind.READ and not constant
+    return bool(calls.uses_state or (calls.all and not is_read))
+
+
+def _freeze_calls(
+    session: Session, plan: Plan, completed: Plan, rows: Rows, state: ConnectionValues | None
+) -> tuple[Statement, Rows]:
+    """Return the `completed` statement and its rows, with a value in place of each volatile call."""
+    statement, calls = plan.statement, plan.constants.calls
+    sources = context(session, plan.schema)
+    if state is not None:
+        sources = replace(sources, connection=state)
+    elif calls.uses_state and isinstance(completed, WritePlan):
+        _refuse_changing_state(completed, len(rows))
+    text, rows = freeze(completed.statement, rows, sources, (statement, plan.calls), calls)
+    if text == completed.statement.text:
+        return completed.statement, rows
+    return statement.variant(text) if calls.lasts_a_second else parse_once(text), rows
 
 
 def _refuse_changing_state(plan: WritePlan, runs: int) -> None:

@@ -264,8 +264,8 @@ def send_statements(
     """
     cluster, database = session.cluster, session.database
     own, capabilities = database.own_writes, database.capabilities
-    if capabilities.may_improve and kind.repeatable and monotonic() >= capabilities.next_listing:
-        yield from list_versions(database)
+    if capabilities.may_improve:
+        yield from _refresh_versions(database, kind)
     confirmed, sent_at = None, perf_counter()
     is_weak = kind is _READ and endpoint.level in (None, "weak")
     if is_weak and needs_own_writes and own is not None:
@@ -281,12 +281,7 @@ def send_statements(
     version = response.headers.get("x-rqlite-version", "") or ""
     if version not in capabilities.headers:
         capabilities.read_header(version)
-    if (
-        not capabilities.has_linearizable_reads
-        and kind.repeatable
-        and (request.parameters.get("level") == "linearizable" or not capabilities.is_supported)
-    ):
-        # Only this answer has shown that the node is old. It has read at the level weak.
+    if not capabilities.has_linearizable_reads and _was_too_old_for(request, capabilities):
         return (yield from send_statements(session, endpoint, items, timeout, kind, None, False))
     answer = _answer_in(response, request, items)
     if cluster.nodes.proxy is None:
@@ -301,6 +296,21 @@ def send_statements(
     elif kind in _WRITES and not endpoint.is_queued:
         own.record_write(answer.server, sent_at, version_table.written_time(items, answer.results))
     return answer
+
+
+def _refresh_versions(database: Database, kind: RequestKind) -> Flow[None]:
+    """List the versions of the nodes if that is due. An upgrade may have made slower forms of SQL needless."""
+    if kind.repeatable and monotonic() >= database.capabilities.next_listing:
+        yield from list_versions(database)
+
+
+def _was_too_old_for(request: Request, capabilities: Capabilities) -> bool:
+    """Return whether to repeat a request whose answer has shown that the node lacks the level linearizable.
+
+    Such a node reads at the level weak instead. If it is not supported at all, the repetition raises the error.
+    """
+    is_linearizable = request.parameters.get("level") == "linearizable"
+    return request.kind.repeatable and (is_linearizable or not capabilities.is_supported)
 
 
 def _endpoint_after(error: OperationalError, endpoint: Endpoint) -> Endpoint:

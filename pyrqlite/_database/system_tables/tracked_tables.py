@@ -28,7 +28,7 @@ from pyrqlite._plan.binding.system_table_names import CHANGES, VERSIONS, create
 from pyrqlite._plan.conflicts.schema_fingerprint import Fingerprint, fingerprint
 from pyrqlite._protocol.messages import Item, Result
 from pyrqlite._sql.identifiers import fold, quote_name, quote_text
-from pyrqlite._sql.schema import INTERNAL_PREFIX, Schema
+from pyrqlite._sql.schema import INTERNAL_PREFIX, Schema, Table
 
 _ROW = f"{INTERNAL_PREFIX}tracked "
 _IS_ROW = f"name GLOB '{_ROW}*'"
@@ -129,36 +129,13 @@ def renewal(schema: Schema, names: TrackedNames) -> list[Item]:
     """
     if not (names.has_any or schema.tracked):
         return []
-    wanted = {
-        name: table
-        for name, table in sorted(schema.tables.items())
-        if names.includes(name, schema) and triggers_of(table)
-    }
+    wanted = _wanted(schema, names)
     unwanted = sorted(schema.tracked.keys() - wanted.keys() - {CHANGES})
-    is_log_intact = has_log(schema)
-    outdated = {
-        name: table
-        for name, table in wanted.items()
-        if not (is_log_intact and is_intact(schema, name))
-        or names.states.get(table.name) != _LOGGED
-    }
-    present = {table.name for table in wanted.values()}
-    gone = [
-        name for name, state in names.states.items() if state == _LOGGED and name not in present
-    ]
-    items: list[Item] = [
-        drop(each) for name in (*unwanted, *outdated) for each in schema.tracked.get(name, ())
-    ]
+    outdated, gone = _outdated(schema, names, wanted), _gone(names, wanted)
+    items = _drop_triggers(schema, [*unwanted, *outdated])
     items += (_set_state(name, _WANTED) for name in gone)
-    if wanted or names.has_all or (CHANGES in schema.tables and names.has_any and not unwanted):
-        key_length = max((len(logged_table(each).key) for each in outdated.values()), default=1)
-        items += _prepare_log(schema, key_length)
-        for name, table in outdated.items():
-            items += [
-                *_create(triggers_of(table)),
-                add_versions(name),
-                _set_state(table.name, _LOGGED),
-            ]
+    if wanted or _keeps_unused_log(schema, names, unwanted):
+        items += _start_logging(schema, outdated)
         # Changes may be missing from the log, and DDL changes rows without a trigger.
         stopped = [schema.objects[name][0].name for name in unwanted]
         items += log_resets([*gone, *stopped, *(table.name for table in outdated.values())])
@@ -170,6 +147,53 @@ def renewal(schema: Schema, names: TrackedNames) -> list[Item]:
     differs = f"{definitions.differs} OR (SELECT {_NAMES}) != ?"
     expected = Fingerprint(differs, (*definitions.values, names.text))
     return [version_table.assert_schema(expected), *items]
+
+
+def _wanted(schema: Schema, names: TrackedNames) -> dict[str, Table]:
+    """Return the tables that are tracked and can have triggers, by folded name."""
+    return {
+        name: table
+        for name, table in sorted(schema.tables.items())
+        if names.includes(name, schema) and triggers_of(table)
+    }
+
+
+def _outdated(schema: Schema, names: TrackedNames, wanted: dict[str, Table]) -> dict[str, Table]:
+    """Return the `wanted` tables that need new triggers."""
+    is_log_intact = has_log(schema)
+    return {
+        name: table
+        for name, table in wanted.items()
+        if not (is_log_intact and is_intact(schema, name))
+        or names.states.get(table.name) != _LOGGED
+    }
+
+
+def _gone(names: TrackedNames, wanted: dict[str, Table]) -> list[str]:
+    """Return the names that were logged, and that no `wanted` table has now: it was dropped or renamed."""
+    present = {table.name for table in wanted.values()}
+    return [
+        name for name, state in names.states.items() if state == _LOGGED and name not in present
+    ]
+
+
+def _keeps_unused_log(schema: Schema, names: TrackedNames, unwanted: Sequence[str]) -> bool:
+    """Return whether the change log is needed although no table is to be logged now: one may be created later."""
+    return names.has_all or (CHANGES in schema.tables and names.has_any and not unwanted)
+
+
+def _drop_triggers(schema: Schema, tables: Iterable[str]) -> list[Item]:
+    return [drop(each) for name in tables for each in schema.tracked.get(name, ())]
+
+
+def _start_logging(schema: Schema, tables: dict[str, Table]) -> Iterator[str]:
+    """Yield the statements that prepare the change log, and give these tables their triggers."""
+    key_length = max((len(logged_table(each).key) for each in tables.values()), default=1)
+    yield from _prepare_log(schema, key_length)
+    for name, table in tables.items():
+        yield from _create(triggers_of(table))
+        yield add_versions(name)
+        yield _set_state(table.name, _LOGGED)
 
 
 def _prepare_log(schema: Schema, key_length: int) -> Iterator[str]:

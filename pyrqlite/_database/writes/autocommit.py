@@ -43,7 +43,7 @@ from pyrqlite._database.writes.key_reservation import (
     with_next_key,
 )
 from pyrqlite._database.writes.returning import row_query
-from pyrqlite._database.writes.write_batch import make_batch
+from pyrqlite._database.writes.write_batch import Batch, make_batch
 from pyrqlite._plan.binding.system_table_names import ROW_KEYS, VERSIONS
 from pyrqlite._plan.conflicts.read_write_sets import DEFINITION, UNKNOWN, ReadWriteSets
 from pyrqlite._plan.conflicts.regions import SCHEMA, Region
@@ -117,11 +117,9 @@ def write(
                 planned, options = with_recursion(schema), options.with_pragma(RECURSIVE_TRIGGERS)
             if session.state.foreign_keys is False and may_use_keys([statement], planned):
                 options = options.with_pragma(FOREIGN_KEYS_OFF)
+            attempt = _attempt_returning if statement.has_returning else _attempt
             plan = WritePlan.of(statement, planned)
-            plain = plan.without_returning if statement.has_returning else plan
-            if plain is None and options.pragmas and not options.queue:
-                raise KeysOffError
-            outcome = yield from _attempt(session, plain or plan, schema, rows, options)
+            return (yield from attempt(session, plan, schema, rows, options))
         except KeyTakenError as taken:
             database.row_keys.clear()
             failure = taken.error
@@ -129,17 +127,30 @@ def write(
             database.expire_schema()
             is_schema_new, failure = True, schema_keeps_changing()
         except ProgrammingError as error:
-            # The driver may have added a name from an old schema. With a new one, it is the application's mistake.
-            may_be_old = not is_schema_new and database.schema_cache.schema is not None
-            if not (may_be_old and any(text in str(error) for text in _MISSING)):
+            if is_schema_new or not _may_be_stale_schema(session, error):
                 raise
             database.expire_schema()
             is_schema_new, failure = True, error
-        else:
-            if plain is not plan and plain is not None and not options.queue:
-                _show_rowid(outcome, plan)
-            return outcome
     raise failure
+
+
+def _may_be_stale_schema(session: Session, error: ProgrammingError) -> bool:
+    """Return whether the driver may have added the missing table or column itself, from an outdated schema."""
+    has_schema = session.database.schema_cache.schema is not None
+    return has_schema and any(text in str(error) for text in _MISSING)
+
+
+def _attempt_returning(
+    session: Session, plan: WritePlan, schema: Schema | None, rows: Rows, options: CallOptions
+) -> Flow[Outcome]:
+    """Apply a write with RETURNING once. If that only asks for the new rowid, send the write without it."""
+    plain = plan.without_returning
+    if plain is None and options.pragmas and not options.queue:
+        raise KeysOffError
+    outcome = yield from _attempt(session, plain or plan, schema, rows, options)
+    if plain is not plan and plain is not None and not options.queue:
+        _show_rowid(outcome, plan)
+    return outcome
 
 
 def _show_rowid(outcome: Outcome, plan: WritePlan) -> None:
@@ -169,8 +180,7 @@ def _attempt(
     batch = yield from make_batch(session, prepared, options, unkeyed)
     counts, returns_rows = plan.counts, batch.packed is not None
     if is_queued or returns_rows:
-        query = row_query(session, plan, rows[0]) if returns_rows else None
-        form = WriteForm(plan.schema, None if is_queued else _expected(plan), row_query=query)
+        form = WriteForm(plan.schema) if is_queued else _returning_form(session, plan, rows)
     else:
         form = plan.form or _finish_form(plan)
     batch.makes_rowid = form.makes_rowid
@@ -180,15 +190,15 @@ def _attempt(
             session, batch.items, options, rw_sets, schema, form, endpoint
         )
         results = answer.results
-        if returns_rows and session.options.exactly_once:
-            _check_rows_arrived(results[0].check())
+        if returns_rows:
+            _check_rows_arrived(session, results[0])
         outcome = Outcome() if is_queued else batch.outcome(results)
     except DatabaseError as error:
         if keyed is not None:
             check_key_taken(keyed, error)
         raise
-    if (runs := len(rows)) > 1 and outcome.rowcount >= 0 and len(batch.items) == runs:
-        outcome.changes = results[-1].rows_affected
+    if (runs := len(rows)) > 1:
+        _count_last_run(outcome, batch, results, runs)
     outcome.infer_changes(counts, runs)
     if outcome.lastrowid is None:
         outcome.infer_rowid(counts)
@@ -197,9 +207,21 @@ def _attempt(
     return outcome
 
 
+def _count_last_run(outcome: Outcome, batch: Batch, results: Sequence[Result], runs: int) -> None:
+    """Set `changes` after `executemany`. It is known only if each run was a statement of its own."""
+    if outcome.rowcount >= 0 and len(batch.items) == runs:
+        outcome.changes = results[-1].rows_affected
+
+
 def _expected(plan: WritePlan) -> Fingerprint | None:
     # Once the table of reserved keys exists, inserts have to avoid those.
     return expected_definitions(plan.schema, plan.asserted_names | {ROW_KEYS})
+
+
+def _returning_form(session: Session, plan: WritePlan, rows: Rows) -> WriteForm:
+    """Return the form of a write with RETURNING. It depends on the values, so the plan cannot cache it."""
+    query = row_query(session, plan, rows[0])
+    return WriteForm(plan.schema, _expected(plan), row_query=query)
 
 
 def _finish_form(plan: WritePlan) -> WriteForm:
@@ -215,9 +237,9 @@ def _finish_form(plan: WritePlan) -> WriteForm:
     return form
 
 
-def _check_rows_arrived(result: Result) -> None:
+def _check_rows_arrived(session: Session, result: Result) -> None:
     """Raise OutcomeUnknownError if this result of a RETURNING has only the counts that were stored with its key."""
-    if result.columns is not None:
+    if not session.options.exactly_once or result.check().columns is not None:
         return
     error = OutcomeUnknownError(
         "the write was applied, but the answer with the rows of its RETURNING was lost: "
