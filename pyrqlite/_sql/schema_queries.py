@@ -10,7 +10,7 @@ import re
 from collections.abc import Iterable, Mapping, Sequence
 from functools import cache
 from itertools import starmap
-from typing import Any
+from typing import Any, TypeVar
 
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.minify import one_line
@@ -18,12 +18,15 @@ from pyrqlite._sql.schema import (
     INTERNAL_PREFIX,
     Column,
     Index,
+    Objects,
     Schema,
     SchemaObject,
     Table,
     Trigger,
     View,
 )
+
+T = TypeVar("T")
 
 # Search the texts of tables for foreign keys with actions. The server has to do that, and it has no tree.
 
@@ -175,35 +178,67 @@ def schema_from_rows(
     changed is shared with that, so it is not parsed again. If nothing has changed, return that object.
     """
     old = previous or Schema(0, False, {}, {}, {})
-    [version, enforces, size], listed, columns, indexes = map(json.loads, answers[1:])
+    [version, enforces, size], *of_tables = map(json.loads, answers[1:])
     objects = {name: old.objects[name] for name in kept}
     tables = {name: old.tables[name] for name in objects if name in old.tables}
     objects |= (given := objects_in(answers[0]))
     same = {name for name, own in objects.items() if own == old.objects.get(name)}
-    views = {name: each for name, each in old.views.items() if name in same}
-    triggers = {name: each for name, each in old.triggers.items() if name in same}
-    tracked = {name: each for name, each in old.tracked.items() if name in same}
+    changed = {name: own for name, own in given.items() if name not in same}
+    views, triggers, tracked = _views_and_triggers(changed)
+    views = _only(old.views, same) | views
+    triggers = _only(old.triggers, same) | triggers
+    tracked = _only(old.tracked, same) | tracked
+    # sqlite_schema has no row for itself, so it is never among the changed tables.
+    tables |= _tables(of_tables, given, triggers, _only(old.tables, old.tables.keys() - changed))
+    is_same = len(same) == len(objects) == len(old.objects) and tables == old.tables
+    if previous and is_same and (version, enforces) == (old.version, old.enforces_foreign_keys):
+        return previous
+    return Schema(version, bool(enforces), tables, views, triggers, tracked, objects, size)
+
+
+def _only(found: Mapping[str, T], names: set[str]) -> dict[str, T]:
+    return {name: each for name, each in found.items() if name in names}
+
+
+def _views_and_triggers(
+    objects: Objects,
+) -> tuple[dict[str, View], dict[str, Sequence[Trigger]], dict[str, Mapping[str, str]]]:
+    """Return the `views`, `triggers` and `tracked` of a `Schema` that has these objects."""
+    views: dict[str, View] = {}
+    triggers: dict[str, Sequence[Trigger]] = {}
+    tracked: dict[str, Mapping[str, str]] = {}
+    for name, own in objects.items():
+        for each in own:
+            sql = each.sql or ""
+            if each.kind == "trigger" and each.name.startswith(INTERNAL_PREFIX):
+                tracked[name] = {**tracked.get(name, {}), each.name: sql}
+            elif each.kind == "trigger":
+                triggers[name] = [*triggers.get(name, ()), Trigger(each.name, each.table, sql)]
+            elif each.kind == "view":
+                views[name] = View(each.name, sql)
+    return views, triggers, tracked
+
+
+def _tables(
+    answers: Sequence[Any],
+    objects: Objects,
+    triggers: Mapping[str, Sequence[Trigger]],
+    unchanged: Mapping[str, Table],
+) -> dict[str, Table]:
+    """Return the tables in the decoded answers to the last three SCHEMA_QUERIES, reusing the `unchanged` ones."""
+    listed, columns, indexes = answers
     texts = {
         each.name: each.sql or ""
-        for own in given.values()
+        for own in objects.values()
         for each in own
         if each.kind != "trigger"
     }
-    for name, own in given.items():
-        for each in () if name in same else own:
-            if each.kind == "trigger" and each.name.startswith(INTERNAL_PREFIX):
-                tracked[name] = {**tracked.get(name, {}), each.name: each.sql or ""}
-            elif each.kind == "trigger":
-                trigger = Trigger(each.name, each.table, each.sql or "")
-                triggers[name] = [*triggers.get(name, ()), trigger]
-            elif each.kind == "view":
-                views[name] = View(each.name, each.sql or "")
     columns_of, indexes_of = _columns(columns), _indexes(indexes, texts)
+    tables: dict[str, Table] = {}
     for name, kind, without_rowid, strict, has_other_nocase in listed:
         folded = fold(name)
-        known = old.tables.get(folded)
-        is_known = folded in same or folded not in objects  # sqlite_schema has no row
-        if known and is_known and (known.kind, known.has_other_nocase) == (kind, has_other_nocase):
+        known = unchanged.get(folded)
+        if known and (known.kind, known.has_other_nocase) == (kind, has_other_nocase):
             tables[folded] = known
         elif kind != "view":
             tables[folded] = Table(
@@ -217,10 +252,7 @@ def schema_from_rows(
                 tuple(triggers.get(folded, ())),
                 bool(has_other_nocase),
             )
-    is_same = len(same) == len(objects) == len(old.objects) and tables == old.tables
-    if previous and is_same and (version, enforces) == (old.version, old.enforces_foreign_keys):
-        return previous
-    return Schema(version, bool(enforces), tables, views, triggers, tracked, objects, size)
+    return tables
 
 
 def _columns(rows: Iterable[list[Any]]) -> dict[str, list[Column]]:

@@ -13,7 +13,7 @@ from typing import NamedTuple
 from pyrqlite._fork_safety import cached_property
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold, words
-from pyrqlite._sql.schema import ROWID_NAMES, Schema, Table
+from pyrqlite._sql.schema import ROWID_NAMES, Index, Schema, Table
 
 _AGGREGATES = words(
     "avg count group_concat string_agg sum total median percentile percentile_cont percentile_disc "
@@ -430,30 +430,39 @@ def _derived(
 
 
 def _has_key(relation: Relation, known: Known) -> bool:
-    """Return whether rows with so much in common have the same row of a relation."""
-    table, rows = relation.table, relation.rows
-    if rows is not None:
-        match rows.query.limit and rows.query.limit.count:
-            case tree.Literal(0 | 1):
-                return True
-        cells = (Cell(relation, name) for name in relation.columns or ())
-        values = {c: value for c in cells if known.has(c, c.collation) and (value := c.definition)}
-        inner = (rows.cell(value) for cell, value in values.items() if cell in known.not_null)
-        return rows.is_unique([*values.values()], filter(None, inner))
-    if table is None:
-        return False
+    """Return whether the `known` values determine one row of a relation."""
+    if relation.rows is not None:
+        return _determines_derived_row(relation, relation.rows, known)
+    return relation.table is not None and _determines_table_row(relation, relation.table, known)
+
+
+def _determines_derived_row(relation: Relation, rows: Rows, known: Known) -> bool:
+    """Return whether a view, CTE or subquery has at most one row with the `known` values."""
+    match rows.query.limit and rows.query.limit.count:
+        case tree.Literal(0 | 1):
+            return True
+    cells = (Cell(relation, name) for name in relation.columns or ())
+    values = {c: value for c in cells if known.has(c, c.collation) and (value := c.definition)}
+    inner = (rows.cell(value) for cell, value in values.items() if cell in known.not_null)
+    return rows.is_unique([*values.values()], filter(None, inner))
+
+
+def _determines_table_row(relation: Relation, table: Table, known: Known) -> bool:
+    """Return whether the `known` values include the rowid, or all columns of a unique index."""
     rowid = fold(table.rowid_column.name) if table.rowid_column else _ROWID
     if any(cell == (relation, rowid) for cell, _ in known.cells):
         return True
-    return any(
-        all(
-            (column := table.column(name or "")) is not None
-            and known.has(cell := Cell(relation, fold(column.name)), collation.upper())
-            and (column.not_null or cell in known.not_null)
-            for name, collation in zip(index.columns, index.collations, strict=True)
-        )
-        for index in table.unique_indexes
-        if not index.partial
+    complete = (index for index in table.unique_indexes if not index.partial)
+    return any(_determines_entry(relation, table, index, known) for index in complete)
+
+
+def _determines_entry(relation: Relation, table: Table, index: Index, known: Known) -> bool:
+    """Return whether each column of a unique index is known, and not NULL, which may occur many times."""
+    return all(
+        (column := table.column(name or "")) is not None
+        and known.has(cell := Cell(relation, fold(column.name)), collation.upper())
+        and (column.not_null or cell in known.not_null)
+        for name, collation in zip(index.columns, index.collations, strict=True)
     )
 
 

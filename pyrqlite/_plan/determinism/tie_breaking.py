@@ -234,37 +234,58 @@ class _Use(NamedTuple):
 
 
 def _use_of(rows: Rows, relation: Relation, table: Table, index: Index) -> _Use | None:
-    """Return how an index serves the order of a query; if there is none, how it serves the conditions."""
-    definition = index.definition
-    used = {name.folded for each, _ in rows.conditions for name in each.walk(tree.Name)}
-    where = definition.where if isinstance(definition, tree.CreateIndex) else None
-    if where and any(each.name.folded not in used for each in where.walk(tree.Reference)):
+    """Return how an index serves the ORDER BY of a query or, without one, its conditions; else None."""
+    if _lacks_condition_of(index, rows):
         return None
     constant = {cell for cell, _ in rows.known(()).cells}
     rest = _index_terms(relation, table, index, is_reversed=False)
     equal = 0
     while rest and Cell(relation, fold(rest[0].column)) in constant:
         rest, equal = rest[1:], equal + 1
-    order = [
-        (rows.cell(value), term.direction == "DESC")
-        for value, term in zip(rows.order, rows.query.order, strict=True)
-        if rows.cell(value) not in constant
-    ]
-    served, is_reversed = 0, False
-    for (cell, is_descending), term in zip(order, rest, strict=False):
-        # An expression is taken for that of the index. If it is another one, the order is still total.
-        if cell != (Cell(relation, fold(term.column)) if term.column else None):
-            break
-        if served and is_reversed != (is_descending != term.is_descending):
-            break
-        served, is_reversed = served + 1, is_descending != term.is_descending
+    order = _varying_order(rows, constant)
+    served, is_reversed = _served_prefix(order, rest)
     has_range = bool(rest) and Cell(relation, fold(rest[0].column)) in _ranges(rows)
-    if not (served if order else equal or has_range or index.partial):
+    is_useful = served if order else equal or has_range or index.partial
+    if not is_useful:
         return None
     rest = _index_terms(relation, table, index, is_reversed=is_reversed)[equal + served :]
     if served < len(order) or not all(term.column for term in rest):
         rest = []
     return _Use((served, equal, has_range, index.partial, -len(index.columns)), is_reversed, rest)
+
+
+def _lacks_condition_of(index: Index, rows: Rows) -> bool:
+    """Return whether the WHERE of a partial index names a column that no condition of the query names."""
+    definition = index.definition
+    used = {name.folded for each, _ in rows.conditions for name in each.walk(tree.Name)}
+    where = definition.where if isinstance(definition, tree.CreateIndex) else None
+    return where is not None and any(
+        each.name.folded not in used for each in where.walk(tree.Reference)
+    )
+
+
+def _varying_order(rows: Rows, constant: set[Cell]) -> list[tuple[Cell | None, bool]]:
+    """Return the terms of ORDER BY that are not constant: the column (None for an expression), and if DESC."""
+    return [
+        (rows.cell(value), term.direction == "DESC")
+        for value, term in zip(rows.order, rows.query.order, strict=True)
+        if rows.cell(value) not in constant
+    ]
+
+
+def _served_prefix(
+    order: Sequence[tuple[Cell | None, bool]], index_terms: Sequence[_Term]
+) -> tuple[int, bool]:
+    """Return how many leading terms of an order a scan of an index gives, and whether it runs backwards."""
+    served, is_reversed = 0, False
+    for (cell, is_descending), term in zip(order, index_terms, strict=False):
+        # Any expression is assumed to be the indexed one. If it is another, the order is still total.
+        if cell != (Cell(term.relation, fold(term.column)) if term.column else None):
+            break
+        if served and is_reversed != (is_descending != term.is_descending):
+            break
+        served, is_reversed = served + 1, is_descending != term.is_descending
+    return served, is_reversed
 
 
 def _ranges(rows: Rows) -> Iterator[Cell | None]:

@@ -130,14 +130,22 @@ def returned_row(statement: Statement, schema: Schema | None, counts: Counts) ->
         return None
     if not isinstance(write, tree.Write) or write.returning is None:
         return None
+    if not _shows_only_columns(statement, write.returning, table):
+        return None
+    inserts_one_row = counts.is_one_row and counts.may_insert and not counts.is_ambiguous
+    if inserts_one_row and table.rowid_name:
+        return ReturnedRow(quote_name(table.name), [(_qualify(table, table.rowid_name), None)])
+    return _updated_row(write, table, schema) if isinstance(write, tree.Update) else None
+
+
+def _shows_only_columns(statement: Statement, clause: tree.Returning, table: Table) -> bool:
     stored = {_qualify(table, column.name) for column in table.columns}
-    if not stored.issuperset(cell.sql for cell in _cells(statement, write.returning, table)):
-        return None
+    return stored.issuperset(cell.sql for cell in _cells(statement, clause, table))
+
+
+def _updated_row(write: tree.Update, table: Table, schema: Schema) -> ReturnedRow | None:
+    """Return the unique key that the WHERE of an UPDATE fixes and its SET leaves alone; None if there is none."""
     name = quote_name(table.name)
-    if counts.is_one_row and counts.may_insert and not counts.is_ambiguous and table.rowid_name:
-        return ReturnedRow(name, [(_qualify(table, table.rowid_name), None)])
-    if not isinstance(write, tree.Update):
-        return None
     assigned = {column.folded for each in write.assignments for column in each.columns}
     if any(map(table.is_rowid, assigned)):
         return None
