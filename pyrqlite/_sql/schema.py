@@ -493,7 +493,7 @@ class Schema:
     @cached_property
     def inserted_by_triggers(self) -> frozenset[str]:
         """The tables, folded, into which any trigger inserts rows."""
-        triggers = (trigger for group in self.triggers.values() for trigger in group)
+        triggers = (trigger for of_table in self.triggers.values() for trigger in of_table)
         return frozenset[str]().union(*(trigger.inserts for trigger in triggers))
 
     def referring_to(self, table: str) -> Iterator[str]:

@@ -28,7 +28,7 @@ from pyrqlite._sql.volatile_functions import (
 )
 from pyrqlite.errors import NotSupportedError
 
-_Test = tuple[str, str]  # the SQL before and after an argument
+_Guard = tuple[str, str]  # the SQL before and after an argument
 
 _NOW = "strftime('%Y-%m-%d %H:%M:%fZ')"
 _NO_SUBSEC = refuse_with("a computed time is subsec: write it as a literal, or bind it")
@@ -58,27 +58,27 @@ def guard_computed_times(statement: Statement, schema: Schema | None) -> Stateme
     root = statement.tree
     if not isinstance(root, tree.Write | tree.CreateTableAs):
         return statement
-    tests = dict(_tests(root, schema))
-    if not tests:
+    guards = dict(_guards(root, schema))
+    if not guards:
         return statement
-    edits = keep_names(unnamed_results(root), list(tests))
+    edits = keep_names(unnamed_results(root), list(guards))
     # Inner arguments come first, so that the copy of an outer one has their tests too.
-    for argument in sorted(tests, key=lambda argument: argument.stop):
+    for argument in sorted(guards, key=lambda argument: argument.stop):
         if sources_of(argument) & Source.RANDOM:
             raise NotSupportedError(
                 f"the random text {statement.text_of(argument)} could make a date function read the clock of "
                 "each node: compute the time in the program and bind it"
             )
-        before, after = tests[argument]
+        before, after = guards[argument]
         copy = _copy(statement, argument, edits)
         edits.append(Edit(argument.start, argument.start, before))
         edits.append(Edit(argument.stop, argument.stop, f"{after} ELSE {copy} END"))
     return parse_once(splice(statement.text, edits))
 
 
-def _tests(
+def _guards(
     root: tree.Write | tree.CreateTableAs, schema: Schema | None
-) -> Iterator[tuple[tree.Expression, _Test]]:
+) -> Iterator[tuple[tree.Expression, _Guard]]:
     """Yield the arguments that need a test, each with its test."""
     exempt = set(_exempt_calls(root, schema)) if isinstance(root, tree.Write) else set()
     for call in root.walk(tree.Call):

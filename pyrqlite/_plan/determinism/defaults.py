@@ -17,7 +17,7 @@ from pyrqlite._sql.volatile_functions import Source
 from pyrqlite.errors import NotSupportedError
 
 
-def complete(statement: Statement, schema: Schema) -> Statement:
+def expand_defaults(statement: Statement, schema: Schema) -> Statement:
     """Return a write with the DEFAULTs that each node would evaluate with its own clock; others as they are.
 
     Raises NotSupportedError if such a DEFAULT cannot be written out.

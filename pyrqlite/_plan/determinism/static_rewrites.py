@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from pyrqlite._plan.determinism.computed_times import guard_computed_times
-from pyrqlite._plan.determinism.defaults import complete
+from pyrqlite._plan.determinism.defaults import expand_defaults
 from pyrqlite._plan.determinism.random_values import guard_random_values
 from pyrqlite._plan.determinism.tie_breaking import break_ties
 from pyrqlite._plan.determinism.volatile_calls import Calls, calls_in
@@ -30,9 +30,11 @@ def plan_constants(statement: Statement, schema: Schema | None) -> Constants:
     """Return a statement that is ready for `freeze`. Raises NotSupportedError if constants cannot serve."""
     if statement.kind is StatementKind.READ:
         return Constants(statement, calls_in(statement))
-    completed = complete(break_ties(statement, schema), schema) if schema else statement
-    tested = guard_computed_times(completed, schema)
-    counted = guard_random_values(tested)
+    expanded = expand_defaults(break_ties(statement, schema), schema) if schema else statement
+    guarded = guard_computed_times(expanded, schema)
+    counted = guard_random_values(guarded)
     calls = calls_in(counted)
     causes = write_causes(statement, schema) if schema else ()
-    return Constants(counted, calls, (*causes, *extension_clocks(calls.all)), counted is not tested)
+    return Constants(
+        counted, calls, (*causes, *extension_clocks(calls.all)), counted is not guarded
+    )

@@ -212,8 +212,10 @@ def _key_terms(rows: Rows, relation: Relation) -> list[_Term]:
     table = relation.table
     if table is None or table.kind != "table":
         return []
-    uses = [use for index in table.indexes if (use := _use_of(rows, relation, table, index))]
-    _, is_reversed, terms = max(uses, key=lambda use: use.rank, default=_Use((), False, []))
+    scans = [scan for index in table.indexes if (scan := _scan_of(rows, relation, table, index))]
+    _, is_reversed, terms = max(
+        scans, key=lambda scan: scan.rank, default=_IndexScan((), False, [])
+    )
     # A declared key comes first: the rowids of equal rows may differ between nodes.
     primary = next((index for index in table.indexes if index.origin == "pk"), None)
     if primary:
@@ -225,7 +227,7 @@ def _key_terms(rows: Rows, relation: Relation) -> list[_Term]:
     return terms
 
 
-class _Use(NamedTuple):
+class _IndexScan(NamedTuple):
     """How SQLite can read the rows of a query from an index."""
 
     rank: tuple[int, ...]  # the higher, the more likely
@@ -233,7 +235,7 @@ class _Use(NamedTuple):
     rest: list[_Term]  # its columns after those that the query compares and sorts by
 
 
-def _use_of(rows: Rows, relation: Relation, table: Table, index: Index) -> _Use | None:
+def _scan_of(rows: Rows, relation: Relation, table: Table, index: Index) -> _IndexScan | None:
     """Return how an index serves the ORDER BY of a query or, without one, its conditions; else None."""
     if _lacks_condition_of(index, rows):
         return None
@@ -251,7 +253,9 @@ def _use_of(rows: Rows, relation: Relation, table: Table, index: Index) -> _Use 
     rest = _index_terms(relation, table, index, is_reversed=is_reversed)[equal + served :]
     if served < len(order) or not all(term.column for term in rest):
         rest = []
-    return _Use((served, equal, has_range, index.partial, -len(index.columns)), is_reversed, rest)
+    return _IndexScan(
+        (served, equal, has_range, index.partial, -len(index.columns)), is_reversed, rest
+    )
 
 
 def _lacks_condition_of(index: Index, rows: Rows) -> bool:

@@ -5,7 +5,8 @@ For a query Q of n columns the request holds
     WITH _pyrqlite_q(c1, ..., cn) AS (SELECT * FROM (Q) WHERE 1 LIMIT -1)
       SELECT json_group_array(e(c1)), ..., json_group_array(e(cn)) FROM _pyrqlite_q
 
-where e() is one of the expressions of `_plan/binding/result_columns.py`. If text and schema do not tell the names and declared types
+where e() is one of the expressions of `_plan/binding/result_columns.py`.
+If text and schema do not tell the names and declared types
 of the columns, two statements precede it in the same snapshot (and if the schema tells them, the query has one more
 column, the version of the schema):
 

@@ -217,7 +217,7 @@ class ExpressionRules(Reader, ABC):
         return self.span(first, tree.Window(base, partition, order, bounds))
 
     def _frame(self) -> list[tree.Expression]:
-        has_two_bounds = self.accept("BETWEEN")
+        has_two_bounds = bool(self.accept("BETWEEN"))
         bounds = self._bound()
         if has_two_bounds:
             self.expect("AND")

@@ -11,7 +11,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pyrqlite._plan.determinism.defaults import complete
+from pyrqlite._plan.determinism.defaults import expand_defaults
 from pyrqlite._plan.determinism.freeze import Context, Frozen, freeze
 from pyrqlite._plan.determinism.volatile_calls import calls_in
 from pyrqlite._sql import tree
@@ -58,7 +58,7 @@ def prepared(sql: str, *values: Value, now: datetime = NOON) -> Frozen:
     statement = parse(sql)
     random_bytes = random.Random(3).randbytes
     return freeze(
-        complete(statement, SCHEMA),
+        expand_defaults(statement, SCHEMA),
         [values],
         Context(now, random_bytes),
         (statement, calls_in(statement)),
@@ -157,13 +157,13 @@ def test_writes_store_what_they_store_at_that_instant(
 )
 def test_all_else_stays_as_it_is(sql: str) -> None:
     statement = parse(sql)
-    assert complete(statement, SCHEMA) is statement
+    assert expand_defaults(statement, SCHEMA) is statement
 
 
 def test_completing_again_adds_nothing() -> None:
     for sql in INSERTS:
-        once = complete(parse(sql), SCHEMA)
-        again = complete(once, SCHEMA)
+        once = expand_defaults(parse(sql), SCHEMA)
+        again = expand_defaults(once, SCHEMA)
         columns = [
             [names.folded for names in each.tree.walk(tree.NameList)] for each in (once, again)
         ]
@@ -195,7 +195,7 @@ def test_each_row_gets_random_values_of_its_own() -> None:
 )
 def test_random_defaults_for_the_rows_of_a_query_are_refused(sql: str) -> None:
     with pytest.raises(NotSupportedError, match=r"column token of chance .* give its values"):
-        complete(parse(sql), SCHEMA)
+        expand_defaults(parse(sql), SCHEMA)
 
 
 @pytest.mark.parametrize(
@@ -207,17 +207,17 @@ def test_random_defaults_for_the_rows_of_a_query_are_refused(sql: str) -> None:
 )
 def test_defaults_for_a_null_that_cannot_be_written_out_are_refused(sql: str) -> None:
     with pytest.raises(NotSupportedError, match="write UPDATE OR ABORT"):
-        complete(parse(sql), SCHEMA)
+        expand_defaults(parse(sql), SCHEMA)
     abort = parse(sql.replace("REPLACE", "ABORT"))
-    assert complete(abort, SCHEMA) is abort
+    assert expand_defaults(abort, SCHEMA) is abort
 
 
 def test_many_rows_get_the_instant_as_a_constant_and_random_values_as_parameters() -> None:
-    completed = complete(parse("INSERT INTO stamped(name) VALUES (?)"), SCHEMA)
+    completed = expand_defaults(parse("INSERT INTO stamped(name) VALUES (?)"), SCHEMA)
     rows = freeze(completed, [["a"], ["b"]], Context(NOON, random.Random(1).randbytes))
     assert rows.rows == [["a"], ["b"]]
     assert "'2026-11-23 12:00:00'" in rows.text
-    completed = complete(parse("INSERT INTO chance(id) VALUES (:id)"), SCHEMA)
+    completed = expand_defaults(parse("INSERT INTO chance(id) VALUES (:id)"), SCHEMA)
     rows = freeze(completed, [[1], [2]], Context(NOON, random.Random(1).randbytes))
     assert rows.text == ('INSERT INTO chance(id, "token", "n") VALUES (?1, lower(hex(?2)), ?3)')
     connection = database()

@@ -1,0 +1,1 @@
+"""Tests of the packed forms of queries and inserts, against SQLite itself."""
