@@ -1,8 +1,11 @@
-"""Groups: requests that arrive while one of their kind is under way go together in the next one.
+"""Group commit: requests that arrive while one of their kind is in flight are sent together in the next one.
 
-A request that may be shared has a `Part`, which knows how to merge and split. A runner passes it to this module in
-place of its transport, and gets a response or a TransportError as if the request had gone alone. So each member has
-its own failover, retries, deadline and events: no flow knows that it was in a group.
+Without it, each concurrent write would pay for a request and a Raft entry of its own. Lookups by key, and
+identical requests such as loads of the schema, are merged in the same way.
+
+A request that may be merged has a `Part`, which knows how to merge requests and split the response. A runner passes
+it to this module in place of its transport, and gets a response or a TransportError as if it had gone alone. So
+each member of a group has its own failover, retries, deadline and events.
 
 Requests of one kind to one node form a *queue*, and whoever has the queue's turn sends:
 
@@ -43,7 +46,7 @@ _MOST_BYTES = 1 << 17
 
 
 class Member:
-    """A request in a queue. Its thread or task sleeps until `wake` is called, or for `GroupQueues.seconds_to_wait`."""
+    """A queued request. Its thread or task sleeps until `wake` is called, or for `seconds_to_wait`."""
 
     # Sends a request to the node; an event loop awaits the result.
     send: Callable[[Node, Request], Any]
@@ -86,7 +89,7 @@ def may_wait(request: Request) -> bool:
 
 
 class Coalesced:
-    """The part of a request that does for all of its kind what each of them would do."""
+    """The `Part` of identical requests: only one is sent, and all get its response."""
 
     def __init__(self, *kind: Hashable) -> None:
         self.kind: Hashable = kind

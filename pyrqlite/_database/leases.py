@@ -1,4 +1,8 @@
-"""Locks: wait for one, and release it. `_database/system_tables/lock_tickets.py` has the queue on the server, `_database/state/lock_queue.py` that of a process.
+"""Acquire and release locks. They are leases: waiters evict a ticket whose process sends no more heartbeats.
+
+Without locks, transactions that compete for the same rows could conflict again and again. Correctness does not
+rest on them, since each commit is validated. `system_tables/lock_tickets.py` has the queue on the server,
+`state/lock_queue.py` the queue within a process, and `_lease_renewal.py` sends the heartbeats.
 
 A lock that the program has asked for is kept as long as its connection lives. A lock that the driver takes after a
 conflict is *optional*: the program knows nothing of it, so it causes no long wait on either side.

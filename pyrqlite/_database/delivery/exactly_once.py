@@ -13,10 +13,12 @@ What the driver repeats, beyond a single request (which `_cluster/failover.py` s
     a reserved row key is taken    KeyTakenError                reserves others, prepares again   49 times
     a commit meets newer data      NewerError                   validates again, commits again    29 times
 
-The rows from "the database is locked" on are repeated by `_database/writes/autocommit.py`, `transaction/write.py` and `commit.py`.
+The cases from "the database is locked" on are retried by the callers: `_database/writes/autocommit.py`, and the
+writes and the commit of a transaction.
 
-The request of a write stores its idempotency key in a table of the driver (`_database/system_tables/idempotency_keys.py`). If it
-arrives twice, the second one fails. A delayed request may even arrive after a retry that failed. So if an answer
+The request of a write stores its idempotency key in a system table (`system_tables/idempotency_keys.py`). If it
+arrives twice, the second one fails.
+A delayed request may even arrive after a retry that failed. So if an answer
 was lost, the driver reports a failure only after it has made the key invalid, by storing it alone.
 """
 

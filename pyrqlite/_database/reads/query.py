@@ -32,9 +32,9 @@ from pyrqlite._sql.statement import Query, StatementKind
 from pyrqlite._transport.sans_io import Flow, Request, RequestKind, Response, Split
 from pyrqlite.errors import DatabaseError, InternalError, NotSupportedError, ProgrammingError
 
-# Shared reads: queries by key that wait at the same time go as one statement, in a group (`_database/group_commit.py`).
+# Concurrent lookups by key are merged into one query (`_database/group_commit.py`).
 #
-# Only a query that finds at most one row, by an index, and computes nothing, is shared. So no member delays another.
+# That is only for a query that finds at most one row, by an index, and computes nothing, so none delays another.
 # Each member gets the response that it would have got alone. If anything fails, all are sent alone.
 
 # While fewer reads by key are under way, another one goes at once, and alone.

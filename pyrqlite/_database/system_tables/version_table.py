@@ -1,4 +1,7 @@
-"""The version table: a clock, and for each region (`_plan/conflicts/regions.py`) the time of its last change, its version.
+"""The version table: a clock, and for each region of the database its version, the time of its last change.
+
+Without it, a commit could not tell whether what it has read has changed. `_plan/conflicts/regions.py` defines
+the regions.
 
 Every write of the driver moves the clock, and gives the new time to the regions of its write set. A commit sends
 the read set of its transaction, with the versions that it has seen; it fails if one of them is newer now.
