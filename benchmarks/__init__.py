@@ -1,1 +1,1 @@
-"""Benchmarks: the driver against other clients, against PostgreSQL, and with local reads."""
+"""Benchmarks: the driver against other clients, against PostgreSQL, and with a replica."""

@@ -5,14 +5,13 @@ from __future__ import annotations
 import argparse
 import sys
 
-from benchmarks import change_log, local_reads, peers
+from benchmarks import change_log, peers
 from benchmarks.postgres import compare
 from benchmarks.replica import compare as replica
 
 BENCHMARKS = {
     "peers": peers,
     "postgres": compare,
-    "local_reads": local_reads,
     "replica": replica,
     "change_log": change_log,
 }

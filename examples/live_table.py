@@ -1,7 +1,7 @@
 """A page that shows a table live, by FastAPI and server-sent events: python live_table.py URL PORT
 
-Open it in two browsers and add a line in one. The other one shows it within a second, or at once if the URL ends in
-?local=auto and a node runs on this machine.
+Open it in two browsers and add a line in one. The other one shows it within a second.
+Each browser follows the feed of changes, and gets the latest lines again after each change.
 """
 
 from __future__ import annotations
@@ -60,8 +60,18 @@ def make_app(url: str) -> FastAPI:
     @app.get("/events")
     async def events() -> StreamingResponse:
         async def stream() -> AsyncIterator[str]:
-            async for rows in app.state.database.watch(LATEST):
-                yield f"data: {json.dumps(rows)}\n\n"
+            database, shown = app.state.database, None
+            # A new feed begins with all rows. One query serves for them, so only its position is needed.
+            async with database.changes(tables=["message"], follow=False) as feed:
+                async for _ in feed:
+                    pass
+            async with database.changes(after=feed.position, tables=["message"]) as feed:
+                while True:
+                    rows = (await database.execute(LATEST)).fetchall()
+                    if rows != shown:
+                        shown = rows
+                        yield f"data: {json.dumps([*map(list, rows)])}\n\n"
+                    await anext(feed)
 
         return StreamingResponse(stream(), media_type="text/event-stream")
 

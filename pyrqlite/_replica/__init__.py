@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable
-from functools import partial
 
 from pyrqlite._database.state.session import CallOptions, Outcome, Session
 from pyrqlite._protocol.capabilities import Capabilities
 from pyrqlite._replica import fast_path, poller, replica_reads
-from pyrqlite._replica.freshness import FileFreshness, ReplicaFreshness
+from pyrqlite._replica.freshness import ReplicaFreshness
 from pyrqlite._replica.optimistic_reads import TransactionReads
 from pyrqlite._replica.path_check import check_path
 from pyrqlite._sql.statement import Query
@@ -27,11 +25,8 @@ class FileReplica:
     start_poller = staticmethod(poller.start_poller)
     begin = TransactionReads
 
-    def __init__(
-        self, make: Callable[[Capabilities], FileFreshness], capabilities: Capabilities
-    ) -> None:
-        self._make = make
-        self.freshness = own = make(capabilities)
+    def __init__(self, path: str, capabilities: Capabilities) -> None:
+        self.freshness = own = ReplicaFreshness(path, capabilities)
         self.may_lack_writes, self.expect = own.may_lack_writes, own.expect
         self.record_write, self.close = own.record_write, own.close
 
@@ -40,16 +35,16 @@ class FileReplica:
         """Raises InterfaceError if the path has another file."""
         assert options.replica is not None
         check_path(path := os.path.realpath(options.replica))
-        return cls(partial(ReplicaFreshness, path), capabilities)
+        return cls(path, capabilities)
 
     def reopened(self, capabilities: Capabilities) -> FileReplica:
         """Return the replica at the same path for another cluster."""
-        return FileReplica(self._make, capabilities)
+        return FileReplica(self.freshness.path, capabilities)
 
     def read(self, session: Session, query: Query, options: CallOptions) -> Flow[Outcome | None]:
         """Return the rows of a query outside of a transaction. If the file is late, wait for one poll."""
         own = self.freshness
-        found = replica_reads.read_local(session, own, query, options)
-        if found is None and (yield from replica_reads.refresh_local(session, own, query, options)):
-            return replica_reads.read_local(session, own, query, options)
+        found = replica_reads.read_replica(session, own, query, options)
+        if found is None and (yield from replica_reads.refresh_for(session, own, query, options)):
+            return replica_reads.read_replica(session, own, query, options)
         return found

@@ -25,7 +25,7 @@ CHECKED_FUNCTIONS = GUARDED_FUNCTIONS - _PATTERN_FUNCTIONS
 _INTERNAL = ("sqlite_", "pragma_", INTERNAL_PREFIX)
 
 
-def local_text(statement: Statement, schema: Schema) -> str:
+def text_for_file(statement: Statement, schema: Schema) -> str:
     """Return the text that gives the server's rows in a file with this schema. Raises NeedsServer."""
     query = statement.tree
     if not isinstance(query, tree.Query):
@@ -63,8 +63,8 @@ def _with_definitions(query: tree.Query, schema: Schema) -> Iterator[tree.Node]:
         for each in node.walk(tree.Table):
             name = each.name.folded
             table, view = schema.tables.get(name), schema.views.get(name)
-            has_complete_read_set = table.kind == "table" if table else bool(view) or name in common
-            if not has_complete_read_set or each.arguments or name.startswith(_INTERNAL):
+            is_plain = table.kind == "table" if table else bool(view) or name in common
+            if not is_plain or each.arguments or name.startswith(_INTERNAL):
                 raise NeedsServer(f"{name} is not an ordinary table")
             if name not in seen and (table or view):
                 seen.add(name)

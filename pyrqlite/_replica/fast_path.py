@@ -9,7 +9,7 @@ from pyrqlite._database.delivery import database_name
 from pyrqlite._database.state.session import CallOptions, Outcome
 from pyrqlite._engine.engine_session import EngineSession
 from pyrqlite._replica.optimistic_reads import read_waiting
-from pyrqlite._replica.replica_reads import read_local
+from pyrqlite._replica.replica_reads import read_replica
 from pyrqlite._sql.parameters import Parameters, are_bound
 from pyrqlite._sql.statement import Query
 from pyrqlite.errors import ProgrammingError
@@ -22,18 +22,11 @@ def read_at_once(
     session: EngineSession, sql: str, parameters: Parameters | None, options: CallOptions
 ) -> Outcome | None:
     """Return what `execute` would; None if that has anything else to do, or to raise."""
-    local, transaction = (
-        session.database.replica and session.database.replica.freshness,
-        session.transaction,
-    )
-    if (
-        local is None
-        or local.file is None
-        or not (transaction is None or transaction.lets_reads_wait())
-    ):
+    replica, transaction = session.database.replica.freshness, session.transaction
+    if not (transaction is None or transaction.lets_reads_wait()):
         return None
     # A new query is planned in a flow, since a fork waits for that.
-    planned = local.file.queries.get(sql.strip(" \t\n;"))
+    planned = replica.reader.queries.get(sql.strip(" \t\n;"))
     if planned is None or planned.plan is None or not options.allows_replica or options.queue:
         return None
     has_own = session.state.settings or (session.client and not session.client.is_empty)
@@ -56,7 +49,7 @@ def read_at_once(
     query = Query(statement, statement, [*values])
     if transaction is None:
         if session.mode.autocommit or (transaction := session.for_statement(writes=False)) is None:
-            return read_local(session, local, query, options)
+            return read_replica(session, replica, query, options)
         if not transaction.lets_reads_wait():
             return None
-    return read_waiting(session, local, transaction.log, query, options)
+    return read_waiting(session, replica, transaction.log, query, options)

@@ -36,11 +36,10 @@ from pyrqlite._plan.fallback import NeedsServer
 from pyrqlite._plan.plan import ReadPlan
 from pyrqlite._plan.sandboxing.supported_sql import is_supported_call, reads_clock
 from pyrqlite._protocol.messages import Rows
-from pyrqlite._replica.eligibility import CHECKED_FUNCTIONS, counts_table, local_text
+from pyrqlite._replica.eligibility import CHECKED_FUNCTIONS, counts_table, text_for_file
 from pyrqlite._sql.schema import INTERNAL_PREFIX, Schema
 from pyrqlite._sql.schema_queries import SCHEMA_QUERIES, schema_from_rows
 from pyrqlite._sql.statement import Query, Statement
-from pyrqlite.errors import InterfaceError
 from pyrqlite.types import Value
 
 if TYPE_CHECKING:
@@ -70,6 +69,12 @@ class FileState(NamedTuple):
 
 
 _NO_STATE = FileState(0, 0, 0)
+# A table with one row: the position in the change log. A replica's version table has only the clock and the
+# database's number.
+POSITION = f"{INTERNAL_PREFIX}position"
+_STATE = (
+    f"SELECT clock.*, schema_version FROM ({version_table.DATABASE_AND_CLOCK}) AS clock, {POSITION}"
+)
 
 
 @dataclass(slots=True)
@@ -99,21 +104,21 @@ class FileAnswer:
     steps: int  # about so many of SQLite's machine
 
 
-class NodeFile:
-    """The file of a node, and the one connection of this process to it."""
+class ReplicaReader:
+    """The one connection of this process that reads a replica. The tables that it lacks are not in its schema."""
 
     _lock: Any
 
     def __init__(self, path: str) -> None:
         self.path = path
-        self._paths = os.fsencode(path), os.fsencode(f"{path}-shm")
+        # A read has found damage. The log applier then replaces the file.
+        self.is_damaged = False
         self.users = 0
         # How often it was opened or closed, and how many reads it has answered.
         self.generation = self.answers = 0
         # By their texts; None for those that it cannot answer. It changes under the lock, and is read without it.
         self.queries: dict[str, FileQuery | None] = {}
         self._connection: apsw.Connection | None = None
-        self._identity: tuple[int, ...] = ()
         self._schema = Schema(0, False, {}, {}, {})
         self._has_compiled = False
         # The last state that was read, and SQLite's count of changes by then.
@@ -121,7 +126,9 @@ class NodeFile:
         self._retry_at = 0.0
         # When the running read has to end; 0 before the first look at the time. And how often it has looked.
         self._until, self._ticks = 0.0, 0
-        with_lock(self, NodeFile.close)  # it is still open if the fork has not run `_before_fork`
+        with_lock(
+            self, ReplicaReader.close
+        )  # it is still open if the fork has not run `_before_fork`
 
     # Reads. Each returns None if a node has to answer.
 
@@ -156,20 +163,9 @@ class NodeFile:
         """Return the state that the file shows now."""
         return self._run(self._look)
 
-    def version(self) -> tuple[int, int] | None:
-        """Return what is different after each commit. This opens the file."""
-        return self._run(
-            lambda connection: (
-                self.generation,
-                int(connection.execute("PRAGMA data_version").get),
-            ),
-            opens=True,
-        )
-
     def _read_state(self, connection: apsw.Connection) -> FileState:
         """Return the state of the file, by one query."""
-        database, time = connection.execute(version_table.DATABASE_AND_CLOCK).get
-        return FileState(database, time, self._schema.version)
+        return FileState(*connection.execute(_STATE).get)
 
     def _look(self, connection: apsw.Connection) -> FileState:
         self._state = self._read_state(connection)
@@ -247,7 +243,7 @@ class NodeFile:
                 self.queries = {}
             self.queries[statement.text] = None  # unless the next line succeeds
             self.queries[statement.text] = FileQuery(
-                local_text(statement, self._schema),
+                text_for_file(statement, self._schema),
                 self.generation,
                 _columns_of(connection, statement),
                 ReadPlan(statement, self._schema),
@@ -282,8 +278,6 @@ class NodeFile:
                     connection.execute("ROLLBACK")
             if self._has_compiled:
                 self._check_schema(connection)
-            if self._files() != self._identity:
-                raise OSError("the node was restarted")
         except _errors_of_files() as error:
             self._fail(error)
             return None
@@ -295,14 +289,21 @@ class NodeFile:
         return result
 
     def _fail(self, error: Exception) -> None:
+        import apsw
+
         self.close()
         self._retry_at = monotonic() + _PAUSE_SECONDS
+        if isinstance(error, (apsw.CorruptError, apsw.NotADBError)):
+            self.is_damaged = True
+
+    def resume(self) -> None:
+        """Let the next read open the file, although an earlier one could not."""
+        self._retry_at = 0.0
 
     def _open(self) -> apsw.Connection:
         import apsw
 
         check_access(self.path)
-        self._identity = self._files()
         os.stat(f"{self.path}-wal")
         self._connection = connection = apsw.Connection(
             self.path, apsw.SQLITE_OPEN_READONLY, statementcachesize=_KEPT_STATEMENTS
@@ -330,11 +331,6 @@ class NodeFile:
             raise OSError("the schema has changed, and perhaps the columns of the query")
         self._has_compiled = False
 
-    def _files(self) -> tuple[int, ...]:
-        """Return what is different once the files were replaced."""
-        file, index = os.stat(self._paths[0]), os.stat(self._paths[1])
-        return file.st_dev, file.st_ino, index.st_ino
-
     def close(self) -> None:
         """Close the connection. The next read opens it again."""
         with self._lock:
@@ -356,7 +352,7 @@ def _errors_of_queries() -> tuple[type[Exception], ...]:
 def _errors_of_files() -> tuple[type[Exception], ...]:
     import apsw
 
-    return apsw.Error, OSError, InterfaceError, UnicodeError
+    return apsw.Error, OSError, UnicodeError
 
 
 def _most_seconds() -> float:
@@ -395,37 +391,26 @@ def _columns_of(connection: apsw.Connection, statement: Statement) -> Columns:
 
 
 def check_access(path: str) -> None:
-    """Raise InterfaceError if this process could make files that the node cannot write to."""
-    if not hasattr(os, "geteuid"):
-        raise InterfaceError("local needs Linux, macOS or another Unix: leave the option out")
-    try:
-        owner = os.stat(path).st_uid
-    except OSError:
-        return  # the node may not be started yet
-    if os.geteuid() in (0, owner) or not os.access(
-        os.path.dirname(os.path.realpath(path)), os.W_OK
-    ):
-        return
-    raise InterfaceError(
-        f"local={path!r}: this process may write to the directory, but is not the owner of the file, so that it "
-        "could keep the node from writing: run it as the user of rqlited, or mount the directory read-only"
-    )
+    """Raise OSError if the file is missing, or if SQLite could make files beside it that its owner cannot write."""
+    is_owner = os.geteuid() in (0, os.stat(path).st_uid)
+    if not is_owner and os.access(os.path.dirname(path), os.W_OK):
+        raise PermissionError(f"{path} belongs to another user")
 
 
 # By their real paths.
-_files: dict[str, NodeFile] = {}
+_files: dict[str, ReplicaReader] = {}
 
 
-def acquire(path: str, kind: type[NodeFile] = NodeFile) -> NodeFile:
+def acquire(path: str) -> ReplicaReader:
     """Return the file at a path: the same object for all users in this process."""
     path = os.path.realpath(path)
-    file = _files.setdefault(path, kind(path))
+    file = _files.setdefault(path, ReplicaReader(path))
     with file._lock:
         file.users += 1
     return file
 
 
-def release(file: NodeFile) -> None:
+def release(file: ReplicaReader) -> None:
     """Give back a file of `acquire`. After the last user its connection is closed."""
     with file._lock:
         file.users -= 1
@@ -443,39 +428,3 @@ def _close_files() -> list[Any]:
 
 
 before_fork.append(_close_files)
-
-
-# A replica, as the reads of `local` see it.
-
-if TYPE_CHECKING:
-    import apsw
-
-# One row: the position in the log. The version table of a replica has only the clock and the database's number.
-POSITION = f"{INTERNAL_PREFIX}position"
-_STATE = (
-    f"SELECT clock.*, schema_version FROM ({version_table.DATABASE_AND_CLOCK}) AS clock, {POSITION}"
-)
-
-
-class ReplicaReader(NodeFile):
-    """The one connection of this process that reads a replica. The tables that it lacks are not in its schema."""
-
-    # A read has found damage. The follower takes it from here.
-    is_damaged = False
-
-    def resume(self) -> None:
-        """Let the next read open the file, although an earlier one could not."""
-        self._retry_at = 0.0
-
-    def _read_state(self, connection: apsw.Connection) -> FileState:
-        return FileState(*connection.execute(_STATE).get)
-
-    def _files(self) -> tuple[int, ...]:
-        return ()  # the follower closes this connection before it calls another file fresh
-
-    def _fail(self, error: Exception) -> None:
-        import apsw
-
-        super()._fail(error)
-        if isinstance(error, (apsw.CorruptError, apsw.NotADBError)):
-            self.is_damaged = True

@@ -13,146 +13,36 @@ from pyrqlite._logging import logger
 from pyrqlite._plan.conflicts.regions import Region
 from pyrqlite._protocol.capabilities import CAPABILITIES_QUERY, Capabilities
 from pyrqlite._replica import file_reader
-from pyrqlite._replica.file_reader import NodeFile, ReplicaReader
 from pyrqlite._replica.lock_file import mark_write, read_marks
 from pyrqlite._replica.offline_metadata import StoredDatabase
-from pyrqlite.errors import Error, InterfaceError
-
-# The option `local` of one database: its file, and whether the clock that it has to reach is known.
+from pyrqlite.errors import Error
 
 # For so long the file may lack what other clients have written.
 CLOCK_SECONDS = 1.0
-# Connections that differ in their user or in other options have one each.
-_in_use: set[FileFreshness] = set()
-
-
-class FileFreshness:
-    """How fresh a node's file has to be to answer reads, for the connections of one database.
-
-    The file answers reads once its clock has reached the latest time that this process knows: that of its own
-    writes, of every answer of the leader, and what the leader says when it is asked. While the file is in use, a
-    thread asks (`_replica/poller.py`). A read has to ask after each opening of the file (a node that has restarted
-    shows older rows for a while), and after a write whose time is not known.
-    """
-
-    _lock: Any
-
-    def __init__(self, path: str) -> None:
-        with_lock(self, FileFreshness.retire_poller)
-        self._path = path
-        self.file: NodeFile | None = None
-        # The number of the database, by which files of other clusters are recognized; 0 if it is not known.
-        self.database = 0
-        self._unseen_writes = 0
-        self._asked_in = (0, 0)
-        # When the leader was last asked for its clock, by monotonic().
-        self.asked_at = self._valid_until = self._retry_at = 0.0
-        # A read has wanted the file since the poller has last looked.
-        self.is_used = False
-        # No leader answers, and reads at the level none take the file as it is. Only a replica allows that.
-        self.is_cut_off = False
-        self._has_poller = False
-        self.closed = threading.Event()
-        if path != "auto":
-            self.open(path)
-        _in_use.add(self)
-
-    def open(self, path: str) -> NodeFile:
-        """Use the file at this path. Raises InterfaceError if this process must not open it."""
-        file_reader.check_access(path)
-        with self._lock:  # several threads may have found it
-            if self.file is None:
-                self.file = file_reader.acquire(path)
-                self._retry_at = 0.0
-            return self.file
-
-    def close(self) -> None:
-        """Release the file."""
-        _in_use.discard(self)
-        self.closed.set()
-        if self.file is not None:
-            file_reader.release(self.file)
-
-    def claim_poller(self) -> bool:
-        """Return whether the caller has to start the thread that keeps the file fresh."""
-        with self._lock:
-            had_poller, self._has_poller = self._has_poller, True
-        return not had_poller
-
-    def retire_poller(self) -> None:
-        """Record that there is no such thread."""
-        self._has_poller = False
-
-    @property
-    def poll_seconds(self) -> float:
-        """The time from the start of one poll to that of the next. The rest of the second is for its answer."""
-        return 0.4 * CLOCK_SECONDS
-
-    @property
-    def state(self) -> tuple[int, int]:
-        """What changes when the leader has to be asked again."""
-        return (self.file.generation if self.file is not None else 0, self._unseen_writes)
-
-    def knows_clock(self) -> bool:
-        """Return whether the leader has been asked for its clock lately enough."""
-        return (
-            monotonic() < self._valid_until
-            and self.file is not None
-            and self._asked_in == (self.file.generation, self._unseen_writes)  # `state`, but faster
-        )
-
-    def needs_refresh(self, time: int) -> bool:
-        """Return whether a read that has to see this time should ask for something first."""
-        return not self.knows_clock()
-
-    @property
-    def is_same(self) -> bool:
-        """Whether nothing has happened since then that makes the latest known time too early."""
-        return self._asked_in == self.state
-
-    def record_clock(self, state: tuple[int, int], asked_at: float, database: int) -> None:
-        """Record that the leader was asked for its clock at this time by monotonic(), in this `state`."""
-        with self._lock:
-            if asked_at + CLOCK_SECONDS >= self._valid_until:  # else a later question was faster
-                self.database, self._asked_in = database, state
-                self.asked_at, self._valid_until = asked_at, asked_at + CLOCK_SECONDS
-            self._retry_at = 0.0
-
-    def expect(self, writes: frozenset[Region]) -> None:
-        """Record the regions of a write that this process is about to send. Only a replica has a use for them."""
-
-    def may_lack_writes(self, *, of_machine: bool) -> bool:
-        """Return whether a poll could bring writes: any, or those of this machine. A node's file needs none."""
-        return False
-
-    def record_write(self, *, knows_time: bool) -> None:
-        """Record that this process has written something. The other users of the file never know at what time."""
-        for each in [*_in_use]:
-            if each._path == self._path and not (knows_time and each is self):
-                with each._lock:
-                    each._unseen_writes += 1
-
-    def pause(self, seconds: float) -> None:
-        """Ask neither the leader nor for a file for so long, or until the present question is answered."""
-        self._retry_at = monotonic() + seconds
-
-    @property
-    def is_paused(self) -> bool:
-        """Whether to ask later."""
-        return monotonic() < self._retry_at
-
-
 # Problems that follow from others, which tell more.
 IS_LATE, NEEDS_DOWNLOAD = "is not up to date yet", "needs a download"
+# Connections that differ in their user or in other options have one each.
+_in_use: set[ReplicaFreshness] = set()
 
 
-class ReplicaFreshness(FileFreshness):
+class ReplicaFreshness:
     """How fresh a replica is. Readers never write to it: they ask the follower, and wait for its round."""
+
+    _lock: Any
 
     def __init__(self, path: str, capabilities: Capabilities) -> None:
         """`path` is a real path, which `check_path` has accepted."""
         self.path, self._capabilities = path, capabilities
-        super().__init__(path)
+        self.reader = file_reader.acquire(path)
+        # The number of the database, by which files of other clusters are recognized; 0 if it is not known.
+        self.database = 0
+        # How many writes of this process had no known time, and how many of those the last poll has shown.
+        self.untimed_writes = self._polled_writes = 0
+        # When the last poll began, and until when it is recent enough, by monotonic().
+        self.asked_at = self._valid_until = 0.0
+        # A read has wanted the file since the poller has last looked.
+        self.is_used = False
+        self.closed = threading.Event()
         # The clock of the file at the follower's last look, and the latest one that a reader has asked for.
         self.time = self.wanted_time = 0
         # The same for the start of a poll, by monotonic().
@@ -168,46 +58,55 @@ class ReplicaFreshness(FileFreshness):
         # The latest own writes. The next poll asks for the rows of their tables at once.
         self.write_sets: deque[frozenset[Region]] = deque(maxlen=100)
         self._warned: set[str] = set()
-        self._forget_follower()
-        with_lock(self, ReplicaFreshness._forget_follower)
+        self._forget_poller()
+        with_lock(self, ReplicaFreshness._forget_poller)
+        _in_use.add(self)
 
-    def _forget_follower(self) -> None:
+    def _forget_poller(self) -> None:
         self.wake = threading.Event()
-        self._has_poller = self.is_cut_off = False
+        self._has_poller = False
+        # No leader answers, and reads at the level none take the file as it is.
+        self.is_cut_off = False
         # Readers wait for the round that runs, or for the next one.
         self._round: Future[None] | None = None
         self._next_round: Future[None] | None = None
         self.problem = self.error = None
 
-    def open(self, path: str) -> ReplicaReader:
-        """Use the file at this path."""
-        file = file_reader.acquire(path, ReplicaReader)
-        if not isinstance(file, ReplicaReader):
-            file_reader.release(file)
-            raise InterfaceError(f"{path} is the file of `local`: give replica another path")
-        self.file = self.reader = file
-        return file
-
     def close(self) -> None:
-        """Release the file, and end the follower."""
-        super().close()
+        """Release the file, and end the poller's thread."""
+        _in_use.discard(self)
+        self.closed.set()
+        file_reader.release(self.reader)
         self.wake.set()
+
+    def claim_poller(self) -> bool:
+        """Return whether the caller has to start the thread that keeps the file fresh."""
+        with self._lock:
+            had_poller, self._has_poller = self._has_poller, True
+        return not had_poller
 
     def retire_poller(self) -> None:
         """Record that there is no follower. The next read starts one, and waits for its first round."""
         with self._lock:
             self.begin_round()
             self.report(None)
-            super().retire_poller()
-
-    @property
-    def state(self) -> tuple[int, int]:
-        """What changes when a poll has to be confirmed. No opening of a replica shows older rows."""
-        return (0, self._unseen_writes)
+            self._has_poller = False
 
     def knows_clock(self) -> bool:
         """Return whether the last poll has begun lately enough."""
-        return monotonic() < self._valid_until and self._asked_in[1] == self._unseen_writes
+        return monotonic() < self._valid_until and self._polled_writes == self.untimed_writes
+
+    @property
+    def has_polled_own_writes(self) -> bool:
+        """Whether a poll has followed each write of this process whose time is not known."""
+        return self._polled_writes == self.untimed_writes
+
+    def record_poll(self, untimed_writes: int, asked_at: float, database: int) -> None:
+        """Record a poll that began at this time by monotonic(), after so many `untimed_writes`."""
+        with self._lock:
+            if asked_at + CLOCK_SECONDS >= self._valid_until:  # else a later poll was faster
+                self.database, self._polled_writes = database, untimed_writes
+                self.asked_at, self._valid_until = asked_at, asked_at + CLOCK_SECONDS
 
     def needs_refresh(self, time: int) -> bool:
         """Return whether the file may be too old for a read that has to see this time."""
@@ -218,8 +117,11 @@ class ReplicaFreshness(FileFreshness):
         self.write_sets.append(writes)
 
     def record_write(self, *, knows_time: bool) -> None:
-        """Record that this process has written something, also for the others of the machine."""
-        super().record_write(knows_time=knows_time)
+        """Record a write of this process, also for the file's other users, who never know its time."""
+        for each in [*_in_use]:
+            if each.path == self.path and not (knows_time and each is self):
+                with each._lock:
+                    each.untimed_writes += 1
         mark_write(self.path)
 
     def may_lack_writes(self, *, of_machine: bool) -> bool:

@@ -62,9 +62,9 @@ class LogApplier:
         self._lock_file = LockFile(replica.path)
         # The number of the database; 0 if the leader has to be asked.
         self._database = 0
-        # The readers' `state`, and when it was first seen. A poll has to be confirmed after that.
-        self._state: object = None
-        self._state_at = -inf
+        # The readers' `untimed_writes`, and when that count was first seen. A linearizable poll has to follow.
+        self._writes: int | None = None
+        self._writes_seen_at = -inf
         # A clock that a poll has not reached.
         self._missed_time = 0
         # The readers of this round need a poll that has begun after this time.
@@ -81,10 +81,10 @@ class LogApplier:
     def run_round(self) -> Flow[float]:
         """Bring the file up to date, unless another process has. Return the seconds until the next round."""
         replica = self._replica
-        wanted, state, began = replica.begin_round(), replica.state, monotonic()
+        wanted, writes, began = replica.begin_round(), replica.untimed_writes, monotonic()
         self._wanted_poll = replica.wanted_poll
-        if state != self._state:
-            self._state, self._state_at = state, began
+        if writes != self._writes:
+            self._writes, self._writes_seen_at = writes, began
         if not self._database:
             self._look()  # first, since it is all that reads have if no node answers
             yield from self._ask_leader()
@@ -94,12 +94,12 @@ class LogApplier:
             progress = self._lock_file.read()
             found = self._check(self._look())
             if found is not None and self._is_enough(progress, found, began, wanted):
-                return self._publish(progress, found, state)
+                return self._publish(progress, found, writes)
             is_pausing = monotonic() < progress.downloaded_at + progress.pause
             if not (progress.needs_download and is_pausing) and self._lock_file.try_lock():
                 try:
                     if progress == self._lock_file.read():  # else another process was just done
-                        return (yield from self._update(progress, state, wanted or 0))
+                        return (yield from self._update(progress, writes, wanted or 0))
                 finally:
                     self._lock_file.unlock()
             elif progress.needs_download:
@@ -166,12 +166,12 @@ class LogApplier:
         if wanted is None:
             return True
         has_writes = found.clock >= wanted and progress.polled_at >= self._wanted_poll
-        return has_writes and progress.confirmed_at >= self._state_at
+        return has_writes and progress.confirmed_at >= self._writes_seen_at
 
-    def _update(self, progress: Progress, state: tuple[int, int], wanted: int) -> Flow[float]:
+    def _update(self, progress: Progress, writes: int, wanted: int) -> Flow[float]:
         """Poll or download, with the lock."""
         # Only at this level does a poll show writes whose time is not known, also to other processes.
-        level = "weak" if progress.confirmed_at >= self._state_at else "linearizable"
+        level = "weak" if progress.confirmed_at >= self._writes_seen_at else "linearizable"
         found, copy = self._look(), None
         if found is not None and found.database != self._database:  # after a restore
             yield from self._ask_leader()
@@ -197,7 +197,7 @@ class LogApplier:
             polled_mark=self._mark,
         )
         self._missed_time = max(self._missed_time, wanted)
-        return self._publish(progress, found, state)
+        return self._publish(progress, found, writes)
 
     def _catch_up(
         self, copy: Copy, found: CopyState, level: str, backlog: float = inf
@@ -262,13 +262,13 @@ class LogApplier:
         self._replica.report(f"{NEEDS_DOWNLOAD}: it {what}")
         return RETRY_SECONDS
 
-    def _publish(self, progress: Progress, found: CopyState, state: tuple[int, int]) -> float:
+    def _publish(self, progress: Progress, found: CopyState, writes: int) -> float:
         """Tell the readers how fresh the file is."""
         replica = self._replica
         replica.time = found.clock
         replica.reader.resume()
-        if progress.confirmed_at >= self._state_at:
-            replica.record_clock(state, progress.polled_at, found.database)
+        if progress.confirmed_at >= self._writes_seen_at:
+            replica.record_poll(writes, progress.polled_at, found.database)
         # It is up to date, but looks older. To poll for each read would not help.
         is_behind = found.clock < min(self._missed_time, self._session.database.clock.latest)
         replica.report("looks old until the next write: a backup was loaded" if is_behind else None)
@@ -282,7 +282,7 @@ class LogApplier:
         if isinstance(error, apsw.ConnectionClosedError):
             replica.report(None)  # by a fork; the nodes answer those who have waited
             return 0.0
-        self._database, self._state = 0, None
+        self._database, self._writes = 0, None
         if isinstance(error, AccessDeniedError):
             denied = AccessDeniedError(
                 f"replica needs the permissions query, execute and backup. {error}"

@@ -26,8 +26,8 @@ from pyrqlite._plan.conflicts.regions import ANYTHING, Region
 from pyrqlite._plan.plan import ReadPlan
 from pyrqlite._protocol.messages import Item, Result, Rows, item, parts_of
 from pyrqlite._replica.file_reader import FileAnswer, FileQuery, FileRead
-from pyrqlite._replica.freshness import FileFreshness
-from pyrqlite._replica.replica_reads import local_query, read_together, refresh_local
+from pyrqlite._replica.freshness import ReplicaFreshness
+from pyrqlite._replica.replica_reads import file_query, read_together, refresh_for
 from pyrqlite._sql.statement import Query
 from pyrqlite._transaction.log.digest import encode, size_of
 from pyrqlite._transaction.log.statement_log import Log
@@ -79,17 +79,16 @@ class TransactionReads:
         ask = partial(
             read_file, session, log, plan, query, rw_sets, options, needs_one_time=needs_one_time
         )
-        outcome, local = ask(), session.database.replica.freshness
-        if outcome is None and local and (yield from refresh_local(session, local, query, options)):
+        outcome, replica = ask(), session.database.replica.freshness
+        if outcome is None and (yield from refresh_for(session, replica, query, options)):
             return ask()
         return outcome
 
     def fetch(
         self, session: Session, log: Log, fetches: Sequence[Item], options: CallOptions
     ) -> Flow[tuple[int, list[Result]] | None]:
-        local = session.database.replica.freshness
-        assert local is not None
-        return fetch_from_file(session, local, log, fetches, options)
+        replica = session.database.replica.freshness
+        return fetch_from_file(session, replica, log, fetches, options)
 
     def flush(self, session: Session, log: Log) -> None:
         if self.waiting:
@@ -123,15 +122,15 @@ def read_file(
     needs_one_time: bool,
 ) -> Outcome | None:
     """Return the rows of a query, and add it to the log; None if the file cannot answer it."""
-    local = session.database.replica.freshness
+    replica = session.database.replica.freshness
     # The commit has to be able to run it again.
     if plan.is_volatile or ANYTHING in rw_sets.read_set:
         return None
-    if local is None or local.file is None or not (planned := local_query(session, local, query)):
+    if not (planned := file_query(session, replica, query)):
         return None
     reads: list[FileRead] = [(planned, query.values)]
     if rw_sets.keys is not None:
-        reads.append(local.file.read_of(*parts_of(rw_sets.keys)))
+        reads.append(replica.reader.read_of(*parts_of(rw_sets.keys)))
     elif not plan.calls.all:
         planned.may_wait = True
     # A transaction that writes often changes what it reads next, and then needs the whole row.
@@ -143,8 +142,8 @@ def read_file(
         and (predicate := cached_read.scan.only_predicate(query.values))
     ):
         text = cached_read.scan.layout.row_query(predicate.columns, FOR_ROW_CACHE.bytes)
-        reads.append(local.file.read_of(text, predicate.values))
-    answer = ask_file(session, local, log, reads, options, needs_one_time=needs_one_time)
+        reads.append(replica.reader.read_of(text, predicate.values))
+    answer = ask_file(session, replica, log, reads, options, needs_one_time=needs_one_time)
     if answer is None:
         return None
     rows, keys = answer.results[0], answer.results[1] if rw_sets.keys is not None else []
@@ -159,15 +158,15 @@ def read_file(
 
 
 def read_waiting(
-    session: Session, local: FileFreshness, log: Log, query: Query, options: CallOptions
+    session: Session, replica: ReplicaFreshness, log: Log, query: Query, options: CallOptions
 ) -> Outcome | None:
     """Do the same, but let its step wait for `log_waiting`. The log `has_only_reads`, of any times."""
     own: Any = log.replica_reads
-    planned = local_query(session, local, query)
+    planned = file_query(session, replica, query)
     if planned is None or not planned.may_wait:
         return None
     read = planned, query.values
-    if (answer := read_together(session, local, (read,), options)) is None:
+    if (answer := read_together(session, replica, (read,), options)) is None:
         return None
     (_, time, version), [rows] = answer.state, answer.results
     used = log.schema
@@ -210,9 +209,9 @@ def find_one_time(session: Session, log: Log) -> None:
         if time == own.waiting[-1][2] and log.read_set.holds_at(time):
             return
         log_waiting(session, log)
-    local = session.database.replica.freshness
-    if local is not None and own.file_reads is not None and not log.read_set.has_one_time:
-        ask_file(session, local, log, (), call_options(session.options), needs_one_time=True)
+    replica = session.database.replica.freshness
+    if own.file_reads is not None and not log.read_set.has_one_time:
+        ask_file(session, replica, log, (), call_options(session.options), needs_one_time=True)
 
 
 def _merge_waiting(log: Log) -> None:
@@ -262,7 +261,7 @@ def _add_step(
 
 def ask_file(
     session: Session,
-    local: FileFreshness,
+    replica: ReplicaFreshness,
     log: Log,
     reads: Sequence[FileRead],
     options: CallOptions,
@@ -274,14 +273,14 @@ def ask_file(
     If it `needs_one_time`, the file answers only if all earlier steps hold at its time.
     """
     own: Any = log.replica_reads
-    answer = read_together(session, local, reads, options)
+    answer = read_together(session, replica, reads, options)
     if answer is None:
         return None
     earlier = own.file_reads
     if needs_one_time and not log.read_set.holds_at(answer.state.time):
         if earlier is None:
             return None
-        answer = read_together(session, local, [*reads, *earlier.reads], options)
+        answer = read_together(session, replica, [*reads, *earlier.reads], options)
         if answer is None or encode(answer.results[len(reads) :]) != encode(earlier.results):
             own.stop_revalidating()
             return None
@@ -306,15 +305,20 @@ def _remember(log: Log, reads: Sequence[FileRead], results: Sequence[Rows], step
 
 
 def fetch_from_file(
-    session: Session, local: FileFreshness, log: Log, fetches: Sequence[Item], options: CallOptions
+    session: Session,
+    replica: ReplicaFreshness,
+    log: Log,
+    fetches: Sequence[Item],
+    options: CallOptions,
 ) -> Flow[tuple[int, list[Result]] | None]:
     """Return a time at which all steps hold, and the results of fetches; None if a node has to answer."""
-    if local.needs_refresh(session.database.clock.latest) or local.asked_at < session.polled_after:
-        yield from refresh_local(session, local, None, options)
-    if local.file is None:
-        return None
-    reads = [local.file.read_of(*parts_of(each)) for each in fetches]
-    answer = ask_file(session, local, log, reads, options, needs_one_time=True)
+    if (
+        replica.needs_refresh(session.database.clock.latest)
+        or replica.asked_at < session.polled_after
+    ):
+        yield from refresh_for(session, replica, None, options)
+    reads = [replica.reader.read_of(*parts_of(each)) for each in fetches]
+    answer = ask_file(session, replica, log, reads, options, needs_one_time=True)
     if answer is None:
         return None
     results = [Result(None, [], [*map(list, rows)], None, 0, None) for rows in answer.results]

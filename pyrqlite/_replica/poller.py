@@ -16,8 +16,7 @@ from pyrqlite._engine.cluster_switch import on_one_cluster
 from pyrqlite._engine.engine_session import EngineSession
 from pyrqlite._fork_safety import fork_barrier
 from pyrqlite._logging import logger
-from pyrqlite._replica.freshness import FileFreshness, ReplicaFreshness
-from pyrqlite._replica.replica_reads import poll
+from pyrqlite._replica.freshness import ReplicaFreshness
 from pyrqlite._runner import run
 from pyrqlite.options import Options
 
@@ -29,33 +28,15 @@ _FORK_SECONDS = 60.0
 
 def start_poller(session: Session) -> None:
     """Start the thread for the file of this session, unless it runs."""
-    local = session.database.replica.freshness
-    if local is None or not local.claim_poller():
+    replica = session.database.replica.freshness
+    if not replica.claim_poller():
         return
-    arguments = (session.database, local, session.options)
-    target = _follow if isinstance(local, ReplicaFreshness) else _poll
+    arguments = (session.database, replica, session.options)
     try:
-        threading.Thread(target=target, args=arguments, name="pyrqlite file", daemon=True).start()
+        threading.Thread(target=_follow, args=arguments, name="pyrqlite file", daemon=True).start()
     except RuntimeError as error:  # Python is exiting, and a function of `atexit` reads
-        logger.debug("reads have to ask for the leader's clock: %s", error)
-        local.retire_poller()
-
-
-def _poll(database: Database, local: FileFreshness, options: Options) -> None:
-    session = EngineSession(database, database.cluster, options, ConnectionState(), Mode())
-    began = used_at = monotonic()
-    while not local.closed.wait(max(began + local.poll_seconds - monotonic(), 0.0)):
-        began = monotonic()
-        if local.is_used:
-            local.is_used, used_at = False, began
-        elif began - used_at > _IDLE_SECONDS:
-            break
-        try:
-            flow = on_one_cluster(session, poll(session, local))
-            run(flow, database.cluster.open_transport().send)
-        except Exception as error:  # the next round may succeed, and until then the nodes answer
-            logger.debug("the local file was not kept fresh in this round: %s", error)
-    local.retire_poller()
+        logger.debug("the replica is not kept up to date: %s", error)
+        replica.retire_poller()
 
 
 def _follow(database: Database, replica: ReplicaFreshness, options: Options) -> None:
@@ -63,7 +44,7 @@ def _follow(database: Database, replica: ReplicaFreshness, options: Options) -> 
         from pyrqlite._replica.log_applier import LogApplier
 
     session = EngineSession(database, database.cluster, options, ConnectionState(), Mode())
-    follower, used_at = LogApplier(session, replica), monotonic()
+    applier, used_at = LogApplier(session, replica), monotonic()
     try:
         while not replica.closed.is_set():
             if replica.is_used:
@@ -73,13 +54,13 @@ def _follow(database: Database, replica: ReplicaFreshness, options: Options) -> 
             try:
                 with fork_barrier():  # it may import the transport
                     send = database.cluster.open_transport().send
-                pause = run(on_one_cluster(session, follower.run_round()), send)
+                pause = run(on_one_cluster(session, applier.run_round()), send)
             except Exception as error:  # the next round may succeed
                 with fork_barrier():
-                    pause = follower.fail(error)
+                    pause = applier.fail(error)
             if not replica.closed.is_set():
                 replica.wake.wait(pause)
     finally:
         with fork_barrier():
-            follower.close()
+            applier.close()
         replica.retire_poller()

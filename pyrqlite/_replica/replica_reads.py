@@ -2,14 +2,10 @@
 
 from __future__ import annotations
 
-import json
-import os
 import secrets
 from collections.abc import Sequence
 from copy import copy
-from time import monotonic
 
-from pyrqlite._cluster.retry_policies import with_deadline
 from pyrqlite._database.state.session import (
     CallOptions,
     Outcome,
@@ -18,28 +14,20 @@ from pyrqlite._database.state.session import (
     send_repeatable,
 )
 from pyrqlite._database.system_tables import version_table
-from pyrqlite._logging import logger
 from pyrqlite._plan.fallback import NeedsServer
 from pyrqlite._plan.replaced_builtins import used_override
 from pyrqlite._plan.sandboxing.old_sqlite import check_for_old_server
 from pyrqlite._protocol.capabilities import CAPABILITIES_QUERY
 from pyrqlite._protocol.messages import Result
-from pyrqlite._replica.file_reader import FileAnswer, FileQuery, FileRead, NodeFile
-from pyrqlite._replica.freshness import FileFreshness, ReplicaFreshness
+from pyrqlite._replica.file_reader import FileAnswer, FileQuery, FileRead
+from pyrqlite._replica.freshness import ReplicaFreshness
 from pyrqlite._replica.offline_metadata import SERVER_QUERIES, StoredDatabase
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Query
 from pyrqlite._transport.sans_io import (
     Flow,
-    Request,
-    RequestKind,
-    Send,
-    SendAll,
-    SendResult,
     Sleep,
-    TransportError,
 )
-from pyrqlite.errors import Error, InterfaceError
 
 # What a read does if the replica is not fresh enough: it waits for one round of the follower.
 
@@ -89,55 +77,47 @@ def result_if_cut_off(session: Session, text: str, options: CallOptions) -> Flow
 
 def _stored_if_cut_off(session: Session, level: str | None) -> Flow[StoredDatabase | None]:
     replica = session.database.replica.freshness
-    if not isinstance(replica, ReplicaFreshness) or (level or "").lower() != "none":
+    if (level or "").lower() != "none":
         return None
     yield from wait_for_replica(session, replica)
     return replica.stored if replica.is_cut_off else None
 
 
-# A read must not wait for a cluster without a leader.
-_SECONDS = 0.5
-_PAUSE_SECONDS = 1.0
-_SEARCH_SECONDS = 10.0
-_LOOKS, _LOOK_SECONDS = 10, 0.02
-_PATH = Request("GET", "/status", None, RequestKind.ADMIN, _SECONDS, {"key": "store.sqlite3.path"})
-
-
-def read_local(
-    session: Session, local: FileFreshness, query: Query, options: CallOptions
+def read_replica(
+    session: Session, replica: ReplicaFreshness, query: Query, options: CallOptions
 ) -> Outcome | None:
     """Return the rows of a query from the local file; None if that cannot answer it now."""
-    file, planned = local.file, local_query(session, local, query)
-    if file is None or planned is None or (time := _least_time(session, local, options)) is None:
+    planned = file_query(session, replica, query)
+    if planned is None or (time := _least_time(session, replica, options)) is None:
         return None
-    rows = file.read(planned, query.values, local.database, time)
+    rows = replica.reader.read(planned, query.values, replica.database, time)
     return None if rows is None else Outcome(planned.columns, rows, len(rows))
 
 
 def read_together(
-    session: Session, local: FileFreshness, reads: Sequence[FileRead], options: CallOptions
+    session: Session, replica: ReplicaFreshness, reads: Sequence[FileRead], options: CallOptions
 ) -> FileAnswer | None:
     """Do the same for several queries, in one snapshot."""
-    if local.file is None or (time := _least_time(session, local, options)) is None:
+    if (time := _least_time(session, replica, options)) is None:
         return None
-    return local.file.read_together(reads, local.database, time)
+    return replica.reader.read_together(reads, replica.database, time)
 
 
-def _least_time(session: Session, local: FileFreshness, options: CallOptions) -> int | None:
+def _least_time(session: Session, replica: ReplicaFreshness, options: CallOptions) -> int | None:
     """Return the time that the file has to have reached; None if that is not known."""
-    if local.is_cut_off and not options.read_kind.led:
+    if replica.is_cut_off and not options.read_kind.led:
         time = 0
-    elif local.knows_clock() and local.asked_at >= session.polled_after:
+    elif replica.knows_clock() and replica.asked_at >= session.polled_after:
         time = session.database.clock.latest
     else:
         return None
-    local.is_used = True
+    replica.is_used = True
     return time if options.at_least is None else max(time, options.at_least)
 
 
-def local_query(session: Session, local: FileFreshness, query: Query) -> FileQuery | None:
+def file_query(session: Session, replica: ReplicaFreshness, query: Query) -> FileQuery | None:
     """Return the form in which the file runs a query; None if these servers might give another answer."""
-    planned = None if local.file is None else local.file.query_for(query)
+    planned = replica.reader.query_for(query)
     capabilities = session.database.capabilities
     if planned is None or (capabilities.has_exact_json_reals and not capabilities.overridden):
         return planned
@@ -154,32 +134,16 @@ def local_query(session: Session, local: FileFreshness, query: Query) -> FileQue
     return planned
 
 
-def refresh_local(
-    session: Session, local: FileFreshness, query: Query | None, options: CallOptions
+def refresh_for(
+    session: Session, replica: ReplicaFreshness, query: Query | None, options: CallOptions
 ) -> Flow[bool]:
     """Find the file and ask the leader for its clock, if a query needs that. Return whether it did.
 
     None stands for a query of the driver.
     """
-    if isinstance(local, ReplicaFreshness):
-        # A query that only a node can answer need not wait for a poll.
-        waits = query is None or not local.database or local.reader.query_for(query) is not None
-        return (yield from wait_for_replica(session, local, options.at_least or 0, waits=waits))
-    file = local.file or (yield from _find_file(session, local))
-    if file is None or (file.version() if query is None else file.query_for(query)) is None:
-        return False
-    if local.knows_clock() or local.is_paused:
-        return False
-    # Meanwhile the reads of other threads go to the nodes. If the leader does not answer, all do so for a second.
-    local.pause(_PAUSE_SECONDS)
-    session.database.replica.start_poller(session)
-    yield from _ask_clock(session, local, 0)
-    return True
-
-
-def poll(session: Session, local: FileFreshness) -> Flow[None]:
-    """Keep the file usable, so that no read has to ask the leader. It runs in the background."""
-    return _ask_clock(session, local, _LOOKS)
+    # A query that only a node can answer need not wait for a poll.
+    waits = query is None or not replica.database or replica.reader.query_for(query) is not None
+    return wait_for_replica(session, replica, options.at_least or 0, waits=waits)
 
 
 def options_after(session: Session, options: CallOptions) -> CallOptions:
@@ -187,58 +151,20 @@ def options_after(session: Session, options: CallOptions) -> CallOptions:
 
     At the level weak a new leader may answer before it has applied all writes.
     """
-    local, clock = session.database.replica.freshness, session.database.clock
-    if local is not None and local.file is not None and options.level in (None, "weak"):
-        state = local.file.state()
-        if state is not None and local.is_same and state.database == local.database:
+    replica, clock = session.database.replica.freshness, session.database.clock
+    if options.level in (None, "weak"):
+        state = replica.reader.state()
+        if (
+            state is not None
+            and replica.has_polled_own_writes
+            and state.database == replica.database
+        ):
             clock.record(state.time)
-        elif local.file.answers:  # nobody knows the latest time that the file has shown
+        elif replica.reader.answers:  # nobody knows the latest time that the file has shown
             options = options.replace(level="linearizable")
     if options.read_kind.led:
         options = options.replace(at_least=max(clock.latest, options.at_least or 0))
     return options
-
-
-def _find_file(session: Session, local: FileFreshness) -> Flow[NodeFile | None]:
-    """Ask all nodes for the paths of their files, and open the one that this machine has.
-
-    If it belongs to another node after all, its clock or its number shows that.
-    """
-    if local.is_paused:
-        return None
-    local.pause(_SEARCH_SECONDS)
-    sends = [Send(node, _PATH) for node in session.cluster.nodes.known]
-    results: list[SendResult] = yield SendAll(sends, _SECONDS, lambda results: False)
-    for result in results:
-        if not isinstance(result.outcome, TransportError) and result.outcome.status == 200:
-            path = json.loads(result.outcome.body)
-            if isinstance(path, str) and os.path.isabs(path) and os.path.exists(path):
-                try:
-                    return local.open(path)
-                except InterfaceError as error:
-                    logger.warning("reads go to the nodes: %s", error)
-    return None
-
-
-def _ask_clock(session: Session, local: FileFreshness, looks: int) -> Flow[None]:
-    """Ask the leader for its clock and the number of its database, which gets one if it has none.
-
-    The file of a follower gets to that time a little later. For so many `looks` at it, reads go on as before.
-    """
-    state, asked_at, latest = local.state, monotonic(), session.database.clock.latest
-    try:
-        number, time = yield from with_deadline(leader_clock(session), _SECONDS)
-    except (Error, TransportError) as error:
-        logger.debug("reads go to the nodes, since the leader's clock is not known: %s", error)
-        return
-    if time < latest:
-        return  # another program has loaded a backup: until the next write, an old file looks newer
-    for _ in range(looks):
-        if local.file is None or (shown := local.file.state()) is None or shown.time >= time:
-            break
-        yield Sleep(_LOOK_SECONDS)
-    session.database.clock.record(time)
-    local.record_clock(state, asked_at, number)
 
 
 def leader_clock(session: Session) -> Flow[tuple[int, int]]:

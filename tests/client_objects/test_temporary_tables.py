@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
-from contextlib import closing
 
 import pytest
 
@@ -114,15 +113,6 @@ def test_a_script_that_fails_leaves_no_rows_only_there(one: Connection, other: C
     one.executescript(rebuild.format(25))
     assert not one.in_transaction
     assert query(other, "SELECT * FROM t") == [(1, 10), (2, 20)]
-
-
-def test_it_cannot_be_watched(server: RunningServer) -> None:
-    with closing(pyrqlite.connect(server.url, autocommit=True)) as connection:
-        connection.execute("CREATE TEMP TABLE t (id)")
-        with pytest.raises(pyrqlite.NotSupportedError, match=r"temp\.t cannot be watched"):
-            next(connection.watch("SELECT id FROM t"))
-        with closing(connection.watch("SELECT count(*) FROM main.t")) as counts:
-            assert next(counts) == [(2,)]
 
 
 FORK = """

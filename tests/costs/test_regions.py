@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import math
 from collections.abc import Iterator
 from contextlib import ExitStack, closing
 from dataclasses import dataclass
@@ -15,8 +14,6 @@ from django.db.models import F
 
 import pyrqlite
 from pyrqlite import Connection
-from pyrqlite._replica import file_reader, freshness
-from pyrqlite._replica import replica_reads as local_read
 from pyrqlite._transport import Transport
 from pyrqlite._transport.sans_io import Request, Response
 from pyrqlite.node import Node
@@ -38,21 +35,10 @@ def round_trips(cost: Cost) -> int:
 
 @pytest.mark.parametrize(
     ("options", "expected"),
-    [
-        ({}, 10),
-        ({"level": "none"}, 5),
-        pytest.param({"local": "auto"}, 5, marks=pytest.mark.rqlited),
-    ],
-    ids=["default", "none", "local"],
+    [({}, 10), ({"level": "none"}, 5)],
+    ids=["default", "none"],
 )
-def test_a_checkout(
-    url: str, options: dict[str, Any], expected: int, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(freshness, "CLOCK_SECONDS", 1e6)
-    monkeypatch.setattr(file_reader, "_MOST_SECONDS", math.inf)
-    monkeypatch.setattr(file_reader, "_PAUSE_SECONDS", 0.0)
-    monkeypatch.setattr(local_read, "_PAUSE_SECONDS", 0.0)
-    monkeypatch.setattr(local_read, "_SECONDS", 60.0)
+def test_a_checkout(url: str, options: dict[str, Any], expected: int) -> None:
     catalog.create(url, "article", 10)
 
     def checkout() -> None:

@@ -71,10 +71,8 @@ class TestOwnWrites:
         assert differing_tables(clocked) == set()
 
     def test_not_frozen_the_nodes_differ(self, clocked: RqlitedCluster) -> None:
-        def body(connection: Connection) -> None:
-            connection.execute("INSERT INTO clocked(v) VALUES (1), (2)")
-
-        run(clocked, body, freeze=False)
+        execute(clocked, "INSERT INTO clocked(v) VALUES (1), (2)")
+        settle(clocked)
         assert differing_tables(clocked) == {"clocked"}
 
 

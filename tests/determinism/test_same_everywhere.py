@@ -72,14 +72,6 @@ def test_the_driver_makes_them_equal(events: RqlitedCluster) -> None:
         assert stored == shown
 
 
-def test_not_frozen_they_differ(events: RqlitedCluster) -> None:
-    with connected(events, autocommit=True, freeze=False) as connection:
-        connection.executemany(INSERT, [(n,) for n in range(100)])
-        connection.execute(TOUCH)
-    replay_a_follower(events)
-    assert differing_tables(events) == {"events"}
-
-
 def test_plain_requests_make_them_differ(events: RqlitedCluster) -> None:
     execute(events, *([INSERT, n] for n in range(PLAIN)))
     execute(events, [OLD, -1], TOUCH, TRIM)

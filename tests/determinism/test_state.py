@@ -16,6 +16,7 @@ from tests.determinism.nodes import (
     differing_tables,
     execute,
     let_differ,
+    replay,
     rows,
     settle,
     snapshot,
@@ -75,18 +76,14 @@ class TestCounts:
         assert rows(stated.nodes[0], "SELECT * FROM audit LIMIT 1") == [(1, 90, 1, 1)]
 
     def test_not_frozen_the_nodes_differ(self, stated: RqlitedCluster) -> None:
-        def body(connection: Connection) -> None:
-            connection.execute(self.COPY)
-
         with connected(stated, autocommit=True) as connection:
             connection.execute("INSERT INTO t VALUES (90, 'Bert', 1)")
         snapshot_all(stated)
         stored = {str(rows(node, "SELECT * FROM audit")) for node in stated.nodes}
-        # The dry run of a transaction would leave its rowid on all nodes.
-        # So would an idempotency key.
-        fate = run(stated, body, freeze=False, autocommit=True, exactly_once=False)
+        execute(stated, self.COPY)
+        settle(stated)
+        replay(stated)
         after = [rows(node, "SELECT rowid_seen FROM audit LIMIT 1") for node in stated.nodes]
-        assert fate.acknowledged
         assert stored == {"[]"}
         assert [(0,)] in after, "a node that was started again knows of no rowid"
 

@@ -43,13 +43,13 @@ def parameters(**given: Any) -> dict[str, Any]:
 class TestParameters:
     def test_cluster(self) -> None:
         given = {"HOST": "a,b:4011", "PORT": "4001", "USER": "u", "PASSWORD": "p"}
-        found = parameters(**given, OPTIONS={"local": "auto", "exactly_once": True})
+        found = parameters(**given, OPTIONS={"replica": "app.db", "exactly_once": True})
         assert found == {
             "host": "a,b:4011",
             "port": 4001,
             "user": "u",
             "password": "p",
-            "local": "auto",
+            "replica": "app.db",
             "exactly_once": True,
         }
 

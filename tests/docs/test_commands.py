@@ -71,8 +71,6 @@ OTHER_BLOCKS = [
     ("kubernetes.md", "yaml", "test_cluster_pages.py"),
     ("limits.md", "sql", "not run: a statement before and after the driver splits it"),
     ("load-balancers.md", "cfg", "tests/connecting/test_load_balancer.py"),
-    ("local-reads.md", "yaml", "not run: needs Docker"),
-    ("local-reads.md", "yaml", "not run: needs Kubernetes"),
     ("logs-and-traces.md", "text", "not run: an example of a log"),
     ("replicas.md", "sql", "not run: a statement before and after the driver changes it"),
     ("replicas.md", "text", "not run: an example of a report"),

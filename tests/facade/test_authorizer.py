@@ -126,12 +126,10 @@ def test_vacuum_attaches_a_file(connection: sqlite3.Connection, sql: str) -> Non
 
 
 @pytest.mark.parametrize("answer", [standard.SQLITE_DENY, standard.SQLITE_IGNORE])
-def test_no_dump_or_watch_shows_a_secret(connection: sqlite3.Connection, answer: int) -> None:
+def test_no_dump_shows_a_secret(connection: sqlite3.Connection, answer: int) -> None:
     connection.set_authorizer(answering(answer, standard.SQLITE_READ, "customer", "secret"))
     with pytest.raises(sqlite3.DatabaseError, match=r"prohibited|SQLITE_IGNORE"):
         next(connection.iterdump())
-    with pytest.raises(sqlite3.DatabaseError, match=r"prohibited|SQLITE_IGNORE"):
-        next(connection.watch("SELECT secret FROM customer"))
     assert any("log" in line for line in connection.iterdump(filter="log"))
 
 

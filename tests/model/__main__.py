@@ -7,12 +7,11 @@ import sys
 from argparse import ArgumentParser
 from collections import Counter
 from collections.abc import Iterable
-from itertools import count, repeat
+from itertools import count
 from pathlib import Path
-from typing import get_args
 
 from tests.model.histories import STEPS, random_program, small_programs, with_file
-from tests.model.program import FileOption, Program
+from tests.model.program import Program
 from tests.model.search import SERVERS, Checker, refuses_too_much
 
 
@@ -25,7 +24,7 @@ def main() -> int:
     parser.add_argument("--steps", type=int, default=STEPS, help="of each program; more is faster")
     parser.add_argument("--server", choices=SERVERS, default="embedded")
     parser.add_argument("--small", action="store_true", help="run all small histories instead")
-    parser.add_argument("--file", choices=get_args(FileOption), help="the clients have this option")
+    parser.add_argument("--replica", action="store_true", help="the clients read a replica")
     parser.add_argument("--shrink", type=int, default=sys.maxsize, help="only so many of each kind")
     parser.add_argument(
         "--oracle", type=Path, help="a folder with the apsw that has the server's version of SQLite"
@@ -36,8 +35,8 @@ def main() -> int:
     gc.set_threshold(100_000)
     generated = (random_program(seed, options.steps) for seed in count(options.seed))
     programs: Iterable[Program] = small_programs() if options.small else generated
-    if options.file:
-        programs = map(with_file, programs, count(options.seed), repeat(options.file))
+    if options.replica:
+        programs = map(with_file, programs, count(options.seed))
     counts: Counter[str] = Counter()
     kinds: Counter[str] = Counter()
     with Checker(options.server, options.oracle) as checker:

@@ -28,8 +28,8 @@ class Client:
         world = ASYNCIO if program.asyncio else SYNC
         # With asyncio each call is another task, which would wait for a lock.
         options = {"lock_timeout": 0, **OPTIONS[mode]} if program.asyncio else OPTIONS[mode]
-        if program.file is not None:
-            options = {program.file: file, **options}
+        if program.replica:
+            options = {"replica": file, **options}
         self.connection = world.connect(url, exactly_once=program.exactly_once, **options)
         if program.calls_python:
             state_of(self.connection.session).define("py", 1, Function("scalar", py, False))

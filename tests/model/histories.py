@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator
 from itertools import product
 from random import Random
 
-from tests.model.program import Call, FileOption, Mode, Program, Step
+from tests.model.program import Call, Mode, Program, Step
 from tests.model.schemas import COMMON, SEARCH, random_schema
 from tests.model.statements import Statements
 
@@ -62,14 +62,14 @@ def _with_late_columns(statements: Statements, steps: list[Step]) -> Iterator[St
         yield step
 
 
-def with_file(program: Program, seed: int, file: FileOption) -> Program:
-    """Return the program for clients that read a local file, which is late at times."""
+def with_file(program: Program, seed: int) -> Program:
+    """Return the program for clients that read a replica, which is late at times."""
     random, steps = Random(seed), list[Step]()
     for step in program.steps:
         if random.random() < 0.1:
             steps.append(Step(0, "lag" if random.random() < 0.25 else "follow"))
         steps.append(step)
-    return program._replace(steps=tuple(steps), file=file)
+    return program._replace(steps=tuple(steps), replica=True)
 
 
 def _client(statements: Statements, has_private: bool) -> Iterator[Step]:

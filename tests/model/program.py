@@ -6,7 +6,6 @@ import re
 from typing import Any, Literal, NamedTuple
 
 Mode = Literal["serializable", "read committed", "autocommit", "sqlite3"]
-FileOption = Literal["local", "replica"]
 Call = Literal[
     "execute",
     "executemany",
@@ -97,7 +96,7 @@ class Program(NamedTuple):
     asyncio: bool = False
     exactly_once: bool = True
     blocks: bool = False  # `transaction()` in place of BEGIN
-    file: FileOption | None = None  # the clients read a `LocalFile` or a `Replica`
+    replica: bool = False  # the clients read a `Replica`
 
     @property
     def calls_python(self) -> bool:

@@ -13,7 +13,7 @@ from unittest import mock
 import pyrqlite
 from pyrqlite._database.state.database import forget_clusters
 from tests.model.client import Client
-from tests.model.local_file import FILES, File
+from tests.model.local_file import Replica
 from tests.model.model import Model
 from tests.model.oracle import OBJECTS, Oracle, contents_of, first_state
 from tests.model.program import Difference, Outcome, Program, Step
@@ -56,7 +56,7 @@ class Run:
         # The garbage collector does not see the cycle through a function of SQLite.
         for oracle in (self.shell, *(model.oracle for model in self.models)):
             stack.callback(oracle.db.close)
-        self.file = FILES[program.file](urls[0], stack) if program.file else None
+        self.file = Replica(urls[0], stack) if program.replica else None
         # The state after the last write of a client. A file that lacks it must not answer.
         self._own_state = 0
         path = self.file.path if self.file else None
@@ -65,7 +65,7 @@ class Run:
             for number, mode in enumerate(program.modes)
         ]
         calls = {step.call for step in program.steps}
-        if "shell" in calls or program.file == "replica":
+        if "shell" in calls or program.replica:
             self._track(program.setup)
         if "restore" in calls:
             self._back_up()
@@ -98,7 +98,7 @@ class Run:
                 if contents_of(before) != contents_of(self.states[-1]):
                     self._own_state = len(self.states) - 1
 
-    def _update_file(self, file: File) -> None:
+    def _update_file(self, file: Replica) -> None:
         file.update(len(self.states) - 1)
         for model in self.models:
             model.file_state = max(file.state, self._own_state)

@@ -1,4 +1,4 @@
-"""Clients that read a local file, which may be late or wrong. Each rule about it is needed."""
+"""Clients that read a replica, which may be late or wrong. Each rule about it is needed."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from collections import Counter
 import pytest
 
 from tests.model.histories import random_program, with_file
-from tests.model.program import FileOption, Mode, Program
+from tests.model.program import Mode, Program
 from tests.model.search import Checker
 from tests.model.test_sabotages import (
     GET,
@@ -28,7 +28,7 @@ def on_file(mode: Mode, *lines: str) -> Program:
     program = history(mode, f"1 {RAISE}", f"1 {GET}", f"1 {GET}", *lines)
     counter = "CREATE TABLE counter (id INTEGER PRIMARY KEY AUTOINCREMENT)"
     setup = (*program.setup, counter, "INSERT INTO counter VALUES (7)")
-    return program._replace(setup=setup, file="local")
+    return program._replace(setup=setup, replica=True)
 
 
 SABOTAGES = {
@@ -58,17 +58,29 @@ SABOTAGES = {
     "it has no sqlite_sequence": Sabotage(
         "_replica.eligibility._INTERNAL",
         (),
-        on_file("autocommit", "0 SELECT seq FROM sqlite_sequence"),
+        on_file(
+            "autocommit",
+            "1 INSERT INTO counter VALUES (8)",
+            "1 DELETE FROM counter",
+            "0 SELECT seq FROM sqlite_sequence",
+        ),
     ),
     "the leader confirms an error": Sabotage(
         "_transaction.workspace.prefetch.FetchedPredicates.has_follower_rows",
         False,
-        on_file("serializable", f"1 {WORD}", "0 lag", "shell DELETE FROM word", f"0 {WORD}"),
+        on_file(
+            "serializable", f"1 {WORD}", "0 follow", "0 lag", "shell DELETE FROM word", f"0 {WORD}"
+        ),
     ),
     "the leader answers under a lock": Sabotage(
         f"{TRANSACTION}.accepts_file",
         returns(True),
-        on_file("sqlite3", "0 miss", f"shell {RAISE}", f"0 {WORD}", f"0 {GET}"),
+        on_file(
+            "sqlite3",
+            # The first lock makes a table, and the download after that would bring the missed row.
+            *(f"0 {WORD}", "0 rollback"),
+            *("0 miss", f"shell {RAISE}", f"0 {WORD}", f"0 {GET}"),
+        ),
     ),
 }
 
@@ -88,11 +100,10 @@ def test_model_notices(checker: Checker, rule: str) -> None:
     [("embedded", 1), pytest.param("rqlited", 4, marks=[pytest.mark.rqlited, pytest.mark.slow])],
     indirect=["checker"],
 )
-@pytest.mark.parametrize("file", ["local", pytest.param("replica", marks=pytest.mark.slow)])
-def test_random_programs(checker: Checker, programs: int, file: FileOption) -> None:
+def test_random_programs(checker: Checker, programs: int) -> None:
     counts: Counter[str] = Counter()
     for seed in range(round(programs * SCALE)):
-        program = with_file(random_program(seed), seed, file)
+        program = with_file(random_program(seed), seed)
         if difference := checker.difference(program, counts):
             pytest.fail(checker.report(program, difference), pytrace=False)
     assert counts["answers of the file"] > 0

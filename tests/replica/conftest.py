@@ -11,6 +11,15 @@ from pyrqlite._replica import file_reader, freshness, log_applier, replica_reads
 from tests.replica.sites import Site
 from tests.support.fake_clock import FakeClock
 from tests.support.servers import RunningServer, Server
+from tests.support.worlds import World
+from tests.transactions.clients import Connect
+
+TABLES = """
+DROP TABLE t;
+CREATE TABLE t (id INTEGER PRIMARY KEY, name TEXT, size REAL, data, day DATE, flag BOOLEAN);
+CREATE TABLE line (id INTEGER PRIMARY KEY, t INTEGER NOT NULL, n INTEGER NOT NULL);
+CREATE INDEX line_t ON line (t);
+"""
 
 
 @pytest.fixture(autouse=True)
@@ -38,3 +47,17 @@ def any_site(embedded_server: Server, tmp_path: Path) -> Iterator[Site]:
     """For what does not depend on the server."""
     with Site(embedded_server.url, tmp_path, is_fresh=False) as made:
         yield made
+
+
+@pytest.fixture
+def path(site: Site) -> str:
+    """The path of a replica that is downloaded already. The database has the TABLES, and nothing in them."""
+    site.writer.executescript(TABLES)
+    site.warm()
+    return str(site.path)
+
+
+@pytest.fixture
+def connect(site: Site, path: str, world: World) -> Connect:
+    """Opens connections that apply each statement at once, without `replica` unless it is given."""
+    return lambda **options: site.connect(world.connect, **{"replica": None, **options})

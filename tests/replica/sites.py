@@ -10,6 +10,7 @@ from typing import Any, Self
 import pyrqlite
 from pyrqlite import Connection
 from pyrqlite._database.state.database import forget_clusters
+from pyrqlite._replica import FileReplica
 from pyrqlite._replica.freshness import ReplicaFreshness
 from tests.support.plain_http import send_once
 from tests.support.rqlited import wait_until
@@ -73,9 +74,9 @@ class Site:
 
 def replica_of(connection: Connection) -> ReplicaFreshness:
     """Return the state of a connection's replica."""
-    found = connection.session.database.replica.freshness
-    assert isinstance(found, ReplicaFreshness)
-    return found
+    found = connection.session.database.replica
+    assert isinstance(found, FileReplica)
+    return found.freshness
 
 
 def poll_next(connection: Connection) -> None:
@@ -101,3 +102,9 @@ def from_file(connection: Connection, sql: str = ROWS) -> list[Any]:
 def downloads(sent: Counting) -> int:
     """Return how often the database was downloaded."""
     return sent.paths.count("/db/backup")
+
+
+def without_polls(sent: Counting) -> list[str]:
+    """Return the paths of the requests that do not read the change log."""
+    pairs = zip(sent.paths, sent.requests, strict=True)
+    return [path for path, each in pairs if b"json_group_object(reset" not in (each.body or b"")]

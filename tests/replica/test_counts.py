@@ -26,14 +26,14 @@ SHOP = """
 import sys
 import django
 from django.conf import settings
-from pyrqlite._replica import freshness as file_freshness; from pyrqlite._replica import file_reader
-from pyrqlite._replica import log_applier as follower; from pyrqlite._replica import replica_reads
+from pyrqlite._replica import freshness, file_reader
+from pyrqlite._replica import log_applier, replica_reads
 from tests.support.rqlited import wait_until
 from tests.transactions.clients import counting
 
 _, url, path = sys.argv
-wait.WAIT_SECONDS = node_file._MOST_SECONDS = 60
-file_freshness.CLOCK_SECONDS = follower.POLL_SECONDS = 1e6
+replica_reads.WAIT_SECONDS = file_reader._MOST_SECONDS = 60
+freshness.CLOCK_SECONDS = log_applier.POLL_SECONDS = 1e6
 entry = {"ENGINE": "django_rqlite", "NAME": url, "OPTIONS": {"replica": path}}
 settings.configure(DATABASES={"default": entry})
 django.setup()
@@ -81,9 +81,11 @@ def test_order_entry(site: Site, monkeypatch: pytest.MonkeyPatch, fake_clock: Fa
     for each in (theirs, ours, ours):
         order(each)
     sent = counting(ours)
-    calls = calls_of(partial(order, ours))
+    order(ours)
     assert sent.paths == ["/db/query", "/db/query", "/db/execute"]  # the first is a poll
-    assert calls < calls_of(partial(order, theirs))
+    sent = counting(theirs)
+    order(theirs)
+    assert len(sent.paths) > 3
     assert workloads.is_consistent(Cursors(site.writer), 0)
 
 

@@ -262,8 +262,3 @@ def test_what_was_read_without_a_node_is_validated(any_site: Site) -> None:
     with pytest.raises(pyrqlite.SerializationError):  # noqa: PT012
         connection.execute("UPDATE t SET n = 1 WHERE id = 1")
         connection.commit()
-
-
-def test_a_replica_and_a_node_file_exclude_each_other() -> None:
-    with pytest.raises(pyrqlite.InterfaceError, match="leave one"):
-        pyrqlite.connect("http://localhost:1/?local=auto&replica=app.db")

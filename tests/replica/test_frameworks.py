@@ -23,8 +23,8 @@ from pyrqlite.events import listeners
 from tests.support.rqlited import wait_until
 
 _, url, path, task = sys.argv
-node_file._MOST_SECONDS = node_file._MOST_SECONDS_IN_LOOP = 60
-wait.WAIT_SECONDS = 60 if task == "create" else wait.WAIT_SECONDS
+file_reader._MOST_SECONDS = file_reader._MOST_SECONDS_IN_LOOP = 60
+replica_reads.WAIT_SECONDS = 60 if task == "create" else replica_reads.WAIT_SECONDS
 options = {"replica": Path(path), "level": "none"}
 settings.configure(DATABASES={"default": {"ENGINE": "django_rqlite", "NAME": url, "OPTIONS": options}})
 django.setup()

@@ -21,10 +21,10 @@ from django.conf import settings
 from django.core.signals import request_started
 from django.db import connection
 from pyrqlite._replica import freshness
-from pyrqlite._replica import log_applier as follower; from pyrqlite._replica import replica_reads
+from pyrqlite._replica import log_applier, replica_reads
 
 _, url, path = sys.argv
-file_freshness.CLOCK_SECONDS = follower.POLL_SECONDS = wait.WAIT_SECONDS = 1e3
+freshness.CLOCK_SECONDS = log_applier.POLL_SECONDS = replica_reads.WAIT_SECONDS = 1e3
 entry = {"ENGINE": "django_rqlite", "NAME": url, "OPTIONS": {"replica": path}, "CONN_MAX_AGE": None}
 settings.configure(DATABASES={"default": entry})
 django.setup()

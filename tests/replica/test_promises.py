@@ -117,15 +117,6 @@ def test_the_server_answers_for_its_own_tables(site: Site) -> None:
         assert query(connection, sql) == query(site.writer, sql)
 
 
-@pytest.mark.slow
-def test_a_watch_follows(any_site: Site) -> None:
-    connection, _ = any_site.warm()
-    watch = connection.watch(ROWS)
-    assert next(watch) == [(1, 0)]
-    any_site.writer.execute("UPDATE t SET n = 1")
-    assert next(watch) == [(1, 1)]
-
-
 def test_an_event_loop_neither_downloads_nor_applies(
     any_site: Site, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -11,6 +11,7 @@ from typing import Any
 import apsw
 import pytest
 
+from pyrqlite import Connection
 from pyrqlite._feed import log_reader
 from pyrqlite._replica import log_applier
 from pyrqlite._replica.file_writer import Copy, ReplicaFile
@@ -176,9 +177,9 @@ def test_a_large_backlog_means_a_download(any_site: Site, monkeypatch: pytest.Mo
 @pytest.mark.slow
 def test_a_poll_without_changes_writes_nothing(any_site: Site) -> None:
     connection, _ = any_site.warm()
-    before = replica_of(connection).reader.version()
+    before = version_of(connection)
     from_file(connection)
-    assert replica_of(connection).reader.version() == before
+    assert version_of(connection) == before
 
 
 @pytest.mark.slow
@@ -235,3 +236,11 @@ def test_polls_and_downloads_go_to_the_leader(any_site: Site) -> None:
     assert query(connection, ROWS) == [(1, 1)]
     assert downloads(sent) == 1
     assert all(each.kind.led and "level=none" not in each.target for each in sent.requests)
+
+
+def version_of(connection: Connection) -> tuple[int, int]:
+    """Return what is different after each commit to the replica, and after it was opened again."""
+    reader = replica_of(connection).reader
+    found = reader._run(lambda file: int(file.pragma("data_version")), opens=True)
+    assert found is not None
+    return reader.generation, found

@@ -17,8 +17,8 @@ import pytest
 
 import pyrqlite
 from pyrqlite._replica.lock_file import LockFile
-from tests.local_reads.worker import ACCOUNTS, SCHEMA
 from tests.replica.sites import from_file
+from tests.replica.worker import ACCOUNTS, SCHEMA
 from tests.support.rqlited import NodeOptions, wait_until
 from tests.support.servers import ClusterFactory
 from tests.transactions.clients import query
@@ -54,8 +54,8 @@ def test_storm(cluster_factory: ClusterFactory, tmp_path: Path) -> None:
     with ExitStack() as stack:
         workers = []
         for number in range(1, WORKERS + 1):
-            command = [sys.executable, "-m", "tests.local_reads.worker", urls, str(path)]
-            command += [str(number), SECONDS, "replica"]
+            command = [sys.executable, "-m", "tests.replica.worker", urls, str(path)]
+            command += [str(number), SECONDS]
             workers.append(subprocess.Popen(command, cwd=ROOT, stdout=subprocess.PIPE))
             stack.enter_context(workers[-1])
             stack.callback(workers[-1].kill)

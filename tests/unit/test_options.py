@@ -210,7 +210,6 @@ def header_of(**keywords: Any) -> str | None:
 
 
 URL_OPTIONS = [
-    ("freeze", "no", False),
     ("isolation_level", "READ%20COMMITTED", "READ COMMITTED"),
     ("exactly_once", "true", True),
     ("level", "none", "none"),
@@ -220,7 +219,6 @@ URL_OPTIONS = [
     ("freshness", "0.25", 0.25),
     ("freshness_strict", "true", True),
     ("replica", "/var/lib/app/replica.db", "/var/lib/app/replica.db"),
-    ("local", "/var/lib/rqlite/db.sqlite", "/var/lib/rqlite/db.sqlite"),
     ("timeout", "1.5", 1.5),
     ("timeout", "none", None),
     ("connect_timeout", "2", 2.0),

@@ -172,8 +172,8 @@ def test_returning_of_a_table_that_another_program_has_just_created(
     assert connection.execute("SELECT * FROM t").fetchall() == [row]
 
 
-def test_returning_is_always_frozen(server: RunningServer, connect: Connect) -> None:
-    connection = connect(server.url, freeze=False, clock=lambda: 0)
+def test_returning_is_frozen(server: RunningServer, connect: Connect) -> None:
+    connection = connect(server.url, clock=lambda: 0)
     connection.execute("CREATE TABLE t (d)")
     cursor = connection.execute("INSERT INTO t VALUES (date('now')) RETURNING d")
     assert cursor.fetchall() == [("1970-01-01",)]

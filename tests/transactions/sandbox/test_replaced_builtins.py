@@ -122,6 +122,6 @@ def test_other_functions_stay_in_the_sandbox(connect: Connect) -> None:
 @pytest.mark.parametrize(
     "read", ["SELECT big FROM computed WHERE id = 9", "SELECT name FROM folded WHERE name = 'ö'"]
 )
-def test_a_local_read_has_the_servers_result(connect: Connect, read: str) -> None:
-    connection = connect(autocommit=True, local="auto")
+def test_a_replica_has_the_servers_result(connect: Connect, read: str, tmp_path: Path) -> None:
+    connection = connect(autocommit=True, replica=tmp_path / "app.db")
     assert [query(connection, read) for _ in range(3)] == [[("Ö",)]] * 3

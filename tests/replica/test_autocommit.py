@@ -1,4 +1,4 @@
-"""Reads of a real node's file in autocommit mode."""
+"""Reads of a replica in autocommit mode."""
 
 from __future__ import annotations
 
@@ -10,9 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 import pyrqlite
-from pyrqlite import InterfaceError
-from pyrqlite._replica import file_reader, freshness, poller
-from tests.support.rqlited import RqlitedNode, wait_until
+from tests.replica.sites import from_file, replica_of, without_polls
 from tests.transactions.clients import Connect, counting, query
 
 AT_NODE = "SELECT count(*) FROM t WHERE sqlite_version() IS NOT NULL"
@@ -20,7 +18,7 @@ BY_KEY = "SELECT id, name, size, data, day, flag FROM t WHERE id = ?"
 
 
 def test_reads_send_nothing(connect: Connect, path: str) -> None:
-    connection = connect(local=path)
+    connection = connect(replica=path)
     connection.execute("INSERT INTO t (id, name) VALUES (1, 'a')")
     assert query(connection, BY_KEY, 1) == [(1, "a", None, None, None, None)]
     sent = counting(connection)
@@ -30,11 +28,11 @@ def test_reads_send_nothing(connect: Connect, path: str) -> None:
     assert sent.paths == []
     connection.execute("UPDATE t SET name = 'b' WHERE id = 1")
     assert query(connection, BY_KEY, 1)[0][1] == "b"
-    assert sent.paths == ["/db/execute"]
+    assert without_polls(sent) == ["/db/execute"]
 
 
 def test_a_known_query_does_all_that_a_new_one_does(connect: Connect, path: str) -> None:
-    connection, by_name = connect(local=path), "SELECT name FROM t WHERE name LIKE :name"
+    connection, by_name = connect(replica=path), "SELECT name FROM t WHERE name LIKE :name"
     connection.execute("INSERT INTO t (id, name) VALUES (1, 'a')")
     cursor = connection.cursor()
     for _ in range(2):
@@ -51,17 +49,17 @@ def test_a_known_query_does_all_that_a_new_one_does(connect: Connect, path: str)
 
 
 def test_a_schema_that_an_old_sqlite_cannot_read(connect: Connect, path: str) -> None:
-    connection = connect(local=path)
+    connection = connect(replica=path)
     connection.execute("ALTER TABLE line ADD COLUMN most DEFAULT 1_000")
     connection.execute("INSERT INTO t (id) VALUES (1)")
-    query(connection, BY_KEY, 1)
+    from_file(connection)
     sent = counting(connection)
     assert query(connection, BY_KEY, 1)
     assert sent.paths == []
 
 
 def test_a_text_that_is_not_utf_8_is_left_to_the_node(connect: Connect, path: str) -> None:
-    connection = connect(local=path)
+    connection = connect(replica=path)
     connection.execute("INSERT INTO t (id, name) VALUES (1, 'a'), (2, CAST(x'ff' AS TEXT))")
     query(connection, BY_KEY, 1)
     sent = counting(connection)
@@ -73,46 +71,18 @@ def test_a_text_that_is_not_utf_8_is_left_to_the_node(connect: Connect, path: st
 def test_a_known_query_with_a_value_that_is_sent_in_another_form(
     connect: Connect, path: str
 ) -> None:
-    connection = connect(local=path)
+    connection = connect(replica=path)
     connection.execute("INSERT INTO t (id, size) VALUES (1, 2.5)")
     sql = "SELECT id FROM t WHERE id = 1 AND size < ?"
     assert [query(connection, sql, size) for size in (3, 3, float("inf"))] == [[(1,)]] * 3
 
 
 def test_the_file_has_to_reach_an_own_write(connect: Connect, path: str) -> None:
-    connection = connect(local=path)
+    connection = connect(replica=path)
     for _ in range(2):
         connection.execute("INSERT INTO t (name) VALUES ('a')")
         clock = query(connect(), "SELECT n FROM _pyrqlite_versions WHERE name = ''")
         assert clock == [(connection.session.database.clock.latest,)]
-
-
-def test_the_leader_is_asked_for_its_clock_from_time_to_time(
-    connect: Connect, path: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    connection = connect(local=path)
-    connection.execute("INSERT INTO t (id) VALUES (1)")
-    query(connection, BY_KEY, 1)
-    sent = counting(connection)
-    monkeypatch.setattr(freshness, "CLOCK_SECONDS", 1e-9)
-    connection.session.database.replica.freshness._valid_until = 0  # type: ignore[union-attr]
-    query(connection, BY_KEY, 1)
-    assert "/db/query" in sent.paths
-
-
-def test_a_thread_asks_for_the_clock_while_the_file_is_in_use(
-    connect: Connect, path: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(freshness.FileFreshness, "poll_seconds", 0.01)
-    connection = connect(local=path, connect_timeout=78)  # it shares no older thread
-    connection.execute("INSERT INTO t (id) VALUES (1)")
-    query(connection, BY_KEY, 1)
-    local = connection.session.database.replica.freshness
-    assert local is not None
-    local._valid_until = 0
-    wait_until(local.knows_clock, what="the thread has asked")
-    monkeypatch.setattr(poller, "_IDLE_SECONDS", 0)
-    wait_until(lambda: not local._has_poller, what="the thread has ended")
 
 
 VALUES = st.one_of(
@@ -127,7 +97,7 @@ VALUES = st.one_of(
 
 @given(row=st.tuples(VALUES, VALUES, VALUES, VALUES, VALUES))
 def test_values_are_those_of_the_server(connect: Connect, path: str, row: tuple[Any, ...]) -> None:
-    over_http, local = connect(), connect(local=path)
+    over_http, local = connect(), connect(replica=path)
     over_http.execute("REPLACE INTO t VALUES (1, ?, ?, ?, ?, ?)", row)
     local.execute("UPDATE line SET n = n WHERE 0")
     for text in (
@@ -144,7 +114,7 @@ def test_values_are_those_of_the_server(connect: Connect, path: str, row: tuple[
 
 @pytest.mark.parametrize("options", [{"level": "weak"}, {"level": "strong"}, {"freshness": 1.0}])
 def test_other_levels_ask_the_node(connect: Connect, path: str, options: dict[str, Any]) -> None:
-    connection = connect(local=path, **options)
+    connection = connect(replica=path, **options)
     connection.execute("INSERT INTO t (id) VALUES (1)")
     query(connection, BY_KEY, 1)
     sent = counting(connection)
@@ -154,9 +124,9 @@ def test_other_levels_ask_the_node(connect: Connect, path: str, options: dict[st
 
 def test_no_read_is_older_than_the_last(connect: Connect, path: str) -> None:
     """Another client writes. Once this process has seen that over HTTP, the file has to show it too."""
-    connection, other = connect(local=path), connect()
+    connection, other = connect(replica=path), connect()
     other.execute("INSERT INTO t (id, name) VALUES (1, 'a')")
-    assert query(connection, BY_KEY, 1)
+    assert from_file(connection)
     other.execute("UPDATE t SET name = 'b' WHERE id = 1")
     clock = connection.session.database.clock
     before = clock.latest
@@ -166,7 +136,7 @@ def test_no_read_is_older_than_the_last(connect: Connect, path: str) -> None:
 
 def test_a_write_whose_time_is_not_known(connect: Connect, path: str) -> None:
     """Another client's clock is ahead, so that the write has a later time than this process has sent."""
-    connection, other = connect(local=path), connect()
+    connection, other = connect(replica=path), connect()
     connection.execute("INSERT INTO t (id, name) VALUES (1, 'a')")
     assert query(connection, BY_KEY, 1)
     other.execute("UPDATE _pyrqlite_versions SET n = n + 3600000000 WHERE name = ''")
@@ -174,12 +144,12 @@ def test_a_write_whose_time_is_not_known(connect: Connect, path: str) -> None:
     sent = counting(connection)
     assert query(connection, BY_KEY, 1)[0][1] == "b"
     assert query(connection, BY_KEY, 1)[0][1] == "b"
-    assert sent.paths == ["/db/query"]  # for the clock
+    assert without_polls(sent) == []
 
 
 def test_a_leader_that_is_late_is_asked_again(connect: Connect, path: str) -> None:
     """A new leader may lack what the file has shown: at the level weak it answers before it has applied all."""
-    connection = connect(local=path)
+    connection = connect(replica=path)
     connection.execute("INSERT INTO t (id) VALUES (1)")
     query(connection, BY_KEY, 1)
     sent = counting(connection)
@@ -190,77 +160,13 @@ def test_a_leader_that_is_late_is_asked_again(connect: Connect, path: str) -> No
 
 def test_after_the_file_is_lost(connect: Connect, path: str) -> None:
     """Nobody knows the latest time that it has shown."""
-    connection = connect(local=path)
+    connection = connect(replica=path)
     connection.execute("INSERT INTO t (id) VALUES (1)")
     query(connection, BY_KEY, 1)
     sent = counting(connection)
     query(connection, AT_NODE)
-    file = connection.session.database.replica.freshness.file  # type: ignore[union-attr]
-    assert file is not None
-    file.close()
+    reader = replica_of(connection).reader
+    reader.close()
+    reader._retry_at = float("inf")
     query(connection, AT_NODE)
     assert ["level=linearizable" in request.target for request in sent.requests] == [False, True]
-
-
-def test_auto_finds_the_file(connect: Connect, path: str) -> None:
-    connection = connect(local="auto")
-    connection.execute("INSERT INTO t (id) VALUES (1)")
-    query(connection, BY_KEY, 1)
-    sent = counting(connection)
-    assert query(connection, BY_KEY, 1)
-    assert sent.paths == []
-
-
-def test_a_restarted_node(rqlited_factory: Any) -> None:
-    """It answers again from its file, and never with older rows."""
-    node: RqlitedNode = rqlited_factory()
-    path = node.status("store.sqlite3.path")
-    connection = pyrqlite.connect(f"{node.url}/?local={path}&autocommit=true")
-    connection.execute("CREATE TABLE t (id INTEGER PRIMARY KEY, n INTEGER)")
-    connection.execute("INSERT INTO t VALUES (1, 0)")
-    by_key = "SELECT n FROM t WHERE id = ?"
-    for number in (1, 2):
-        assert query(connection, by_key, 1) == [(number - 1,)]
-        generation = file_reader.acquire(path).generation
-        node.kill()
-        node.restart()
-        node.wait_ready()
-        connection.execute("UPDATE t SET n = ? WHERE id = 1", (number,))
-
-        def is_read_again(generation: int = generation, number: int = number) -> bool:
-            assert query(connection, by_key, 1) == [(number,)]
-            return file_reader.acquire(path).generation > generation
-
-        wait_until(is_read_again, what="the file is read again")
-    connection.close()
-
-
-def test_a_backup_is_loaded(
-    connect: Connect, path: str, rqlited_node: RqlitedNode, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """The database, its clock and its file are replaced by older ones."""
-    monkeypatch.setattr("pyrqlite._replica.replica_reads._PAUSE_SECONDS", 0.0)
-    connection = connect(local=path)
-    for name in ("old", "new"):
-        connection.execute("REPLACE INTO t (id, name) VALUES (1, ?)", (name,))
-        assert query(connection, "SELECT name FROM t WHERE id = 1") == [(name,)]
-        if name == "old":
-            backup = rqlited_node.send("GET", "/db/backup").body
-    rqlited_node.send("POST", "/db/load", backup)
-    for _ in range(3):
-        assert query(connection, "SELECT name FROM t WHERE id = 1") == [("old",)]
-    connection.execute("UPDATE t SET name = 'newest'")
-    sent = counting(connection)
-
-    def is_read_again() -> bool:
-        assert query(connection, "SELECT name FROM t WHERE id = 1") == [("newest",)]
-        sent.requests.clear()
-        query(connection, "SELECT name FROM t WHERE id = 1")
-        return not sent.paths
-
-    wait_until(is_read_again, what="the file is read again")
-
-
-def test_not_for_a_server_in_this_process() -> None:
-    with pytest.raises(InterfaceError, match="local is for nodes"):
-        pyrqlite.connect(":memory:", local="auto")

@@ -1,4 +1,4 @@
-"""Serializable transactions whose reads and fetches come from a real node's file."""
+"""Serializable transactions whose reads and fetches come from a replica."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ import pytest
 from pyrqlite import Connection, SerializationError
 from pyrqlite._replica import optimistic_reads
 from pyrqlite._transaction.log.read_set import Reliance
+from tests.replica.sites import poll_next, without_polls
 from tests.transactions.clients import Connect, counting, query
 
 BY_KEY = "SELECT name FROM t WHERE id = ?"
@@ -15,7 +16,7 @@ BY_KEY = "SELECT name FROM t WHERE id = ?"
 @pytest.fixture
 def local(connect: Connect, path: str) -> Connection:
     """A connection in manual mode that reads the file, with 20 rows."""
-    connection = connect(local=path, autocommit=False)
+    connection = connect(replica=path, autocommit=False)
     connection.executemany("INSERT INTO t (id, name) VALUES (?, 'a')", [(i,) for i in range(20)])
     connection.executemany("INSERT INTO line VALUES (?, ?, 0)", [(i, i % 4) for i in range(20)])
     connection.commit()
@@ -30,7 +31,7 @@ def test_reads_and_one_change_are_two_requests(local: Connection) -> None:
         names = [query(local, BY_KEY, i) for i in range(20)]
         local.execute("UPDATE t SET name = ? WHERE id = 7", (f"{names[7]}",))
         local.commit()
-    assert sent.paths == ["/db/query", "/db/execute"] * 3
+    assert without_polls(sent) == ["/db/query", "/db/execute"] * 3
 
 
 def test_they_are_validated(local: Connection, connect: Connect) -> None:
@@ -82,7 +83,7 @@ def test_joins_are_validated_by_their_rows(local: Connection, connect: Connect) 
         local.session.has_conflicted = False  # else the leader is asked
 
 
-def test_a_write_that_this_node_has_missed(local: Connection, connect: Connect) -> None:
+def test_a_write_that_the_file_has_missed(local: Connection, connect: Connect) -> None:
     """The clock of the file is as late as the leader's, but the name of the row is older in it."""
     assert query(local, BY_KEY, 1) == [("a",)]
     transaction = local.session.transaction
@@ -107,7 +108,7 @@ def test_reads_after_a_write_send_nothing(local: Connection) -> None:
 
 
 def test_read_committed_asks_the_leader(connect: Connect, path: str) -> None:
-    connection = connect(local=path, autocommit=False, isolation_level="READ COMMITTED")
+    connection = connect(replica=path, autocommit=False, isolation_level="READ COMMITTED")
     connection.execute("INSERT INTO t (id, name) VALUES (1, 'a')")
     connection.commit()
     sent = counting(connection)
@@ -152,6 +153,7 @@ def test_reads_of_two_times(local: Connection, connect: Connect, changed: int) -
     other = connect()
     query(local, BY_KEY, 1)
     other.execute("UPDATE t SET name = 'b' WHERE id = ?", (changed,))
+    poll_next(local)
     query(local, BY_KEY, 2)
     sent = counting(local)
     if changed == 1:
@@ -170,7 +172,9 @@ def test_very_many_reads_are_not_kept(
     for number in range(10):
         query(local, BY_KEY, number)
     assert local.session.transaction is not None
-    assert len(local.session.transaction.log.replica_reads.waiting) <= 3
+    reads = local.session.transaction.log.replica_reads
+    assert isinstance(reads, optimistic_reads.TransactionReads)
+    assert len(reads.waiting) <= 3
     connect().execute("UPDATE t SET name = 'b' WHERE id = 1")
     local.execute("UPDATE line SET n = 1 WHERE id = 1")
     with pytest.raises(SerializationError):

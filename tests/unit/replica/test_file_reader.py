@@ -1,4 +1,4 @@
-"""The rules for reading a node's file: each test fails without one of them."""
+"""The rules for reading a replica: each test fails without one of them."""
 
 from __future__ import annotations
 
@@ -15,10 +15,10 @@ from typing import Any
 import apsw
 import pytest
 
-from pyrqlite import InterfaceError, _fork_safety
+from pyrqlite import _fork_safety
 from pyrqlite._plan.binding.system_table_names import VERSIONS, create
 from pyrqlite._replica import file_reader
-from pyrqlite._replica.file_reader import FileState, NodeFile
+from pyrqlite._replica.file_reader import POSITION, FileState, ReplicaReader
 from pyrqlite._sql.parameters import bind
 from pyrqlite._sql.statement import Query, parse
 from pyrqlite.types import adapt
@@ -28,13 +28,14 @@ BY_KEY = "SELECT id, name FROM t WHERE id = ?"
 
 
 @pytest.fixture
-def node(tmp_path: Path) -> Iterator[sqlite3.Connection]:
-    """The connection of a node to its file."""
+def writer(tmp_path: Path) -> Iterator[sqlite3.Connection]:
+    """The connection that writes the replica."""
     connection = sqlite3.connect(tmp_path / "db.sqlite", isolation_level=None)
     connection.executescript(f"""
         PRAGMA journal_mode = WAL;
         {create(VERSIONS)};
         INSERT INTO {VERSIONS} VALUES ('', 10), ('database', 5), ('t*', 8), ('t:1', 8), ('*', 3);
+        CREATE TABLE {POSITION} AS SELECT 77 AS schema_version;
         CREATE TABLE t (id INTEGER PRIMARY KEY, name VARCHAR(9), size REAL);
         CREATE TABLE u (id INTEGER PRIMARY KEY, t INTEGER, note TEXT);
         CREATE INDEX by_t ON u (t);
@@ -52,8 +53,8 @@ def node(tmp_path: Path) -> Iterator[sqlite3.Connection]:
 
 @pytest.fixture
 def file(
-    node: sqlite3.Connection, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> Iterator[NodeFile]:
+    writer: sqlite3.Connection, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> Iterator[ReplicaReader]:
     """The same file, as an application reads it. A busy machine does not end a read."""
     monkeypatch.setattr(file_reader, "_MOST_SECONDS", 1e6)
     opened = file_reader.acquire(str(tmp_path / "db.sqlite"))
@@ -66,18 +67,18 @@ def query(sql: str, *values: Any) -> Query:
     return Query(statement, statement, bind(values, adapt).values)
 
 
-def rows(file: NodeFile, sql: str, *values: Any, known: tuple[int, int] = KNOWN) -> Any:
+def rows(file: ReplicaReader, sql: str, *values: Any, known: tuple[int, int] = KNOWN) -> Any:
     planned = file.query_for(query(sql, *values))
     return None if planned is None else file.read(planned, values, *known)
 
 
-def test_each_read_sees_the_latest_commit(file: NodeFile, node: sqlite3.Connection) -> None:
+def test_each_read_sees_the_latest_commit(file: ReplicaReader, writer: sqlite3.Connection) -> None:
     assert rows(file, BY_KEY, 1) == [(1, "one")]
-    node.execute("UPDATE t SET name = 'uno' WHERE id = 1")
+    writer.execute("UPDATE t SET name = 'uno' WHERE id = 1")
     assert rows(file, BY_KEY, 1) == [(1, "uno")]
 
 
-def test_it_only_reads(file: NodeFile) -> None:
+def test_it_only_reads(file: ReplicaReader) -> None:
     assert rows(file, BY_KEY, 1)
     assert file._connection is not None
     with pytest.raises(apsw.ReadOnlyError):
@@ -85,16 +86,18 @@ def test_it_only_reads(file: NodeFile) -> None:
     assert file._connection.execute("PRAGMA query_only").fetchone() == (1,)
 
 
-def test_a_stopped_node_finds_no_files_of_others(
-    file: NodeFile, node: sqlite3.Connection, tmp_path: Path
+def test_it_makes_no_files_beside_a_closed_one(
+    file: ReplicaReader, writer: sqlite3.Connection, tmp_path: Path
 ) -> None:
-    node.close()
+    writer.close()
     assert [found.name for found in tmp_path.iterdir()] == ["db.sqlite"]
     assert rows(file, BY_KEY, 1) is None
     assert [found.name for found in tmp_path.iterdir()] == ["db.sqlite"]
 
 
-def test_files_of_a_killed_node_stay_as_they_are(node: sqlite3.Connection, tmp_path: Path) -> None:
+def test_files_of_a_killed_writer_stay_as_they_are(
+    writer: sqlite3.Connection, tmp_path: Path
+) -> None:
     """The last connection that may write would empty the WAL, and remove it."""
     killed = tmp_path / "killed"
     killed.mkdir()
@@ -107,14 +110,14 @@ def test_files_of_a_killed_node_stay_as_they_are(node: sqlite3.Connection, tmp_p
     assert {found.name: found.stat().st_size for found in killed.iterdir()} == before
 
 
-def test_a_missing_file_is_not_made(file: NodeFile, tmp_path: Path) -> None:
+def test_a_missing_file_is_not_made(file: ReplicaReader, tmp_path: Path) -> None:
     (tmp_path / "db.sqlite-wal").unlink()
     assert rows(file, BY_KEY, 1) is None
     assert not (tmp_path / "db.sqlite-wal").exists()
 
 
 def test_who_may_open_it(
-    node: sqlite3.Connection, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    writer: sqlite3.Connection, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     path = str(tmp_path / "db.sqlite")
     owner = os.stat(path).st_uid
@@ -129,11 +132,11 @@ def test_who_may_open_it(
         if is_allowed:
             file_reader.check_access(path)
         else:
-            with pytest.raises(InterfaceError, match="run it as the user of rqlited"):
+            with pytest.raises(PermissionError, match="another user"):
                 file_reader.check_access(path)
 
 
-def test_one_connection_for_the_process(file: NodeFile, tmp_path: Path) -> None:
+def test_one_connection_for_the_process(file: ReplicaReader, tmp_path: Path) -> None:
     (tmp_path / "link").symlink_to(tmp_path)
     other = file_reader.acquire(str(tmp_path / "link" / "db.sqlite"))
     assert other is file
@@ -142,7 +145,7 @@ def test_one_connection_for_the_process(file: NodeFile, tmp_path: Path) -> None:
     assert file._connection is not None
 
 
-def test_it_is_closed_at_a_fork(file: NodeFile) -> None:
+def test_it_is_closed_at_a_fork(file: ReplicaReader) -> None:
     assert rows(file, BY_KEY, 1)
     generation = file.generation
     child = os.fork()
@@ -154,20 +157,12 @@ def test_it_is_closed_at_a_fork(file: NodeFile) -> None:
     assert file.generation == generation + 2
 
 
-@pytest.mark.parametrize("replaced", ["db.sqlite", "db.sqlite-shm"])
-def test_files_that_were_replaced(file: NodeFile, tmp_path: Path, replaced: str) -> None:
-    assert rows(file, BY_KEY, 1)
-    shutil.copy(tmp_path / replaced, tmp_path / "new")
-    os.replace(tmp_path / "new", tmp_path / replaced)
-    assert rows(file, BY_KEY, 1) is None
-
-
 def test_an_older_file_and_that_of_another_cluster(
-    file: NodeFile, node: sqlite3.Connection
+    file: ReplicaReader, writer: sqlite3.Connection
 ) -> None:
     assert rows(file, BY_KEY, 1, known=(5, 11)) is None
     assert rows(file, BY_KEY, 1, known=(6, 10)) is None
-    node.execute(f"UPDATE {VERSIONS} SET n = 12 WHERE name = ''")
+    writer.execute(f"UPDATE {VERSIONS} SET n = 12 WHERE name = ''")
     assert rows(file, BY_KEY, 1, known=(5, 11)) is not None
 
 
@@ -189,8 +184,8 @@ def test_an_older_file_and_that_of_another_cluster(
         "SELECT row_number() OVER (ORDER BY name DESC), ? FROM t",
     ],
 )
-def test_queries_for_the_file(file: NodeFile, node: sqlite3.Connection, sql: str) -> None:
-    planned, expected = file.query_for(query(sql, 1)), node.execute(sql, (1,))
+def test_queries_for_the_file(file: ReplicaReader, writer: sqlite3.Connection, sql: str) -> None:
+    planned, expected = file.query_for(query(sql, 1)), writer.execute(sql, (1,))
     assert planned is not None
     assert rows(file, sql, 1) == expected.fetchall()
     assert [name for name, _ in planned.columns] == [column[0] for column in expected.description]
@@ -218,7 +213,7 @@ def test_queries_for_the_file(file: NodeFile, node: sqlite3.Connection, sql: str
         "SELECT json(name) FROM t",
     ],
 )
-def test_queries_for_the_server(file: NodeFile, sql: str) -> None:
+def test_queries_for_the_server(file: ReplicaReader, sql: str) -> None:
     assert rows(file, BY_KEY, 1)
     generation = file.generation
     assert rows(file, sql) is None
@@ -226,20 +221,20 @@ def test_queries_for_the_server(file: NodeFile, sql: str) -> None:
     assert file.generation == generation
 
 
-def test_a_pattern_matches_a_blob(file: NodeFile, node: sqlite3.Connection) -> None:
-    node.execute("UPDATE u SET note = x'61' WHERE id = 3")
+def test_a_pattern_matches_a_blob(file: ReplicaReader, writer: sqlite3.Connection) -> None:
+    writer.execute("UPDATE u SET note = x'61' WHERE id = 3")
     for condition in ("note LIKE 'a%'", "glob('a', note)", "note GLOB x'61'"):
         assert rows(file, f"SELECT id FROM u WHERE {condition}") == [(1,), (3,)]
 
 
-def test_values_that_only_the_server_understands(file: NodeFile) -> None:
+def test_values_that_only_the_server_understands(file: ReplicaReader) -> None:
     statement, rewritten = parse(BY_KEY), parse(BY_KEY.replace("?", "(?*9e999)"))
     assert file.query_for(Query(statement, rewritten, [1])) is None
 
 
-def test_a_schema_that_changes(file: NodeFile, node: sqlite3.Connection) -> None:
+def test_a_schema_that_changes(file: ReplicaReader, writer: sqlite3.Connection) -> None:
     assert rows(file, "SELECT * FROM u WHERE id = ?", 1) == [(1, 1, "a")]
-    node.execute("ALTER TABLE u ADD COLUMN more DATE")
+    writer.execute("ALTER TABLE u ADD COLUMN more DATE")
     asked = query("SELECT * FROM u WHERE id = ?", 1)
     planned = file.query_for(asked)
     assert planned is not None
@@ -247,18 +242,18 @@ def test_a_schema_that_changes(file: NodeFile, node: sqlite3.Connection) -> None
 
 
 def test_columns_from_before_another_thread_has_opened_it_again(
-    file: NodeFile, node: sqlite3.Connection
+    file: ReplicaReader, writer: sqlite3.Connection
 ) -> None:
     asked = query("SELECT * FROM u WHERE id = ?", 1)
     planned = file.query_for(asked)
     assert planned is not None
-    node.execute("ALTER TABLE u ADD COLUMN more DATE")
+    writer.execute("ALTER TABLE u ADD COLUMN more DATE")
     file.close()
     assert rows(file, BY_KEY, 1)
     assert file.read(planned, [1], *KNOWN) is None
 
 
-def test_a_long_read_ends(file: NodeFile, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_long_read_ends(file: ReplicaReader, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(file_reader, "_STEPS", 1)
     assert rows(file, BY_KEY, 1)
     monkeypatch.setattr(file_reader, "_MOST_SECONDS", 0)
@@ -266,7 +261,7 @@ def test_a_long_read_ends(file: NodeFile, monkeypatch: pytest.MonkeyPatch) -> No
 
 
 def test_an_interrupt_leaves_no_transaction(
-    file: NodeFile, monkeypatch: pytest.MonkeyPatch
+    file: ReplicaReader, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def interrupt(*_: object) -> None:
         raise KeyboardInterrupt
@@ -281,21 +276,22 @@ def test_an_interrupt_leaves_no_transaction(
 
 
 def test_after_an_error_it_pauses(
-    file: NodeFile, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    file: ReplicaReader, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     now = 100.0
     monkeypatch.setattr(file_reader, "monotonic", lambda: now)
     assert rows(file, BY_KEY, 1)
-    (tmp_path / "db.sqlite-shm").rename(tmp_path / "away")
+    file.close()
+    (tmp_path / "db.sqlite-wal").rename(tmp_path / "away")
     assert rows(file, BY_KEY, 1) is None
-    (tmp_path / "away").rename(tmp_path / "db.sqlite-shm")
+    (tmp_path / "away").rename(tmp_path / "db.sqlite-wal")
     for now in (100.02, 100.04):  # noqa: B007
         assert rows(file, BY_KEY, 1) is None
     now = 100.051
     assert rows(file, BY_KEY, 1)
 
 
-def test_an_event_loop_waits_less(file: NodeFile, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_event_loop_waits_less(file: ReplicaReader, monkeypatch: pytest.MonkeyPatch) -> None:
     async def read() -> Any:
         return rows(file, BY_KEY, 1)
 
@@ -305,31 +301,31 @@ def test_an_event_loop_waits_less(file: NodeFile, monkeypatch: pytest.MonkeyPatc
     assert asyncio.run(read()) is None
 
 
-def test_a_long_count_is_not_repeated(file: NodeFile, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_long_count_is_not_repeated(file: ReplicaReader, monkeypatch: pytest.MonkeyPatch) -> None:
     """Nothing can interrupt it."""
     monkeypatch.setattr(file_reader, "_MOST_SECONDS", -1)
     assert [rows(file, "SELECT count(*) FROM u") for _ in range(2)] == [[(3,)], None]
 
 
 @pytest.mark.filterwarnings("error")
-def test_named_placeholders(file: NodeFile) -> None:
+def test_named_placeholders(file: ReplicaReader) -> None:
     for marks in (":a, @b, :a", "?2, ?1", ":2, :1", ":a, @a", "?, ?2"):
         assert rows(file, f"SELECT id FROM u WHERE id IN ({marks})", 1, 3) == [(1,), (3,)]
     assert rows(file, "SELECT id FROM u WHERE id IN (?2)", 1, 3) == [(3,)]
 
 
 def test_a_table_that_arrives_later(
-    file: NodeFile, node: sqlite3.Connection, monkeypatch: pytest.MonkeyPatch
+    file: ReplicaReader, writer: sqlite3.Connection, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(file_reader, "_PAUSE_SECONDS", 0.0)
     sql = "SELECT id FROM late WHERE id = 1"
     assert rows(file, sql) is None
-    node.execute("CREATE TABLE late (id INTEGER PRIMARY KEY)")
+    writer.execute("CREATE TABLE late (id INTEGER PRIMARY KEY)")
     assert [rows(file, sql), rows(file, sql)] == [None, []]
 
 
 def test_a_long_read_is_not_tried_again_at_once(
-    file: NodeFile, monkeypatch: pytest.MonkeyPatch
+    file: ReplicaReader, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     now = 100.0
     monkeypatch.setattr(file_reader, "monotonic", lambda: now)
@@ -345,7 +341,7 @@ def test_a_long_read_is_not_tried_again_at_once(
     assert rows(file, BY_KEY, 1)
 
 
-def test_ctrl_c_during_a_read_is_not_lost(file: NodeFile) -> None:
+def test_ctrl_c_during_a_read_is_not_lost(file: ReplicaReader) -> None:
     """The handlers of signals run where SQLite calls Python."""
 
     def interrupt() -> bool:
@@ -358,14 +354,14 @@ def test_ctrl_c_during_a_read_is_not_lost(file: NodeFile) -> None:
         rows(file, BY_KEY, 1)
 
 
-def test_a_link_to_the_file(node: sqlite3.Connection, tmp_path: Path) -> None:
+def test_a_link_to_the_file(writer: sqlite3.Connection, tmp_path: Path) -> None:
     (tmp_path / "link").symlink_to(tmp_path / "db.sqlite")
     file = file_reader.acquire(str(tmp_path / "link"))
     assert rows(file, BY_KEY, 1)
     file_reader.release(file)
 
 
-def test_two_threads_fork_at_once(file: NodeFile, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_two_threads_fork_at_once(file: ReplicaReader, monkeypatch: pytest.MonkeyPatch) -> None:
     """Each gives back the lock that it has taken. This one lets both in, so that the order is certain."""
     with monkeypatch.context() as patch, ThreadPoolExecutor(1) as other:
         lock = threading.Semaphore(3)
@@ -381,26 +377,27 @@ def test_two_threads_fork_at_once(file: NodeFile, monkeypatch: pytest.MonkeyPatc
 
 
 def test_the_right_to_open_it_is_checked_each_time(
-    file: NodeFile, monkeypatch: pytest.MonkeyPatch
+    file: ReplicaReader, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(os, "geteuid", lambda: os.stat(file.path).st_uid + 1)
     assert rows(file, BY_KEY, 1) is None
 
 
-def test_rows_and_state_are_of_one_snapshot(file: NodeFile, node: sqlite3.Connection) -> None:
+def test_rows_and_state_are_of_one_snapshot(
+    file: ReplicaReader, writer: sqlite3.Connection
+) -> None:
     assert rows(file, BY_KEY, 1)
     clock = file.read_of(f"SELECT n FROM {VERSIONS} WHERE name = ''", ())
-    [version] = node.execute("PRAGMA schema_version").fetchone()
     for time in (10, 11, 11):
-        node.execute(f"UPDATE {VERSIONS} SET n = ? WHERE name = ''", (time,))
+        writer.execute(f"UPDATE {VERSIONS} SET n = ? WHERE name = ''", (time,))
         answer = file.read_together([clock, clock], *KNOWN)
         assert answer is not None
-        assert (answer.state, answer.results) == (FileState(5, time, version), [[(time,)]] * 2)
+        assert (answer.state, answer.results) == (FileState(5, time, 77), [[(time,)]] * 2)
     assert file.read_together([clock], 5, 12) is None
     assert file.read_together([clock], 6, 10) is None
 
 
-def test_one_thread_reads_at_a_time(file: NodeFile) -> None:
+def test_one_thread_reads_at_a_time(file: ReplicaReader) -> None:
     def can_lock() -> bool:
         is_free: bool = file._lock.acquire(blocking=False)
         if is_free:
@@ -412,9 +409,9 @@ def test_one_thread_reads_at_a_time(file: NodeFile) -> None:
 
 
 def test_a_file_may_be_older_when_it_is_opened_again(
-    file: NodeFile, node: sqlite3.Connection
+    file: ReplicaReader, writer: sqlite3.Connection
 ) -> None:
     assert rows(file, BY_KEY, 1)
     file.close()
-    node.execute(f"UPDATE {VERSIONS} SET n = 9 WHERE name = ''")
+    writer.execute(f"UPDATE {VERSIONS} SET n = 9 WHERE name = ''")
     assert rows(file, BY_KEY, 1) is None

@@ -1,4 +1,4 @@
-"""A process that reads a local file and writes to the cluster, until its time is over. It prints what it saw.
+"""A process that reads a replica and writes to the cluster, until its time is over. It prints what it saw.
 
 Row k of `counter` is written by worker k alone, row 0 by transactions of all workers. The rows of `account` always
 have the sum 0.
@@ -14,6 +14,7 @@ from collections import Counter
 
 import pyrqlite
 from pyrqlite import Connection
+from tests.replica.sites import replica_of
 
 SCHEMA = """
 CREATE TABLE counter (id INTEGER PRIMARY KEY, n INTEGER NOT NULL);
@@ -24,11 +25,11 @@ CREATE INDEX account_grp ON account (grp);
 ACCOUNTS = 40
 
 
-def work(urls: str, path: str, number: int, seconds: float, option: str) -> Counter[str]:
+def work(urls: str, path: str, number: int, seconds: float) -> Counter[str]:
     """Return how often it did what, and what it saw that must not be."""
     seen: Counter[str] = Counter()
-    autocommit = pyrqlite.connect(f"{urls}/?{option}={path}", autocommit=True)
-    manual = pyrqlite.connect(f"{urls}/?{option}={path}")
+    autocommit = pyrqlite.connect(f"{urls}/?replica={path}", autocommit=True)
+    manual = pyrqlite.connect(f"{urls}/?replica={path}")
     chance = random.Random(number)
     end = time.monotonic() + seconds
     own = latest = written = 0
@@ -62,14 +63,10 @@ def work(urls: str, path: str, number: int, seconds: float, option: str) -> Coun
             latest = max(shared, latest)
             if time.monotonic() > end:
                 break
-    local = autocommit.session.database.replica.freshness
-    assert local is not None
-    assert local.file is not None
-    seen["generation"] = local.file.generation
-    seen["from the file"] = local.file.answers
+    seen["from the file"] = replica_of(autocommit).reader.answers
     return seen
 
 
 if __name__ == "__main__":
-    _, urls, path, number, seconds, option = sys.argv
-    print(json.dumps(work(urls, path, int(number), float(seconds), option)))
+    _, urls, path, number, seconds = sys.argv
+    print(json.dumps(work(urls, path, int(number), float(seconds))))

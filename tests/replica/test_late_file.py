@@ -1,21 +1,19 @@
-"""A file that gets no more writes, as that of a follower that is late or stopped."""
+"""A replica whose row differs from that of the cluster, so that a read shows where it comes from."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import suppress
-from pathlib import Path
+from math import inf
 
 import apsw
 import pytest
 
-from pyrqlite import Connection, OperationalError, OutcomeUnknownError, SerializationError
+from pyrqlite import Connection, OutcomeUnknownError, SerializationError
 from pyrqlite._replica import freshness
-from pyrqlite._replica.replica_reads import poll
-from pyrqlite._runner import run
 from pyrqlite._transport.sans_io import Request, Response
 from pyrqlite.node import Node
-from tests.support.rqlited import RqlitedNode
+from tests.replica.sites import from_file
 from tests.support.worlds import one_world
 from tests.transactions.clients import Connect, counting, query
 
@@ -26,30 +24,23 @@ WRITE = "UPDATE t SET name = 'new' WHERE id = 1"
 
 
 @pytest.fixture
-def copy(
-    connect: Connect, path: str, rqlited_node: RqlitedNode, tmp_path: Path
-) -> Iterator[apsw.Connection]:
-    """A copy of the node's file, in which the row has the name 'file'."""
-    connection = connect(local=path)
+def copy(connect: Connect, path: str) -> Iterator[apsw.Connection]:
+    """A connection that writes to the replica, in which the row has the name 'file'."""
+    connection = connect(replica=path)
     connection.execute("INSERT INTO t (id, name) VALUES (1, 'node')")
-    query(connection, READ)  # the database gets its number
-    (tmp_path / "copy").write_bytes(rqlited_node.send("GET", "/db/backup").body)
-    opened = apsw.Connection(str(tmp_path / "copy"))
-    opened.execute("PRAGMA journal_mode = WAL; UPDATE t SET name = 'file'").fetchall()
+    from_file(connection, READ)
+    opened = apsw.Connection(path)
+    opened.execute("UPDATE t SET name = 'file'")
     yield opened
     opened.close()
 
 
 @pytest.fixture
-def late(connect: Connect, copy: apsw.Connection, tmp_path: Path) -> Connection:
-    """A connection that reads the copy."""
-    connection = connect(local=str(tmp_path / "copy"))
+def late(connect: Connect, copy: apsw.Connection, path: str) -> Connection:
+    """A connection that reads this replica."""
+    connection = connect(replica=path)
     assert query(connection, READ) == [("file",)]
     return connection
-
-
-def reopen(connection: Connection) -> None:
-    connection.session.database.replica.freshness.file.close()  # type: ignore[union-attr]
 
 
 @pytest.mark.parametrize("kind", ["plain", "queued", "script", "many", "commit", "other options"])
@@ -62,7 +53,7 @@ def test_own_writes(late: Connection, connect: Connect, kind: str) -> None:
         with late.transaction():
             late.execute(WRITE)
     elif kind == "other options":
-        connect(local=late.options.local, connect_timeout=77).execute(WRITE)
+        connect(replica=late.options.replica, connect_timeout=77).execute(WRITE)
     else:
         late.execute(WRITE, queue=kind == "queued", wait=kind == "queued")
     assert query(late, READ) == [("new",)]
@@ -82,7 +73,7 @@ def test_a_lost_answer(
     exactly_once: bool,
     is_interrupted: bool,
 ) -> None:
-    writer = connect(local=late.options.local, exactly_once=exactly_once)
+    writer = connect(replica=late.options.replica, exactly_once=exactly_once)
     sent, lost = counting(writer), list[Request]()
 
     def send(node: Node, request: Request) -> Response:
@@ -101,7 +92,7 @@ def test_a_lost_answer(
     assert query(late, READ) == [("new",)]
 
 
-@pytest.mark.parametrize("cause", ["an answer", "an opening", "a second"])
+@pytest.mark.parametrize("cause", ["an answer", "a second"])
 def test_writes_of_others(
     late: Connection, connect: Connect, monkeypatch: pytest.MonkeyPatch, cause: str
 ) -> None:
@@ -109,10 +100,8 @@ def test_writes_of_others(
     assert query(late, READ) == [("file",)]
     if cause == "an answer":
         late.execute(AT_NODE)
-    elif cause == "an opening":
-        reopen(late)
     else:
-        monkeypatch.setattr(freshness, "monotonic", lambda: 1e12)
+        monkeypatch.setattr(freshness, "monotonic", lambda: inf)
     assert query(late, READ) == [("new",)]
 
 
@@ -122,13 +111,6 @@ def test_at_least(late: Connection, connect: Connect) -> None:
     assert late.execute(READ, at_least=other.last_write()).fetchall() == [("new",)]
 
 
-def test_the_clock_of_the_leader_goes_back(late: Connection, rqlited_node: RqlitedNode) -> None:
-    """It does if another program loads a backup."""
-    rqlited_node.send("POST", "/db/load", b"UPDATE _pyrqlite_versions SET n = 1 WHERE name = '';")
-    reopen(late)
-    assert query(late, READ) == [("node",)]
-
-
 @pytest.mark.parametrize("is_own", [True, False])
 def test_only_the_clock_of_the_own_cluster_counts(
     late: Connection, copy: apsw.Connection, is_own: bool
@@ -136,32 +118,6 @@ def test_only_the_clock_of_the_own_cluster_counts(
     copy.execute("UPDATE _pyrqlite_versions SET n = 1 << 60 WHERE name = '' OR NOT ?", (is_own,))
     late.execute(AT_NODE)
     assert (late.session.database.clock.latest == 1 << 60) is is_own
-
-
-def test_it_needs_the_clock_of_a_leader_that_has_applied_all(
-    late: Connection, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    def fail(session: object, items: object, level: str) -> None:
-        assert level == "linearizable"
-        raise OperationalError("no leader")
-
-    monkeypatch.setattr("pyrqlite._replica.replica_reads.send_query", fail)
-    reopen(late)
-    assert query(late, READ) == [("node",)]
-
-
-def test_a_poll_waits_for_the_file(late: Connection, connect: Connect) -> None:
-    """Else each poll would send the reads of a busy follower to the leader."""
-
-    def sleep(seconds: float) -> None:
-        meanwhile.append(query(late, READ))
-
-    session, meanwhile = late.session, list[object]()
-    assert session.database.replica.freshness is not None
-    connect().execute(WRITE)
-    run(poll(session, session.database.replica.freshness), session.cluster.transport.send, sleep)
-    assert meanwhile == [[("file",)]] * 10
-    assert query(late, READ) == [("new",)]
 
 
 # Transactions. The file has the clock of the node and another name, as after a write that this does not count.
