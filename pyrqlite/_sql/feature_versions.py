@@ -1,7 +1,10 @@
-"""The SQL that some supported servers lack, with the first rqlite whose SQLite has it.
+"""The SQL features that some supported servers lack, each with the first rqlite whose SQLite has it.
 
-A list needs no request, so it also serves if the oldest node is down, or behind a load balancer. And it finds a
-function in a trigger or a view, which any SQLite accepts at first.
+Each node executes a write itself. In a cluster of mixed versions, a write with a newer feature would succeed on
+some nodes and fail on others. `_database/writes/feature_gate.py` uses this list to prevent that.
+
+A static list needs no request, so it also works if the oldest node is down or behind a load balancer. And it finds
+a function in a trigger or a view, which any SQLite accepts until it is used.
 """
 
 from __future__ import annotations

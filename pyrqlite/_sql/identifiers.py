@@ -1,4 +1,8 @@
-"""How SQLite compares names, and how names and texts are quoted."""
+"""Compare and quote names as SQLite does.
+
+SQLite ignores the case of ASCII letters only. With `str.lower`, the different tables "Ä" and "ä" would be one. So
+the driver compares names, and keys its dictionaries, in the form that `fold` returns.
+"""
 
 from __future__ import annotations
 

@@ -1,5 +1,7 @@
-"""LIKE that tells upper from lower case, as after `PRAGMA case_sensitive_like`, which would reach one connection of
-one node. GLOB does the same with other signs:
+"""Emulate `PRAGMA case_sensitive_like` by rewriting LIKE as GLOB.
+
+The PRAGMA itself would reach only one connection of one node. GLOB is always case-sensitive, but has other
+wildcards. The pattern may be computed, so SQL translates it:
 
     name LIKE 'a%'    becomes    name GLOB replace(replace(... 'a%', '%', '*'), '_', '?')
 """
@@ -15,7 +17,7 @@ from pyrqlite._sql.statement import Statement, StatementKind, parse
 from pyrqlite._sql.text_edits import Edit, splice
 from pyrqlite.errors import NotSupportedError
 
-# The signs of GLOB lose their meaning, then those of LIKE become signs of GLOB.
+# First escape the wildcards of GLOB, then translate those of LIKE.
 _SIGNS = [("[", "[[]"), ("*", "[*]"), ("?", "[?]"), ("%", "*"), ("_", "?")]
 _LETTER = re.compile("[A-Za-z]")
 
@@ -26,7 +28,7 @@ def with_case_sensitive_like(statement: Statement) -> Statement:
 
 
 def depends_on_case(definition: tree.Node) -> bool:
-    """Return whether it has a LIKE whose pattern may have a letter. SQLite knows only the case of ASCII."""
+    """Return whether a definition has a LIKE whose pattern may contain an ASCII letter; only these have a case."""
     for node in definition.walk(tree.Node):
         match node:
             case tree.Like(_, _, "LIKE", pattern) | tree.Call("like", arguments=[pattern, *_]):
@@ -85,9 +87,9 @@ def _around_pattern(escape: tree.Expression | None) -> tuple[str, str]:
 
 
 def _with_escape(escape: str, signs: list[tuple[str, str]]) -> list[tuple[str, str]]:
-    """Return the replacements that also keep the signs after the escape character, by unused characters.
+    """Return the replacements for a pattern with ESCAPE: control characters stand in for escaped wildcards.
 
-    An escape character at the end has no effect. In SQLite such a pattern fits nothing.
+    An escape character at the end of the pattern is dropped. In SQLite, such a pattern matches nothing.
     """
     kept = [
         (quote_text(escape + sign), f"char({n})") for n, sign in enumerate((escape, "%", "_"), 1)

@@ -1,4 +1,7 @@
-"""Values as SQL that every version of SQLite reads back exactly."""
+"""Write floats and texts as SQL that every version of SQLite reads back exactly, as dumps need it.
+
+With plain `repr` and quotes, a float could change in its last digit, and a text would end at a NUL.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +30,7 @@ def real_literal(value: float) -> str:
 
 
 def text_literal(text: str) -> str:
-    """Return SQL for a text. It has no NUL, which ends SQL, and no carriage return, which shells drop."""
+    """Return SQL for a text. The SQL contains no NUL, which would end it, and no CR, which shells drop."""
     for special in "\0\r":
         if special in text:
             unused = next(c for c in map(chr, itertools.count(0xE000)) if c not in text)

@@ -1,4 +1,4 @@
-"""Turn the driver's own SQL, laid out for the reader, into the short text that is sent."""
+"""Shorten the driver's own SQL, so that it can be indented and commented in the source at no cost in requests."""
 
 from __future__ import annotations
 

@@ -1,4 +1,14 @@
-"""Placeholders, and the values bound to them. The driver always sends values in the order of their numbers."""
+"""Number the placeholders of a statement, and check and adapt the values for them.
+
+The driver always sends values by position, in the order of SQLite's numbers, whatever style the program uses.
+
+    rule                                              without it
+    a text such as "x'00'" gets a prefix, which       rqlite would store a blob
+      the SQL removes
+    infinity is sent as 1 or -1, times 9e999          JSON could not hold it
+    NaN, huge integers and lone surrogates            a deferred write would fail only at the commit,
+      are refused at once                               or store another value
+"""
 
 from __future__ import annotations
 
@@ -84,7 +94,7 @@ class Placeholders:
         return parameters
 
     def arrange_all(self, rows: Sequence[Parameters]) -> Sequence[Sequence[object]]:
-        """Do the same for many rows."""
+        """Return the values of each row in the order of their numbers. Raises ProgrammingError for a misfit."""
         if (
             self._is_positional
             and {*map(type, rows)} <= {tuple, list}
@@ -156,7 +166,7 @@ _TIMES_INFINITY = "({}*9e999)"
 
 
 def are_bound(values: Sequence[Any]) -> bool:
-    """Return True for the most common values that `bind` leaves as they are."""
+    """Return True if `bind` would leave all values unchanged. It is a shortcut: False means "call `bind`"."""
     for value in values:
         kind = type(value)
         if kind is int:

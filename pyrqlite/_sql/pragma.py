@@ -1,5 +1,9 @@
-"""What lives in one connection of one node, and so cannot work over rqlite: settings by PRAGMA, attached databases,
-TEMP objects. Other PRAGMAs read, or write into the database."""
+"""Classify PRAGMAs, and refuse statements that would change only one connection of one node.
+
+A client has no SQLite connection of its own on the server. A setting, an attached database or a TEMP object would
+be missing on other nodes and after a restart, and could affect other clients. So a PRAGMA that sets something is
+refused unless this module knows that it is stored in the file, only tunes performance, or is emulated.
+"""
 
 from __future__ import annotations
 
@@ -17,11 +21,11 @@ class PragmaKind(enum.Enum):
     READ = "read"
     WRITE = "write"  # changes the database file, the same on every node
     TUNING = "tuning"  # changes speed or durability, which rqlited takes care of, and no answer
-    TRANSACTION = "transaction"  # holds until the end of the transaction, by SQLite's own care
+    TRANSACTION = "transaction"  # SQLite resets it at the end of the transaction
     CONNECTION = "connection"  # changes one of the server's connections, and is lost
 
 
-# All others read without an argument, and change the connection with one.
+# A PRAGMA that is not listed is a READ without an argument, and changes the CONNECTION with one.
 _WITHOUT_ARGUMENT = {
     **dict.fromkeys(("optimize", "incremental_vacuum"), PragmaKind.WRITE),
     **dict.fromkeys(("shrink_memory", "wal_checkpoint"), PragmaKind.TUNING),
@@ -73,7 +77,7 @@ _SHARED = words(
     short_column_names trusted_schema writable_schema
     """
 )
-# Settings that the driver can take care of for one connection.
+# Settings that the driver emulates for each of its connections.
 _OWN = words("case_sensitive_like legacy_alter_table query_only recursive_triggers")
 _SHOWN = {"on": "1", "yes": "1", "true": "1", "off": "0", "no": "0", "false": "0", "utf8": "utf-8"}
 
@@ -126,7 +130,7 @@ def requested_setting(statement: Statement) -> str | None:
 
 
 def own_setting(statement: Statement) -> tuple[str, bool] | None:
-    """Return the name and value of a setting that the driver takes care of; None for other PRAGMAs."""
+    """Return the name and value that a PRAGMA sets, if the driver emulates that setting; else None."""
     name, value = pragma_name(statement), _argument(statement)
     if value is None or name not in _OWN:
         return None
@@ -134,7 +138,7 @@ def own_setting(statement: Statement) -> tuple[str, bool] | None:
 
 
 def reads_own_setting(statement: Statement) -> bool:
-    """Return whether the PRAGMA asks for a setting that the driver takes care of."""
+    """Return whether the PRAGMA reads a setting that the driver emulates."""
     return pragma_name(statement) in _OWN and _argument(statement) is None
 
 

@@ -1,4 +1,12 @@
-"""A model of the database's schema. `schema_queries.py` loads it."""
+"""A model of the database's schema: tables, columns, indexes, views and triggers. `schema_queries.py` builds it.
+
+The text of a statement does not tell what it does: DEFAULTs, triggers, foreign keys and unique indexes take part.
+The planner looks these up here, without a request.
+
+A `Schema` is a snapshot: after DDL there is a new one, which shares the unchanged objects. Definitions are parsed
+on first use, since a schema may have thousands. If the grammar does not know one, the properties assume the worst.
+A "folded" name is in lower case, as `identifiers.fold` returns it.
+"""
 
 from __future__ import annotations
 
@@ -67,7 +75,7 @@ class SchemaObject:
     table: str  # to which it belongs; for a table or view its own name
     sql: str | None
     place: int = field(compare=False)  # its rowid, which nodes may count differently
-    # Of all objects of its table, and their places. Only the server computes it.
+    # A checksum over all objects of its table and their rowids. Only the server computes it.
     checksum: int | None = field(default=None, compare=False)
 
 
@@ -76,7 +84,7 @@ Objects = Mapping[str, Sequence[SchemaObject]]  # by the folded name of their ta
 
 @dataclass(frozen=True)
 class Column:
-    """A column of an ordinary table."""
+    """A column of a table."""
 
     name: str
     declared_type: str
@@ -102,7 +110,7 @@ class Column:
 
     @cached_property
     def default_source(self) -> Source:
-        """What its DEFAULT reads beside constants."""
+        """The volatile inputs of its DEFAULT, such as the clock."""
         return sources_of(self.default) if self.default is not None else Source.NONE
 
 
@@ -125,7 +133,7 @@ class ForeignKey:
 
 @dataclass(frozen=True)
 class Index:
-    """An index of an ordinary table."""
+    """An index of a table, from CREATE INDEX or from a constraint."""
 
     name: str
     unique: bool
@@ -181,7 +189,7 @@ class Trigger:
 
     @cached_property
     def inserts(self) -> frozenset[str]:
-        """Those of them into which it may insert."""
+        """The tables and views, folded, into which its body may insert."""
         if isinstance(self.definition, tree.Unknown):
             return self.writes
         return frozenset(each.target.name.folded for each in self.definition.walk(tree.Insert))
@@ -195,7 +203,7 @@ class Trigger:
 
     @cached_property
     def sources(self) -> Source:
-        """What it reads beside data."""
+        """The volatile inputs of its definition, such as the clock."""
         return sources_of(self.definition)
 
 
@@ -213,14 +221,16 @@ class View:
 
     @cached_property
     def sources(self) -> Source:
-        """What it reads beside data."""
+        """The volatile inputs of its query, such as the clock."""
         return sources_of(self.definition)
 
 
 @dataclass(frozen=True, eq=False)
 class Table:
-    """A table of the main database. `kind` is table, virtual or shadow; only those of the first kind
-    have their columns and indexes here."""
+    """A table of the main database.
+
+    `kind` is "table", "virtual" or "shadow". The schema has columns and indexes only for the first kind.
+    """
 
     name: str
     kind: str
@@ -265,7 +275,7 @@ class Table:
                     yield column.name.folded, constraint
 
     def _may_hide(self, keyword: str) -> bool:
-        """Return whether the grammar does not know its definition, and that has this word."""
+        """Return whether the definition could not be parsed, and contains this keyword."""
         return isinstance(self.definition, tree.Unknown) and keyword in _names_in(self.definition)
 
     @cached_property
@@ -374,7 +384,7 @@ class Table:
 
     @cached_property
     def check_sources(self) -> Source:
-        """What its CHECKs read beside the row."""
+        """The volatile inputs of its CHECKs, such as the clock."""
         found = Source.NONE
         for check in self.checks:
             found |= sources_of(check)
@@ -401,8 +411,7 @@ class Table:
 
     @cached_property
     def keys(self) -> tuple[tuple[Column, ...], ...]:
-        """The sets of columns of which no two rows have the same values, and none a NULL, in the
-        collations of the columns. The rowid comes first."""
+        """The unique keys whose columns are NOT NULL and indexed in their own collations. The rowid comes first."""
         found: list[tuple[Column, ...]] = (
             [(self.rowid_column,)] if self.rowid_column is not None else []
         )
@@ -423,13 +432,13 @@ class Table:
 
 @dataclass(frozen=True, eq=False)
 class Schema:
-    """The main database's tables, views and triggers, by folded names; and whether foreign keys are enforced.
+    """The tables, views and triggers of the main database by folded names, and whether foreign keys are enforced.
 
-    `tracked` are the tables whose triggers note the writes of other programs, with the SQL of these by their
-    names. They are not among `triggers`.
+    `tracked` maps each table that has triggers of the driver to the SQL of these, by their names. They record the
+    writes of other programs, and are not among `triggers`.
 
-    `version` is SQLite's schema cookie, which nodes may count differently. Schemas are equal only if they are
-    the same object, so that they can be keys of caches.
+    `version` is SQLite's schema cookie, which nodes may count differently. Schemas are compared by identity, so
+    that they can be keys of caches.
     """
 
     version: int
@@ -440,9 +449,9 @@ class Schema:
     tracked: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     objects: Objects = field(default_factory=dict, repr=False)
     size_of_tables: int = 0  # the result of SIZE_OF_TABLES
-    # Views and virtual tables with their columns, once the server has told these; None if broken.
+    # Views and virtual tables with their columns, once the server has described them; None if broken.
     described: dict[View | Table, Table | None] = field(default_factory=dict, repr=False)
-    # It is a copy for the plans of writes that run with PRAGMA recursive_triggers.
+    # True in the copy of a schema that plans writes under PRAGMA recursive_triggers.
     has_recursion: bool = False
 
     @cached_property
@@ -451,7 +460,7 @@ class Schema:
         return lru_cache(_MOST_PLANS)(call)
 
     def drop_plans(self) -> None:
-        """Free what `keep` holds. It refers to the schema, so it would wait for the garbage collector."""
+        """Free the cache of `keep` now. Its cycle with the schema would wait for the garbage collector."""
         vars(self).pop("keep", None)
 
     def table(self, name: str) -> Table | None:
@@ -481,7 +490,10 @@ class Schema:
         return other is self or (other is not None and other.user_objects == self.user_objects)
 
     def texts_of(self, name: str) -> Sequence[str]:
-        """Return the SQL of a table or view (folded), its indexes and triggers; of the driver's own, the names."""
+        """Return the sorted SQL of a table or view (folded), and of its indexes and triggers.
+
+        For an object of the driver, the name stands in place of the SQL.
+        """
         if name not in self._texts and name in self.objects:
             self._texts[name] = sorted(
                 each.name if each.name.startswith(INTERNAL_PREFIX) else each.sql

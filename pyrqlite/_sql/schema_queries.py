@@ -1,6 +1,7 @@
-"""The queries that describe a schema, and the model that their answers give.
+"""The queries that describe a schema, and the code that builds a `Schema` from their results.
 
-The server sends only the tables that have changed: the driver tells it a checksum of each one that it knows.
+`SCHEMA_QUERIES` fetch everything. `Changes` sends a checksum for each table that the driver knows, and gets only
+the tables that differ. Without it, each step of a migration would transfer and parse the whole schema again.
 """
 
 from __future__ import annotations
@@ -35,7 +36,10 @@ _ACTIONS = ("cascade", "set")
 
 
 class ActionSearch:
-    """A search for CASCADE or SET after a reference to one of these parents, folded. It may find more."""
+    """A text search for foreign keys with CASCADE or SET that refer to one of these parents (folded).
+
+    It is for the server, which has only the texts of the tables and no syntax tree. It may have false positives.
+    """
 
     def __init__(self, parents: Iterable[str]) -> None:
         # This part of a name is the same in all quotes.
@@ -51,13 +55,13 @@ class ActionSearch:
         return bool(self._pattern.match(definition.lower())) or not definition.isascii()
 
 
-# The bytes of the definitions of the user's tables. A node makes sqlite_stat1 when it likes.
+# The bytes of the definitions of the user's tables. A node may create sqlite_stat1 at any time.
 SIZE_OF_TABLES = (
     "SELECT coalesce(sum(length(CAST(sql AS BLOB))), 0) FROM main.sqlite_schema"
     f" WHERE type = 'table' AND name NOT GLOB 'sqlite_*' AND name NOT GLOB '{INTERNAL_PREFIX}*'"
 )
 # One JSON text each, for the {objects} and the {tables} that are asked for.
-# The first has to stay the first: it makes a connection with an old schema load the new one.
+# Keep the query of sqlite_schema first: it makes a connection with an old schema load the new one.
 # The pragmas leave out virtual tables and views, because a broken one would fail them all.
 _QUERIES = (
     "SELECT json_group_array(json_array(type, name, tbl_name, sql, s.rowid{more})) FROM {objects}",
@@ -126,7 +130,7 @@ def _changes_query() -> str:
 
 
 class Changes:
-    """A query for the tables and views that are not as in a `known` schema, with their indexes and triggers."""
+    """A query for the tables and views that differ from a `known` schema, with their indexes and triggers."""
 
     def __init__(self, known: Schema | None) -> None:
         self._known = known
@@ -151,7 +155,10 @@ class Changes:
 
 
 def objects_in(answer: str) -> dict[str, Sequence[SchemaObject]]:
-    """Return the objects in an answer to the first of SCHEMA_QUERIES. A table or view comes before what it has."""
+    """Return the objects in the answer to the first of SCHEMA_QUERIES, by the folded name of their table or view.
+
+    The table or view itself is the first in its list, before its indexes and triggers.
+    """
     found: dict[str, list[SchemaObject]] = {}
     for each in sorted(starmap(SchemaObject, json.loads(answer)), key=_order):
         found.setdefault(fold(each.table), []).append(each)
@@ -172,10 +179,10 @@ def _order(found: SchemaObject) -> tuple[int, int]:
 def schema_from_rows(
     answers: Sequence[str], previous: Schema | None = None, kept: Iterable[str] = ()
 ) -> Schema:
-    """Return the schema that the answers to SCHEMA_QUERIES describe, one text for each.
+    """Return the schema that the answers to SCHEMA_QUERIES describe, one JSON text for each query.
 
-    The answers may leave out the tables and views that are `kept` from the `previous` schema. All that has not
-    changed is shared with that, so it is not parsed again. If nothing has changed, return that object.
+    The answers may leave out the tables and views that are `kept` from the `previous` schema. Unchanged objects are
+    shared with `previous`, so they are not parsed again. If nothing has changed, return `previous` itself.
     """
     old = previous or Schema(0, False, {}, {}, {})
     [version, enforces, size], *of_tables = map(json.loads, answers[1:])

@@ -1,6 +1,10 @@
-"""Files of SQL, such as dumps: whether one is complete, and what it does to the connection that runs it.
+"""Check a file of SQL, such as a dump, before a server runs it.
 
-They may be large, so only the statements that matter here are parsed.
+The file runs on the connection through which each node writes. If it was truncated, it would leave a transaction
+open there; if it sets a PRAGMA, the setting would stay for all clients. So this module finds out whether a file is
+complete, which statements to skip, and which settings to restore.
+
+Files may be large. They are mapped into memory, and only the statements that matter here are parsed.
 """
 
 from __future__ import annotations
@@ -48,10 +52,12 @@ _RESTORABLE = words(
 class ScriptFile:
     """What a file of SQL does.
 
-    `tables`: those that it creates. `settings`: the PRAGMAs that it sets. `skipped`: the bytes of the statements
-    that change no data and must not reach a server, such as `PRAGMA journal_mode = OFF`; and those that create and
-    fill the driver's tables, since the database keeps its own. `children`: if it is a dump that needs foreign keys
-    off and does not say so, its tables that have some. Then its own BEGIN and COMMIT are skipped too.
+    `tables`: the tables that it creates without IF NOT EXISTS.
+    `settings`: the PRAGMAs that it sets.
+    `skipped`: the byte ranges that must not reach a server. These are statements that change no data, such as
+    `PRAGMA journal_mode = OFF`, and those that create and fill the driver's tables: the database keeps its own.
+    `children`: its tables with foreign keys, if it is a dump that needs them off and does not say so. Its own BEGIN
+    and COMMIT are then skipped too.
     """
 
     has_transactions: bool = False

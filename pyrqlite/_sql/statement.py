@@ -1,6 +1,9 @@
-"""What a statement is: its kind, its placeholders and its tree.
+"""Turn a text into a `Statement`: its kind, its placeholders and, on first use, its syntax tree.
 
-All but the tree is read from the tokens, so it is also known if the grammar does not know the statement.
+The kind decides the route of a statement: a write that was taken for a read would bypass the Raft log. So all but
+the tree comes from the tokens, and is known even if the grammar does not know the statement.
+
+`parse` caches by text, so a program that repeats a statement pays for this once.
 """
 
 from __future__ import annotations
@@ -25,7 +28,7 @@ from pyrqlite._sql.writing_functions import is_writing_function
 from pyrqlite.errors import ProgrammingError
 from pyrqlite.types import Value, adapt
 
-# What the driver can tell about a statement for another kind of database, whose grammar it does not know.
+# `may_write` also gets statements for other kinds of databases, so it uses these patterns and not the grammar.
 
 _READ = re.compile(
     r"[\s(]*(SELECT|VALUES|SHOW|PRAGMA|SET|BEGIN|SAVEPOINT|RELEASE|ROLLBACK)\b", re.I
@@ -35,7 +38,7 @@ _WRITE = re.compile(r"\b(INSERT|UPDATE|DELETE|REPLACE|MERGE)\b", re.I)
 
 
 def may_write(sql: str) -> bool:
-    """Return whether the statement may change data. One that is not known counts as a write."""
+    """Return whether a statement may change data. One that is not recognized counts as a write."""
     return bool(_WRITE.search(sql)) if _WITH.match(sql) else not _READ.match(sql)
 
 
@@ -86,7 +89,7 @@ class Statement:
     placeholders: Placeholders
     without_returning: str  # the text before the RETURNING of a write; else all of it
     locks: bool = False  # FOR UPDATE was at its end; SQLite does not know that, so it is cut off
-    is_stateless: bool = False  # a query without that, STATE_FUNCTIONS and `may_write`
+    is_stateless: bool = False  # a query with none of `locks`, `calls_state` and `may_write`
     recurs: bool = False  # the text is likely to come back, so its plan is worth keeping
     is_dml: bool = False  # its kind is WRITE
     calls_state: bool = False  # it may call one of the STATE_FUNCTIONS
@@ -121,7 +124,7 @@ class Statement:
         return not (self.feature or self.statistics or isinstance(self.tree, tree.Unknown))
 
     def variant(self, text: str) -> Statement:
-        """Parse a text that is made of this one, and comes back if this one does."""
+        """Parse a rewritten form of this statement. It is cached only if this statement `recurs`."""
         return parse(text) if self.recurs else parse_once(text)
 
     def text_of(self, node: Node) -> str:
@@ -194,7 +197,7 @@ def _check_text(sql: str) -> None:
 
 
 def parse_once(sql: str) -> Statement:
-    """Do the same as `parse`, for a text that will not come back."""
+    """Read the one statement in `sql` without caching it, for a one-off text. Raises as `parse` does."""
     return _parse(sql, recurs=False)
 
 

@@ -1,4 +1,8 @@
-"""Changes SQL text at given places without joining tokens that were apart."""
+"""Rewrite SQL by replacing spans of its text. All else stays as the program wrote it.
+
+Plain concatenation could fuse a replacement with its neighbour: a 5 for the `?` in `LIMIT?` would give `LIMIT5`.
+`splice` adds a space in such places.
+"""
 
 from __future__ import annotations
 

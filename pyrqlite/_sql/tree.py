@@ -1,6 +1,6 @@
 """The syntax tree of a statement. The driver edits SQL in place, so each node knows its span in the text.
 
-A tree is shared by all users of its statement: nobody changes it. The fields of a node are in the order of the
+A tree is shared by all users of its statement: never change it. The fields of a node are in the order of the
 text. Chains such as `a OR b OR ...` are as deep as they are long, so use `walk` and not recursion.
 
 Source of the terms: https://www.sqlite.org/syntaxdiagrams.html
@@ -24,7 +24,7 @@ class Node:
     __match_args__: ClassVar[tuple[str, ...]]
     start: int
     stop: int
-    # All nodes inside it, after the first walk. To plan a statement takes dozens, also of triggers.
+    # All nodes inside it, cached by the first walk: planning a statement takes dozens of walks.
     _inner: list[Node] | None = None
 
     def children(self) -> list[Node]:
@@ -315,7 +315,7 @@ class Star(Node):
 
 @_node
 class ResultColumn(Node):
-    """Any other entry of SELECT or RETURNING."""
+    """An entry of SELECT or RETURNING that is not a `*`."""
 
     value: Expression
     alias: Name | None
@@ -554,7 +554,7 @@ class PrimaryKey(Constraint):
     columns: list[OrderingTerm]
     resolution: str
     is_autoincrement: bool
-    is_descending: bool  # one of its columns is
+    is_descending: bool  # one of its columns has DESC
 
 
 @_node

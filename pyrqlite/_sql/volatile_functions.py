@@ -1,6 +1,10 @@
-"""Functions that are not deterministic: which they are, and what a call of one depends on.
+"""The SQL functions that are not deterministic, and what a call of one depends on.
 
-They read a clock, a random source, the state of a connection or the time zone of a node.
+They read a clock, a random source, the state of a connection or the time zone of a node. Each node executes a
+write itself, so a call that this module misses may store different values on different nodes.
+`_plan/determinism` replaces or refuses the calls that are found here.
+
+For a date function it depends on the arguments: `date('now')` reads the clock, `date('2020-01-01')` does not.
 """
 
 from __future__ import annotations
@@ -64,7 +68,7 @@ _HINT = re.compile(r"(?<!up)date|time|now|julianday|unixepoch|random|insert_rowi
 
 
 def may_have_calls(sql: str) -> bool:
-    """Return False if a quick look shows that SQL calls no such function. That saves a walk over its tree."""
+    """Return False if a text search rules out any volatile function. This saves a walk over the tree."""
     return _HINT.search(sql.lower()) is not None
 
 
@@ -135,7 +139,7 @@ def bare(argument: tree.Expression) -> tree.Expression:
 
 
 def meaning_of(value: Value) -> Meaning:
-    """Return what a value means. SQLite reads texts and blobs alike, up to the first NUL."""
+    """Return what a value means to a date function. SQLite reads a blob as a text, and both up to the first NUL."""
     text = value.decode("latin-1") if isinstance(value, bytes) else value
     if not isinstance(text, str):
         return Meaning.OTHER

@@ -1,11 +1,12 @@
-"""A column or an expression may give the text 'now'. A date function would then read the clock of each node.
+"""Guard the arguments of date functions whose values only the server knows.
 
-Only the server knows such a value. So the driver adds a test, and `freeze` puts the client's time into it:
+A column or an expression may yield the text 'now'. A date function would then read the clock of each node. So the
+driver wraps such an argument in a guard, into which `freeze` later puts the client's time:
 
     date(at)
     date(CASE WHEN <at means now> THEN strftime('%Y-%m-%d %H:%M:%fZ') ELSE at END)
 
-No constant can replace a time zone. If a computed modifier is one, the write fails.
+No constant can replace a time zone. If a computed modifier is 'localtime' or 'utc', its guard fails the write.
 """
 
 from __future__ import annotations
@@ -41,7 +42,7 @@ _STORED_TIME = (
     f")) IN ('now.', 'subsec.', 'subsecond.') THEN {_NOW}",
 )
 _MODIFIER = "CASE WHEN printf('%s.', lower(", f")) IN ('localtime.', 'utc.') THEN {_NO_ZONE}"
-# 'subsec' would also change the format of the result, which a test inside the call cannot do.
+# 'subsec' would also change the format of the result, which a guard inside the call cannot do.
 _OTHER_TIME = (
     "CASE printf('%.6s.', lower(",
     f")) WHEN 'now.' THEN {_NOW} WHEN 'subsec.' THEN {_NO_SUBSEC}",
@@ -49,9 +50,9 @@ _OTHER_TIME = (
 
 
 def guard_computed_times(statement: Statement, schema: Schema | None) -> Statement:
-    """Return a write with a test around each computed time and modifier; any other statement as it is.
+    """Return a write with a guard around each computed time and modifier; any other statement unchanged.
 
-    Raises NotSupportedError for a random text, because the test would see another one than the function.
+    Raises NotSupportedError for a random argument: the guard and the function would see different values.
     """
     if not may_have_calls(statement.text):
         return statement
@@ -62,7 +63,7 @@ def guard_computed_times(statement: Statement, schema: Schema | None) -> Stateme
     if not guards:
         return statement
     edits = keep_names(unnamed_results(root), list(guards))
-    # Inner arguments come first, so that the copy of an outer one has their tests too.
+    # Inner arguments come first, so that the copy of an outer one has their guards too.
     for argument in sorted(guards, key=lambda argument: argument.stop):
         if sources_of(argument) & Source.RANDOM:
             raise NotSupportedError(
@@ -79,7 +80,7 @@ def guard_computed_times(statement: Statement, schema: Schema | None) -> Stateme
 def _guards(
     root: tree.Write | tree.CreateTableAs, schema: Schema | None
 ) -> Iterator[tuple[tree.Expression, _Guard]]:
-    """Yield the arguments that need a test, each with its test."""
+    """Yield the arguments that need a guard, each with its guard."""
     exempt = set(_exempt_calls(root, schema)) if isinstance(root, tree.Write) else set()
     for call in root.walk(tree.Call):
         if call not in exempt:
@@ -92,7 +93,7 @@ def _guards(
 def _exempt_calls(write: tree.Write, schema: Schema | None) -> Iterator[tree.Call]:
     """Yield the calls whose result is not stored, and those by which SQLite finds an index.
 
-    A test would hide the index. SQLite itself keeps 'now' out of it.
+    A guard would keep SQLite from using the index. SQLite itself refuses 'now' in an indexed expression.
     """
     parts: list[tree.Node | None] = [write.returning]
     for upsert in write.upserts if isinstance(write, tree.Insert) else ():

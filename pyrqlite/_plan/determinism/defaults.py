@@ -1,4 +1,10 @@
-"""Write out the DEFAULTs that read a clock or a random source, so that they can be frozen.
+"""Write volatile DEFAULTs into the statement, so that `freeze` can replace them with constants.
+
+Otherwise each node would evaluate `DEFAULT CURRENT_TIMESTAMP` with its own clock, though the text of the write
+shows no call:
+
+    INSERT INTO t(a) VALUES (?)
+    INSERT INTO t(a, "created") VALUES (?, CURRENT_TIMESTAMP)
 
 SQLite uses a DEFAULT for a column that an INSERT leaves out, and under REPLACE for a NULL in a NOT NULL column.
 """
@@ -18,7 +24,7 @@ from pyrqlite.errors import NotSupportedError
 
 
 def expand_defaults(statement: Statement, schema: Schema) -> Statement:
-    """Return a write with the DEFAULTs that each node would evaluate with its own clock; others as they are.
+    """Return a write with its volatile DEFAULTs written out; any other statement unchanged.
 
     Raises NotSupportedError if such a DEFAULT cannot be written out.
     """

@@ -1,8 +1,13 @@
-"""Makes a statement mean the same at every time and on every node.
+"""Replace the volatile calls in a statement with constants. This is called freezing it.
 
-rqlite replicates statements. Every node executes them by itself, and again after each restart. So the driver
-replaces what reads a clock, a random source or the state of a connection by a constant, once, before it sends the
-statement.
+rqlite replicates statements: every node executes them itself, and again after a restart. A call that reads a
+clock, a random source or the state of a connection would give another value each time. So the driver evaluates it
+once, before it sends the statement:
+
+    INSERT INTO t VALUES (datetime('now'), random())
+    INSERT INTO t VALUES (datetime('2026-11-23 12:00:00.123Z'), 4817)
+
+A bound value 'now' is replaced too. A write that depends on the time zone of a node is refused.
 """
 
 from __future__ import annotations
@@ -47,7 +52,7 @@ _CURRENT = {
 
 @dataclass(frozen=True)
 class ConnectionValues:
-    """What replaces the SQL functions of the same names: a number, or SQL; None if it is not known."""
+    """The values for the SQL functions of these names: each a number, SQL that computes it, or None if unknown."""
 
     last_insert_rowid: int | str | None = 0
     changes: int | str | None = 0
@@ -121,7 +126,10 @@ class BoundTimes(NamedTuple):
 
 
 def bind_times(statement: Statement, calls: Calls, schema: Schema | None) -> BoundTimes | None:
-    """Return a write with placeholders for the clock; None if it needs `freeze`. Raises the errors of that."""
+    """Return a write with placeholders for the clock; None if it has no clock to replace, or needs `freeze`.
+
+    Raises ProgrammingError for a "now" in double quotes that may be a column.
+    """
     given, parts = statement.placeholders, list[slice]()
     if not statement.is_dml or calls.randoms or calls.uses_state or given.count > _MOST_VALUES:
         return None
@@ -156,7 +164,7 @@ def _freeze_randoms(
 def _freeze_bound_clocks(
     statement: Statement, calls: Calls, rows: list[list[Value]], context: Context
 ) -> list[Edit]:
-    """Replace values such as 'now' in the rows, and return the edits for those where that is not enough."""
+    """Replace bound values such as 'now' in `rows`, in place. Return the edits that the text needs as well."""
     edits: list[Edit] = []
     for values in rows:
         for call, time, meaning in _bound_clocks(calls, tuple(values)):
@@ -276,7 +284,10 @@ def _bound_clocks(
 
 
 def _show_milliseconds(call: tree.Call, meaning: Meaning) -> list[Edit]:
-    """Keep the milliseconds of the time 'subsec' with a last modifier. Some others have to be the first."""
+    """Append the modifier 'subsec' if the replaced time was 'subsec', so that the result keeps its milliseconds.
+
+    It goes last, because some other modifiers must be the first.
+    """
     is_needed = meaning is Meaning.SUBSECOND and call.function != "timediff"
     return [_add_argument(call, "'subsec'")] if is_needed else []
 
@@ -287,7 +298,7 @@ def _add_argument(call: tree.Call, sql: str) -> Edit:
 
 
 def _refuse_column(statement: Statement, time: tree.Expression, schema: Schema | None) -> None:
-    """Refuse "now" in double quotes if there may be a column of this name: it would mean that."""
+    """Raise ProgrammingError for "now" in double quotes if SQLite might resolve it to a column of this name."""
     if not isinstance(time, tree.Reference):
         return
     root, word = statement.tree, time.name.folded

@@ -1,7 +1,11 @@
-"""Tell from a query and the schema whether two of its rows can agree in some values.
+"""Decide from a query and the schema whether two of its rows can tie in its ORDER BY.
 
-The rows that agree in the terms of ORDER BY tie. So the question is what follows from those terms and from the
-equalities in WHERE and ON: a unique key gives the whole row of its table, and that may give a key of the next.
+`tie_breaking` adds a key to an order in which they can. Without this analysis it would have to rewrite, or warn
+of, every write with a LIMIT. A wrong "cannot tie" would let nodes choose different rows.
+
+The method is the closure of functional dependencies. Assume that two rows agree in the terms of ORDER BY, and add
+what follows from the equalities in WHERE and ON. A unique key determines the whole row of its table, which may
+determine a key of the next table. If the rows of all tables are determined, the two rows are one.
 """
 
 from __future__ import annotations
@@ -67,7 +71,7 @@ class Relation:
     has_one_order: bool = False  # it has no index, so no statistics change the order of its rows
 
     def column(self, name: str) -> str | None:
-        """Return the one name that a column has here; None if there is no such column."""
+        """Return a column's canonical name (one for all aliases of the rowid); None if it is missing."""
         table = self.table
         if table and table.is_rowid(name):
             return fold(table.rowid_column.name) if table.rowid_column else _ROWID
@@ -110,11 +114,11 @@ class Cell(NamedTuple):
 
 @dataclass
 class Known:
-    """What some rows have in common."""
+    """The closure so far: what two rows are known to have in common."""
 
     cells: set[tuple[Cell, str]] = field(default_factory=set)  # equal by this collation
     not_null: set[Cell] = field(default_factory=set)
-    relations: set[Relation] = field(default_factory=set)  # they have the same row of these
+    relations: set[Relation] = field(default_factory=set)  # both come from one row of each of these
     terms: set[object] = field(default_factory=set)  # the signatures of equal expressions
 
     def has(self, cell: Cell, collation: str) -> bool:
@@ -125,7 +129,7 @@ class Known:
 
 
 class Rows:
-    """The rows of a query. Of a compound query, `select` is the first part."""
+    """A query with its names resolved, to ask about its rows. `select` is one part of it, by default the first."""
 
     def __init__(
         self, query: tree.Query, scope: RelationScope, select: tree.Select | None = None
@@ -155,7 +159,7 @@ class Rows:
         return [cell for cell in found if cell.relation.columns is not None] or found
 
     def _any_cell(self, expression: tree.Expression) -> Cell | None:
-        """Return the same as `cell`, also for a column of an outer query."""
+        """Return the column that an expression is, in this query or an outer one; None if it is no column."""
         outer = self.scope.outer
         return self.cell(expression) or (outer._any_cell(expression) if outer else None)
 
@@ -215,7 +219,10 @@ class Rows:
 
     @cached_property
     def conditions(self) -> list[tuple[tree.Expression, Relation | None]]:
-        """What holds for each row. That of a LEFT JOIN tells only about its own relation."""
+        """The conditions of WHERE, ON and USING, each with the relation to which it is limited, or None.
+
+        The condition of a LEFT JOIN holds only for its right side. With a RIGHT or FULL JOIN, only WHERE counts.
+        """
         found: list[tuple[tree.Expression, Relation | None]] = [
             (each, None) for each in tree.conjuncts(self.select.where if self.select else None)
         ]
@@ -232,7 +239,7 @@ class Rows:
         return found
 
     def known(self, terms: Iterable[tree.Expression], not_null: Iterable[Cell] = ()) -> Known:
-        """Return what rows have in common that agree in these terms."""
+        """Return all that two rows have in common if they agree in these terms."""
         known = Known(not_null={*not_null})
         for term in terms:
             known.terms.add(self._signature(term))
@@ -374,7 +381,7 @@ class Rows:
         )
 
     def shows_only(self, terms: Sequence[tree.Expression]) -> bool:
-        """Return whether rows that agree in these terms have the same results. Then any of them will do."""
+        """Return whether rows that agree in these terms have equal result columns, so that a tie is harmless."""
         if self.results is None:
             return False
         if self.query.operators:  # the conditions of its first part do not hold for the others

@@ -1,13 +1,15 @@
-"""One constant can replace `random()` only if the statement evaluates the call at most once.
+"""Guard writes that call random(), so that one constant can replace each call.
 
-For an UPDATE or a SELECT with FROM that depends on the data. So the statement itself counts its rows, and fails
-before it writes one if there are several. No other client can add a row in between.
+That replacement is right only if the statement evaluates the call at most once. Otherwise all rows would get the
+same "random" value. For an UPDATE, or a SELECT with FROM, the number of evaluations depends on the data. So the
+statement itself counts its rows, and fails before it writes if there are several. No other client can add a row
+in between.
 
     UPDATE t SET a = random() WHERE id = ?
     UPDATE t SET a = random() WHERE (id = ?)
         AND CASE WHEN (SELECT count(*) FROM t WHERE id = ?1) > 1 THEN <fail> ELSE 1 END
 
-No row passes WHERE without that test, so the outcome does not depend on the query plan of a node.
+No row passes WHERE without this guard, so the outcome does not depend on the query plan of a node.
 """
 
 from __future__ import annotations
@@ -30,9 +32,9 @@ _Loop = tree.Update | tree.Select  # evaluates its expressions for each row that
 
 
 def guard_random_values(statement: Statement) -> Statement:
-    """Return a write that evaluates each random call at most once, or fails; the same one if it needs no test.
+    """Return a write that evaluates each random call at most once, or fails; `statement` if it needs no guard.
 
-    Raises NotSupportedError for a call whose rows cannot be counted, such as one in WHERE.
+    Raises NotSupportedError for a call whose evaluations cannot be counted, such as one in WHERE.
     """
     randoms = calls_in(statement).randoms
     if not randoms or statement.kind is StatementKind.READ:
@@ -54,7 +56,7 @@ def has_one_row(insert: tree.Insert) -> bool:
 
 
 def _parts(root: tree.Node) -> Iterator[tuple[tree.Node, _Loop | None]]:
-    """Yield the parts of a write that are evaluated once for each row of a loop; with None, only once."""
+    """Yield parts of a write, each with the loop that evaluates it for each row, or None if it runs once."""
     match root:
         case tree.Update() if not _is_target_hidden(root):
             yield from ((part, root) for part in (*root.assignments, root.returning) if part)
@@ -99,7 +101,7 @@ def _single_calls(part: tree.Node) -> set[tree.Call]:
 
 
 def _allow_one_row(statement: Statement, loop: _Loop) -> list[Edit]:
-    """Add the test to WHERE. It follows all that it repeats, so that placeholders keep their numbers."""
+    """Add the guard to WHERE. It comes after all the text that it repeats, so placeholders keep their numbers."""
     tables, end = [], 0
     if isinstance(loop, tree.Update):
         tables, end = [statement.text_of(loop.target)], loop.assignments[-1].stop

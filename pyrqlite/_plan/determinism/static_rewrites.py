@@ -1,4 +1,8 @@
-"""The steps before `freeze` that depend on nothing but a statement and the schema."""
+"""Run the rewrites for determinism that depend only on a statement and the schema, so that a plan can cache them.
+
+Their order matters. DEFAULTs are written out before the guards are added, because a DEFAULT may itself call a
+date function or random(). The calls for `freeze` are collected last, because the guards read the clock.
+"""
 
 from __future__ import annotations
 
@@ -16,18 +20,16 @@ from pyrqlite._sql.statement import Statement, StatementKind
 
 
 class Constants(NamedTuple):
-    """How a statement becomes the same on every node."""
+    """A statement that is ready for `freeze`, with what the rewrites have found."""
 
-    statement: (
-        Statement  # with its DEFAULTs, keys for ties, and tests for what only the server knows
-    )
+    statement: Statement  # with its volatile DEFAULTs, tie-breaking keys and guards
     calls: Calls  # what `freeze` replaces in it
-    causes: Sequence[Cause] = ()  # what may differ between nodes even so
+    causes: Sequence[Cause] = ()  # the reasons to warn that nodes may still diverge
     counts_rows: bool = False  # the server refuses it if it finds more than one row
 
 
 def plan_constants(statement: Statement, schema: Schema | None) -> Constants:
-    """Return a statement that is ready for `freeze`. Raises NotSupportedError if constants cannot serve."""
+    """Prepare a statement for `freeze`. Raises NotSupportedError if constants cannot make it deterministic."""
     if statement.kind is StatementKind.READ:
         return Constants(statement, calls_in(statement))
     expanded = expand_defaults(break_ties(statement, schema), schema) if schema else statement

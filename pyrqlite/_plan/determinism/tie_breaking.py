@@ -5,7 +5,7 @@ Among rows that tie, SQLite takes the one that it finds first. That depends on t
     UPDATE job SET owner = ? WHERE id = (SELECT id FROM job ORDER BY priority LIMIT 1)
     UPDATE job SET owner = ? WHERE id = (SELECT id FROM job ORDER BY priority, "job"."id" LIMIT 1)
 
-If an index has the order, the new terms follow that index. So it still serves, and gives the same row as before.
+If an index provides the order, the new terms follow its columns. So SQLite can still use it, and needs no sort.
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ class _Term(NamedTuple):
 
 
 def break_ties(statement: Statement, schema: Schema, *, by_rowid: bool = True) -> Statement:
-    """Return a write with a key in each order that needs one and can take one; the same one if none does.
+    """Return a write with a unique key added to each order that needs one and can take one; else `statement`.
 
     Without `by_rowid`, rows may still tie if only a rowid that is not a column tells them apart.
     """
@@ -96,7 +96,7 @@ def depends_on_order(insert: tree.Insert, table: Table | None) -> bool:
 
 
 def _choices(root: tree.Node, schema: Schema) -> Iterator[Rows]:
-    """Yield the queries of which only some rows count, or whose order has an effect."""
+    """Yield the queries whose order matters: by a LIMIT, as a scalar subquery, or as the source of an INSERT."""
     waiting = [(root, RelationScope(schema, {}), False)]
     while waiting:
         node, scope, is_chosen = waiting.pop()
@@ -169,7 +169,7 @@ def _can_tie(rows: Rows) -> bool:
         return False
     if rows.query.operators:
         return True
-    # One list of rows is read from its beginning on every node.
+    # A single relation without indexes is scanned in the same order on every node.
     single = rows.known(()).relations
     others = [each for each in rows.relations if each not in single]
     return len(others) > 1 or not all(each.has_one_order for each in others)

@@ -1,4 +1,10 @@
-"""The calls in a statement that are not deterministic."""
+"""Find the calls in a statement that `freeze` must replace: those of a clock, a random source or connection state.
+
+A statement that the grammar does not know cannot be rewritten. If it is a write that may contain such a call, it
+is refused here, since it would store different values on different nodes.
+
+SQLite names a result without an alias after its text. `keep_names` keeps a rewrite from changing that name.
+"""
 
 from __future__ import annotations
 
@@ -30,12 +36,12 @@ class Calls:
     unnamed: Sequence[tree.ResultColumn] = ()  # the results that are named after their text
     only_times: frozenset[int] = frozenset()  # the placeholders that are nothing but a time
     has_order: bool = False  # a bare integer could be taken for the number of a column
-    uses_state: bool = False  # it calls last_insert_rowid() or its like
+    uses_state: bool = False  # it calls last_insert_rowid(), changes() or total_changes()
     is_random: bool = False  # it may read a random source
 
     @property
     def lasts_a_second(self) -> bool:
-        """Whether their constants are the same for a second, so that the text with them comes back."""
+        """Whether all calls are CURRENT_* keywords. Then the frozen text recurs for a second."""
         return all(call.function.upper() in tree.CLOCK_KEYWORDS for call in self.all)
 
 

@@ -1,4 +1,9 @@
-"""Warn of writes that the driver cannot make the same on every node."""
+"""Find the reasons for a DeterminismWarning: writes that the driver cannot make the same on every node.
+
+The driver can rewrite only the statement that it sends. It cannot reach a clock in a trigger, a view or a CHECK,
+and cannot fix every dependence on the order of rows. Such a write is still sent. Without a warning, the nodes
+could diverge unnoticed. `_MESSAGES` lists all cases, each with its remedy.
+"""
 
 from __future__ import annotations
 
@@ -60,7 +65,7 @@ def _cause(kind: str, *names: str) -> Cause:
 
 
 def write_causes(statement: Statement, schema: Schema) -> tuple[Cause, ...]:
-    """Return the causes in a write or definition that is not yet completed."""
+    """Return the causes in a write or in DDL. Pass the statement as it was before `expand_defaults`."""
     match root := statement.tree:
         case tree.Insert() | tree.Update() | tree.Delete():
             return tuple(dict.fromkeys(_causes_in(root, reach(statement, schema).triggers, schema)))

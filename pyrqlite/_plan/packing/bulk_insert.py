@@ -46,7 +46,7 @@ _OPERATORS = frozenset({"+", "-", "*", "/", "%", "||"})
 
 
 def is_packable(statement: Statement) -> bool:
-    """Return whether the statement would mean the same if it were packed."""
+    """Return whether the syntax of a statement allows packing. `has_independent_rows` must hold too."""
     match statement.tree:
         case tree.Insert(
             with_=None, source=tree.Query(with_=None), rows=[row], upserts=upserts, returning=None
@@ -62,7 +62,7 @@ def is_packable(statement: Statement) -> bool:
 def has_independent_rows(statement: Statement, schema: Schema | None) -> bool:
     """Return whether the rows of an INSERT may share one statement in this schema.
 
-    Only at the end of a statement does SQLite look for orphans, and bring sqlite_sequence up to date.
+    SQLite checks foreign keys and updates sqlite_sequence only at the end of a statement, not after each row.
     """
     if schema is None:  # the user may not read it
         return False
@@ -87,7 +87,7 @@ def has_independent_rows(statement: Statement, schema: Schema | None) -> bool:
 
 
 def _only_aborts(code: Sequence[tree.Node], changes: Sequence[Change], schema: Schema) -> bool:
-    """Return whether any error of a later row has the same effect as that of an orphan."""
+    """Return whether all errors resolve by ABORT, as a foreign key violation does. Then any may come first."""
     tables = filter(None, (schema.tables.get(change.table) for change in changes))
     return not any(table.resolves_conflicts for table in tables) and not any(
         node.resolution in ("ROLLBACK", "FAIL")
@@ -100,14 +100,18 @@ def _only_aborts(code: Sequence[tree.Node], changes: Sequence[Change], schema: S
 def _keeps_orphans(
     schema: Schema, child: Table, key: ForeignKey, changes: Sequence[Change], *, only_aborts: bool
 ) -> bool:
-    """Return whether each orphan that a row makes for this key is still there after the last row."""
+    """Return whether a violation of this foreign key by one row is sure to remain until after the last row.
+
+    SQLite checks at the end of a statement. If a later row could mend the violation, the packed INSERT would
+    succeed where separate INSERTs fail.
+    """
     if any(may_remove_parent(schema, key, change) for change in changes):
         return False
     of_children = [change for change in changes if change.table == fold(child.name)]
     if not any(
         change.event == "INSERT" or may_remove(child, key.columns, change) for change in of_children
     ):
-        return True  # there are none
+        return True  # the statement makes no orphans
     return (
         only_aborts
         and not any(change.table == key.parent and change.event == "INSERT" for change in changes)

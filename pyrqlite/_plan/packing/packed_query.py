@@ -1,20 +1,22 @@
-"""Packed reads: SQLite itself writes the rows as JSON, one text for each column: exact, and several times faster.
+"""Pack the rows of a query: SQLite itself writes them as JSON, one text for each column.
 
-For a query Q of n columns the request holds
+That keeps every value exact, and is several times faster than rqlite's own encoding of rows. For a query Q of n
+columns, the request holds
 
     WITH _pyrqlite_q(c1, ..., cn) AS (SELECT * FROM (Q) WHERE 1 LIMIT -1)
       SELECT json_group_array(e(c1)), ..., json_group_array(e(cn)) FROM _pyrqlite_q
 
-where e() is one of the expressions of `_plan/binding/result_columns.py`.
-If text and schema do not tell the names and declared types
-of the columns, two statements precede it in the same snapshot (and if the schema tells them, the query has one more
-column, the version of the schema):
+where e() is one of the expressions in `_plan/binding/result_columns.py`.
+
+This hides the names and declared types of Q's columns. If the driver takes them from its cached schema, the query
+also returns the schema version, to detect a stale cache. If it cannot derive them, two statements precede the
+query in the same snapshot:
 
     SELECT 1 FROM sqlite_schema LIMIT 0     a pooled connection with an old schema reloads it here
     Q LIMIT 0                               names and declared types
 
-SQLite hands the LIMIT of a simple query to a virtual table, which may give it a meaning: for sqlite-vec it is the
-number of neighbors. SQLite does not if a condition is left for itself to test. So if the driver adds a LIMIT, it
+SQLite passes the LIMIT of a simple query to a virtual table, which may give it a meaning: for sqlite-vec it is the
+number of neighbors. It does not if it has a condition left to test itself. So wherever the driver adds a LIMIT, it
 also adds the condition 1.
 """
 
@@ -52,9 +54,10 @@ _WRONG_WIDTH = re.compile(r"has \d+ values for \d+ columns|table _pyrqlite_q has
 
 
 class WrongForm(Exception):
-    """The query has to be sent in another form: it has another number of columns, or its values need other SQL.
+    """The query must be sent again with this `width` (number of columns) and `packing` (SQL for each value).
 
-    They need HEX if a text holds U+FFFD: it is in the data, or the server has put it in place of invalid UTF-8.
+    The packing HEX is needed if a text holds U+FFFD. Only the bytes show whether that character is in the data, or
+    the server has put it in place of invalid UTF-8.
     """
 
     def __init__(self, width: int, packing: str) -> None:
@@ -64,7 +67,7 @@ class WrongForm(Exception):
 
 
 class OldSchema(Exception):
-    """The schema that has told the columns is not the one of the node."""
+    """The cached schema, from which the columns were derived, is not the one of the node."""
 
 
 class PackedRead:
@@ -94,7 +97,7 @@ class PackedRead:
         self.is_by_column = by_key is None and bool(packings)
         self.described = [] if columns is None else columns.described
         self._version = None if columns is None else columns.schema_version
-        # Only a text that the values have not changed has the form for many runs.
+        # The form that merges concurrent lookups by key. It fits only if binding has not rewritten the text.
         self.many = by_key.many if by_key and query.statement is query.original else None
         # The query for the rows.
         self.text = ""
@@ -287,14 +290,17 @@ def _has_marks(array: str) -> bool:
 def unpack_spooled(
     texts: Sequence[Any], columns: Sequence[tuple[str, str]], errors: str = "strict"
 ) -> Sequence[tuple[Any, ...]]:
-    """Do the same as `unpack_columns`. If a text is a LongText, the rows stay in its file."""
+    """Return the rows, given a JSON array for each column. If one is a `LongText`, decode lazily from its file.
+
+    Otherwise this is `unpack_columns`, and raises its errors.
+    """
     if LongText in map(type, texts):
         return SpooledRows(texts, [name for name, _ in columns], errors)
     return unpack_columns(texts, columns, errors)
 
 
 class SpooledRows(Sequence[tuple[Any, ...]]):
-    """Rows that each use decodes from a file, a piece of each column at a time."""
+    """Rows that stay in a temporary file. Each iteration decodes them anew, a piece of each column at a time."""
 
     def __init__(
         self, texts: Sequence[str | LongText], names: Sequence[str], errors: str = "strict"

@@ -1,4 +1,4 @@
-"""Packed RETURNING: each row is JSON, exact, which also holds the rowid of an inserted row.
+"""Pack the rows of a RETURNING: each is a JSON array of exact values, with the rowid of an inserted row.
 
     UPDATE t SET a = 1 RETURNING a, b
 
@@ -124,7 +124,10 @@ class ReturnedRow(NamedTuple):
 
 
 def returned_row(statement: Statement, schema: Schema | None, counts: Counts) -> ReturnedRow | None:
-    """Return where the row of a RETURNING is; None unless it shows only stored columns of one row."""
+    """Return the key by which a later query can read the row of a RETURNING again.
+
+    Return None unless the write has no side effects, affects one row, and returns only columns of its table.
+    """
     write, table = statement.tree, written_table(statement, schema)
     if schema is None or table is None or counts.has_side_effects:
         return None
@@ -187,7 +190,7 @@ def makes_rowid(statement: Statement, schema: Schema | None) -> bool:
 
 
 def makes_key(statement: Statement, schema: Schema | None) -> bool:
-    """Return whether the rowid of an inserted row is its INTEGER PRIMARY KEY. Others may change with VACUUM."""
+    """Return whether the rowid of an inserted row is its INTEGER PRIMARY KEY. VACUUM may change other rowids."""
     table = _inserted_table(statement, schema)
     return table is not None and table.rowid_column is not None
 

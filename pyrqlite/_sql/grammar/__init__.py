@@ -1,9 +1,18 @@
-"""SQLite's grammar, by recursive descent: one method for each rule. Each module adds rules to the one before it.
+"""A parser for SQLite's grammar, by recursive descent: one method for each rule.
 
-    reader  ->  expressions  ->  queries  ->  writes  ->  definitions  ->  statements
+The class in each module inherits the rules of the one above it:
 
-For a new clause, add a field to its node in `tree.py`, and read it in the method of that rule. The grammar takes
-all that SQLite takes, and a little more: whether a statement is valid is for the server to say.
+    token_reader  Reader           peek, accept, expect; names
+    expressions   ExpressionRules  operators, calls, windows, ORDER BY
+    queries       QueryRules       SELECT, VALUES, WITH, FROM, LIMIT
+    dml           WriteRules       INSERT, UPDATE, DELETE, upserts, RETURNING
+    ddl           DefinitionRules  CREATE, ALTER, DROP, constraints
+    parser        Parser           whole statements, transaction control, PRAGMA; the entry points
+
+For a new clause, add a field to its node in `_sql/tree.py`, and read it in the method of that rule. Pass each new
+node through `Reader.span`, since rewrites need its place in the text. `_sql/__init__.py` lists the further steps.
+
+The grammar accepts all that SQLite accepts, and a little more: the server decides whether a statement is valid.
 
 Source of the rules: https://www.sqlite.org/lang.html
 """

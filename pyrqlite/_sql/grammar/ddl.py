@@ -1,4 +1,8 @@
-"""The rules for CREATE, DROP and ALTER."""
+"""The grammar of CREATE, DROP and ALTER.
+
+It also reads the texts in `sqlite_schema`. Only these tell the CHECKs, the ON CONFLICT clauses and the bodies of
+triggers: no PRAGMA does.
+"""
 
 from __future__ import annotations
 

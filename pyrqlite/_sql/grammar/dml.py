@@ -1,4 +1,7 @@
-"""The rules for INSERT, UPDATE and DELETE."""
+"""The grammar of INSERT, UPDATE and DELETE, with upserts and RETURNING. It also reads the bodies of triggers.
+
+Arguments are evaluated from left to right, so those of a node's constructor must be in the order of the clauses.
+"""
 
 from __future__ import annotations
 

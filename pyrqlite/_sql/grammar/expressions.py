@@ -1,4 +1,8 @@
-"""The rules for expressions, by precedence climbing."""
+"""The grammar of expressions, with calls, windows and ORDER BY, by precedence climbing.
+
+The precedences must be SQLite's. The planner takes the operands of AND for conditions that hold for each row, so a
+wrongly nested tree would give it a wrong read set.
+"""
 
 from __future__ import annotations
 

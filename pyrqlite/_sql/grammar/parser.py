@@ -1,4 +1,8 @@
-"""The rule for a complete statement, and those for the short ones."""
+"""The entry points of the parser, and the grammar of transaction control, PRAGMA and other short statements.
+
+A syntax error is never raised. The result is then a `tree.Unknown` with the words of the statement, because the
+server may have a newer SQLite that accepts it.
+"""
 
 from __future__ import annotations
 
@@ -64,7 +68,7 @@ class Parser(DefinitionRules):
         return found
 
     def unknown(self, reason: str) -> tree.Unknown:
-        """Read the statement again, for nothing but its words."""
+        """Return a `tree.Unknown` with the words of the whole statement. `reason` says why parsing failed."""
         keywords: dict[str, int] = {}
         into, depth = None, 0
         self.position = 0

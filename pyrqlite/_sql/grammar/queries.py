@@ -1,4 +1,8 @@
-"""The rules for SELECT, VALUES and WITH."""
+"""The grammar of queries: SELECT, VALUES, WITH, compound operators, FROM and LIMIT.
+
+A new clause of SELECT goes into `_core`, or into `query_after` if it applies to a whole compound query. Arguments
+are evaluated from left to right, so those of a node's constructor must be in the order of the clauses.
+"""
 
 from __future__ import annotations
 

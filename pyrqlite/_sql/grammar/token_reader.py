@@ -1,4 +1,7 @@
-"""Read tokens one after the other, and tell names from keywords as SQLite does."""
+"""The base of the parser: read tokens in order, and tell names from keywords as SQLite does.
+
+Most of SQLite's keywords are also valid names. A parser that reserved them all would fail on a column `key`.
+"""
 
 from __future__ import annotations
 
@@ -89,7 +92,7 @@ class Reader:
         return node
 
     def list_of(self, rule: Callable[[], T]) -> list[T]:
-        """Read one or more of a kind, with commas between them."""
+        """Read one or more items by `rule`, separated by commas."""
         found = [rule()]
         while self.words[self.position] == ",":
             self.position += 1
@@ -97,7 +100,7 @@ class Reader:
         return found
 
     def enclosed(self, rule: Callable[[], T]) -> T:
-        """Read something in parentheses."""
+        """Read an item in parentheses by `rule`."""
         self.expect("(")
         found = rule()
         self.expect(")")
