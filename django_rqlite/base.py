@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import threading
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import lru_cache, partial
@@ -28,6 +27,7 @@ from django_rqlite.creation import DatabaseCreation
 from django_rqlite.errors import ErrorWrapper
 from django_rqlite.features import DatabaseFeatures
 from django_rqlite.introspection import DatabaseIntrospection
+from django_rqlite.memory_databases import keep_in_memory
 from django_rqlite.operations import DatabaseOperations
 from django_rqlite.own_blocks import OwnBlock, own_block
 from django_rqlite.schema import DatabaseSchemaEditor
@@ -307,23 +307,3 @@ class DatabaseWrapper(SQLiteWrapper):
     def is_in_memory_db(self) -> bool:
         """Return False, since threads can share the server in this process, even if its database is in memory."""
         return False
-
-
-_kept: dict[str, pyrqlite.Connection] = {}
-_kept_lock = threading.Lock()
-
-
-def keep_in_memory(conn_params: dict[str, Any]) -> None:
-    """Keep a database in memory until the process ends, even while no connection is open."""
-    target = conn_params["target"]
-    with _kept_lock:
-        if target not in _kept:
-            _kept[target] = pyrqlite.connect(**conn_params, autocommit=True)
-
-
-def drop_from_memory(target: str) -> None:
-    """Stop keeping a database in memory. It is deleted when its last connection is closed."""
-    with _kept_lock:
-        kept = _kept.pop(target, None)
-    if kept is not None:
-        kept.close()

@@ -13,6 +13,7 @@ from django.db.backends.base.creation import BaseDatabaseCreation
 from django.db.utils import NotSupportedError
 
 import pyrqlite
+from django_rqlite.memory_databases import drop_from_memory
 from django_rqlite.settings import RUNNING, connection_parameters, in_process_target
 from pyrqlite.options import Options, resolve
 
@@ -97,8 +98,6 @@ class DatabaseCreation(BaseDatabaseCreation):
         if test_database_name.startswith(("http://", "https://")):
             self._delete_everything(test_database_name)
         elif test_database_name == ":memory:":
-            from django_rqlite.base import drop_from_memory
-
             drop_from_memory(in_process_target(":memory:", self.connection.alias))
         else:
             path = test_database_name.removeprefix("file:")

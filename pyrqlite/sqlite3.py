@@ -18,7 +18,8 @@ from typing import Any
 import pyrqlite
 from pyrqlite import errors as _errors
 from pyrqlite import options as _options
-from pyrqlite._facade import proxy_classes as _facade
+from pyrqlite._facade import proxy_classes as _proxy_classes
+from pyrqlite._facade import proxy_connection as _proxy_connection
 from pyrqlite._facade.database_paths import DatabaseName
 from pyrqlite._facade.redirect import Redirection as Redirection
 from pyrqlite._facade.redirect import guard_files
@@ -61,7 +62,7 @@ def connect(
     `Connection`, or of the standard one. `check_same_thread` and `cached_statements` have no effect. `options` are
     those of `pyrqlite.connect`.
     """
-    connection: Connection = _facade.with_stand_in(factory, _facade.OnCluster)(
+    connection: Connection = _proxy_classes.with_stand_in(factory, _proxy_connection.OnCluster)(
         database,
         timeout=timeout,
         detect_types=detect_types,

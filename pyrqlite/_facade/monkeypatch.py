@@ -11,9 +11,11 @@ import os
 import sqlite3
 from typing import Any
 
-from pyrqlite._facade import proxy_classes
 from pyrqlite._facade.c_base_classes import StandardConnection, StandardCursor, standard_connect
 from pyrqlite._facade.database_paths import DatabaseName, FileState, Route, redirected_path, routes
+from pyrqlite._facade.proxy_classes import with_stand_in
+from pyrqlite._facade.proxy_connection import Connection
+from pyrqlite._facade.proxy_cursor import Cursor
 from pyrqlite.errors import hides_locals
 
 VARIABLE = "PYRQLITE_REDIRECTS"
@@ -42,7 +44,7 @@ def _connect(database: DatabaseName, *arguments: Any, **options: Any) -> Any:
     else:
         factory = options.get("factory", StandardConnection)
     if factory is StandardConnection or redirected_path(database) is not None:
-        factory = proxy_classes.with_stand_in(factory, proxy_classes.Connection)
+        factory = with_stand_in(factory, Connection)
     return factory(database, *arguments, **options)
 
 
@@ -53,6 +55,6 @@ _STANDARD = {
 }
 _REDIRECTING = {
     "connect": _connect,
-    "Connection": proxy_classes.Connection,
-    "Cursor": proxy_classes.Cursor,
+    "Connection": Connection,
+    "Cursor": Cursor,
 }

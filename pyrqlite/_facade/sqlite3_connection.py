@@ -8,7 +8,7 @@ import sqlite3
 import sys
 import tempfile
 from collections.abc import Callable, Generator, Iterator, Mapping
-from contextlib import closing, contextmanager, suppress
+from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Any, ClassVar, NoReturn, cast
 
@@ -22,7 +22,8 @@ from pyrqlite._facade.c_base_classes import OfDriver, StandardConnection, init_c
 from pyrqlite._facade.database_paths import DatabaseName, open_target, redirected_path
 from pyrqlite._facade.interrupts import Interrupts
 from pyrqlite._facade.placeholder_file import check_placeholder
-from pyrqlite._facade.sqlite3_cursor import Cursor
+from pyrqlite._facade.proxy_cursor import make_cursor
+from pyrqlite._facade.sqlite3_cursor import Cursor, HookedConnection
 from pyrqlite._facade.total_changes import TotalChanges
 from pyrqlite._fork_safety import fork_barrier
 from pyrqlite._protocol.error_mapping import statement_error
@@ -56,7 +57,7 @@ _FIXED = {1003: True, 1009: False, 1011: False, 1015: True}
 _HARMLESS = dict.fromkeys((1004, 1005, 1006, 1007, 1008, 1010, 1016), False) | {1017: True}
 
 
-class Connection(pyrqlite.Connection, StandardConnection, OfDriver):  # type: ignore[misc]  # all methods are the driver's
+class Connection(HookedConnection, StandardConnection, OfDriver):  # type: ignore[misc]  # all methods are the driver's
     """The driver's connection, with the methods that only `sqlite3` has."""
 
     _cursor_class: ClassVar[type[Cursor]] = Cursor
@@ -104,7 +105,7 @@ class Connection(pyrqlite.Connection, StandardConnection, OfDriver):  # type: ig
         )
         self.text_factory = str
         self._path = target.path
-        self._trace: Callable[[str], object] | None = None
+        self._trace = None
         self._checks, self._interrupts = Checks(target.is_read_only), Interrupts()
         self._total_changes = TotalChanges()
         self._config = {**_HARMLESS}
@@ -118,9 +119,6 @@ class Connection(pyrqlite.Connection, StandardConnection, OfDriver):  # type: ig
         """Return a new cursor. `factory` may be a subclass of this module's `Cursor`, or of the standard one."""
         if factory is None:
             return super().cursor(None, *arguments, **options)  # type: ignore[call-overload]
-        with fork_barrier():
-            from pyrqlite._facade.proxy_classes import make_cursor
-
         return make_cursor(self, self, factory)
 
     def commit(self) -> None:
@@ -132,10 +130,6 @@ class Connection(pyrqlite.Connection, StandardConnection, OfDriver):  # type: ig
         """Roll back the open transaction."""
         self._allow_end("ROLLBACK")
         super().rollback()
-
-    def _allow_end(self, verb: str) -> None:
-        if self.in_transaction:
-            self._checks.allow(sqlite3.SQLITE_TRANSACTION, verb)
 
     def _check_for_server(self, query: str) -> None:
         """Raise an error unless the authorizer allows all of a query that no cursor of this module runs."""
@@ -156,12 +150,6 @@ class Connection(pyrqlite.Connection, StandardConnection, OfDriver):  # type: ig
     def set_trace_callback(self, trace_callback: Callable[[str], object] | None) -> None:
         """Have a function called with each statement, before it runs."""
         self._trace = trace_callback
-
-    def _call_trace(self, statement: str) -> None:
-        """Call the function that `set_trace_callback` has set. Its errors do not stop the program."""
-        if self._trace is not None:
-            with suppress(Exception):  # as in `sqlite3`
-                self._trace(statement)
 
     # Copies of the database
 

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Any, Self
+from typing import Any, Self
 
 import pyrqlite
 from pyrqlite._client_objects.client_state import state_of
@@ -14,9 +15,11 @@ from pyrqlite._database.leases import release_locks
 from pyrqlite._database.state.session import CallOptions, Outcome
 from pyrqlite._engine.transaction_control import commit_open, rollback
 from pyrqlite._facade.adapters import adapted, converted, converters_of
+from pyrqlite._facade.authorizer import Checks
 from pyrqlite._facade.c_base_classes import OfDriver, StandardConnection, StandardCursor
 from pyrqlite._facade.catalog_filter import as_in_file
-from pyrqlite._facade.interrupts import Progress
+from pyrqlite._facade.interrupts import Interrupts, Progress
+from pyrqlite._facade.total_changes import TotalChanges
 from pyrqlite._fork_safety import with_lock
 from pyrqlite._sql.identifiers import quote_name
 from pyrqlite._sql.statement import Statement, StatementKind, parse, split
@@ -69,14 +72,30 @@ _describer = _Describer()
 init_cursor, describe = _describer.init_cursor, _describer.describe
 
 
-if TYPE_CHECKING:
-    from pyrqlite._facade.sqlite3_connection import Connection
+class HookedConnection(pyrqlite.Connection):
+    """What a cursor needs of the connection of `pyrqlite.sqlite3`: the hooks that watch each statement."""
+
+    _path: str | None
+    _trace: Callable[[str], object] | None
+    _checks: Checks
+    _interrupts: Interrupts
+    _total_changes: TotalChanges
+
+    def _allow_end(self, verb: str) -> None:
+        if self.in_transaction:
+            self._checks.allow(sqlite3.SQLITE_TRANSACTION, verb)
+
+    def _call_trace(self, statement: str) -> None:
+        """Call the function that `set_trace_callback` has set. Its errors do not stop the program."""
+        if self._trace is not None:
+            with suppress(Exception):  # as in `sqlite3`
+                self._trace(statement)
 
 
 class Cursor(pyrqlite.Cursor, StandardCursor, OfDriver):  # type: ignore[misc]  # all methods are the driver's
     """The driver's cursor. As in `sqlite3`, a statement without a result has no rows, and that is no error."""
 
-    _connection: Connection
+    _connection: HookedConnection
     _reads_at_once = False
     # The names that its C part has.
     _described: tuple[str, ...] | None = None
@@ -84,7 +103,7 @@ class Cursor(pyrqlite.Cursor, StandardCursor, OfDriver):  # type: ignore[misc]  
     rowcount = -1
     row_factory: Any = None
 
-    def __init__(self, connection: Connection, options: CallOptions | None = None) -> None:
+    def __init__(self, connection: HookedConnection, options: CallOptions | None = None) -> None:
         init_cursor(self)
         super().__init__(connection, options)
 

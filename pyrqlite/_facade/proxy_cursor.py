@@ -1,0 +1,65 @@
+"""The stand-in for `sqlite3.Cursor`: it forwards each call to the C class, or to a cursor of the driver.
+
+Each child of `pyrqlite run` imports this module at its start, so it must not import the driver until it is needed.
+"""
+
+from __future__ import annotations
+
+from abc import ABCMeta
+from collections.abc import Callable
+from functools import cache
+from typing import TYPE_CHECKING, Any
+
+from pyrqlite._facade.c_base_classes import StandardCursor
+from pyrqlite._facade.proxy_classes import driver_connection, forwarding, with_stand_in
+from pyrqlite._fork_safety import fork_barrier
+
+if TYPE_CHECKING:
+    from pyrqlite._facade import sqlite3_cursor as driver
+
+
+@cache
+def _driver() -> Any:
+    """Return the module `sqlite3_cursor`. It loads the whole driver, so we import it on first use."""
+    with fork_barrier():
+        from pyrqlite._facade import sqlite3_cursor
+
+    return sqlite3_cursor
+
+
+@forwarding
+class Cursor(StandardCursor, metaclass=ABCMeta):
+    """A cursor of either kind of connection."""
+
+    _pyrqlite: driver.Cursor | None = None
+
+    @classmethod
+    def __subclasshook__(cls, other: type) -> bool:
+        return issubclass(other, StandardCursor) if cls is Cursor else NotImplemented
+
+    def __init__(self, connection: Any, /) -> None:
+        inner = driver_connection(connection)
+        if inner is None:
+            super().__init__(connection)
+        else:
+            _driver().init_cursor(self)
+            self._pyrqlite, self._pyrqlite_owner = (
+                _driver().Cursor(inner),
+                connection,
+            )
+
+    @property
+    def connection(self) -> Any:
+        """The connection that made this cursor."""
+        return super().connection if self._pyrqlite is None else self._pyrqlite_owner
+
+
+def make_cursor(inner: driver.HookedConnection, owner: Any, factory: Callable[[Any], Any]) -> Any:
+    """Return what `owner.cursor(factory)` returns, if `inner` is its connection to the cluster."""
+    inner.session  # noqa: B018  (raises on a closed connection)
+    cursor = with_stand_in(factory, Cursor)(owner)
+    if not isinstance(cursor, StandardCursor):
+        raise TypeError(f"factory must return a cursor, not {type(cursor).__name__}")
+    if inner.row_factory is not None:
+        cursor.row_factory = inner.row_factory
+    return cursor
