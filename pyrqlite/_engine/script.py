@@ -256,6 +256,81 @@ def write_script(
     raise schema_keeps_changing()
 
 
+class _ScriptRequest:
+    """Builds the one request of a script, and follows how the script's own DDL changes the schema."""
+
+    def __init__(
+        self,
+        session: EngineSession,
+        statements: Sequence[Statement],
+        options: CallOptions,
+        stored: Schema | None,
+        *,
+        has_recursion: bool,
+    ) -> None:
+        self._session = session
+        self._stored = stored  # the schema before the script
+        self._has_recursion = has_recursion  # recursive_triggers is on for some statement
+        self.options = options
+        self.counters = ScriptState(session.state, statements)
+        self.items: list[Item] = [*self.counters.lead]
+        self.used = {ROW_KEYS}  # the tables and views whose definitions the plans depend on
+        self._defined: set[str] = set()  # all names in the DDL so far
+        self._after_ddl: Schema | None = None  # loaded only when a statement needs it
+        self._recursions: set[bool] = set()  # recursive_triggers, for each write that it affects
+
+    def add(self, statement: Statement, settings: Set[str]) -> Flow[None]:
+        """Plan and append the next statement. `settings` are the PRAGMAs that are on for it."""
+        checks_settings = depends_on_settings(statement, settings) or (
+            self._has_recursion and statement.kind is StatementKind.WRITE
+        )
+        if self._needs_schema_after_ddl(statement, checks_settings=checks_settings):
+            self._after_ddl = self._stored and (
+                yield from schema_after(self._session, self.items, pragmas=self.options.pragmas)
+            )
+        schema = self._after_ddl or self._stored
+        if checks_settings:
+            refuse_other_effect(statement, schema, settings)
+        schema = self._apply_recursion(statement, settings, schema)
+        if statement.kind is StatementKind.DEFINITION:
+            self._defined |= {name.folded for name in statement.tree.walk(tree.Name)}
+            self._after_ddl = None
+        if statement.kind is not StatementKind.WRITE and not may_choose_rows(statement):
+            schema = self._after_ddl
+        self._record_used_names(statement)
+        self._append(_plan_with_keys(statement, schema, is_after_ddl=bool(self._defined)))
+
+    def _needs_schema_after_ddl(self, statement: Statement, *, checks_settings: bool) -> bool:
+        """The stored schema lacks the DEFAULTs, keys, triggers and foreign keys that the script has made."""
+        if not self._defined or self._after_ddl is not None:
+            return False
+        if checks_settings or may_insert_into(statement, self._defined):
+            return True
+        return may_choose_rows(statement) and not self._defined.isdisjoint(names_in(statement.tree))
+
+    def _apply_recursion(
+        self, statement: Statement, settings: Set[str], schema: Schema | None
+    ) -> Schema | None:
+        """Turn recursive triggers on for the request if a write needs them. Return the schema to plan with."""
+        may_be_affected = self._has_recursion and may_recurse(statement, schema)
+        if not (may_be_affected and _recurses(settings, self._recursions)):
+            return schema
+        self.options = self.options.with_pragma(RECURSIVE_TRIGGERS)
+        return with_recursion(schema)
+
+    def _record_used_names(self, statement: Statement) -> None:
+        if (stored := self._stored) is not None:
+            reached = with_recursion(stored) if RECURSIVE_TRIGGERS in self.options.pragmas else None
+            self.used |= used_names(statement, reached or stored, frozenset())
+
+    def _append(self, planned: ReadPlan | WritePlan) -> None:
+        prepared = prepare(self._session, planned, [()], self.options, state=self.counters.values)
+        cached = self._session.database.schema_cache.schema
+        is_current = self._after_ddl is not None or not self._defined
+        self.counters.add(planned, cached, is_current=is_current)
+        self.items.append(item(with_drops(prepared.statement), prepared.values))
+
+
 def _attempt(
     session: EngineSession,
     statements: Sequence[Statement],
@@ -263,59 +338,24 @@ def _attempt(
     options: CallOptions,
     known: Schema | None,
 ) -> Flow[Outcome]:
-    """Apply a script, if the schema before it is the `known` one."""
-    used = {ROW_KEYS}  # the tables and views that the plans rest on
-    state = ScriptState(session.state, statements)
-    items: list[Item] = [*state.lead]
-    defined: set[str] = set()  # all names in the DDL so far
-    schema: Schema | None = None  # after that DDL, once a statement has needed it
-    has_setting = any(RECURSION in own for own in settings)
-    recursions: set[bool] = set()  # the settings of the writes for which it matters
-
+    """Plan a script with the `known` schema and apply it. Raises OldSchemaError if that is out of date."""
+    has_recursion = any(RECURSION in own for own in settings)
+    request = _ScriptRequest(session, statements, options, known, has_recursion=has_recursion)
     for statement, own in zip(statements, chain(settings, repeat(frozenset[str]())), strict=False):
-        is_checked, chooses_rows = depends_on_settings(statement, own), may_choose_rows(statement)
-        is_checked |= has_setting and statement.kind is StatementKind.WRITE
-        # The cached schema lacks the DEFAULTs, keys, triggers and foreign keys of that DDL.
-        if (
-            defined
-            and schema is None
-            and (
-                is_checked
-                or may_insert_into(statement, defined)
-                or (chooses_rows and not defined.isdisjoint(names_in(statement.tree)))
-            )
-        ):
-            schema = known and (yield from schema_after(session, items, pragmas=options.pragmas))
-        if is_checked:
-            refuse_other_effect(statement, schema or known, own)
-        current = schema or known
-        if has_setting and may_recurse(statement, current) and _recurses(own, recursions):
-            current, options = with_recursion(current), options.with_pragma(RECURSIVE_TRIGGERS)
-        if statement.kind is StatementKind.DEFINITION:
-            defined |= {name.folded for name in statement.tree.walk(tree.Name)}
-            schema = None
-        if statement.kind is not StatementKind.WRITE and not chooses_rows:
-            current = schema
-        if known is not None:
-            reached = with_recursion(known) if RECURSIVE_TRIGGERS in options.pragmas else None
-            used |= used_names(statement, reached or known, frozenset())
-        planned = _plan_with_keys(statement, current, is_after_ddl=bool(defined))
-        prepared = prepare(session, planned, [()], options, state=state.values)
-        cached = session.database.schema_cache.schema
-        state.add(planned, cached, is_current=schema is not None or not defined)
-        items.append(item(with_drops(prepared.statement), prepared.values))
-    if not items:
+        yield from request.add(statement, own)
+    if not request.items:
         return Outcome()
+    state = request.counters
     try:
         answer = yield from send_with_versions(
             session,
-            items,
-            options,
+            request.items,
+            request.options,
             UNKNOWN if all(each.kind in _ROW_KINDS for each in statements) else DEFINITION,
             None,
             WriteForm(
                 session.database.schema_cache.schema,
-                expected_definitions(known, frozenset(used)),
+                expected_definitions(known, frozenset(request.used)),
                 begins_with_write=statements[0].kind is StatementKind.WRITE and not state.lead,
             ),
             waits=any(each.kind is not StatementKind.READ for each in statements),

@@ -197,7 +197,14 @@ def _disagreement(values: Mapping[str, str]) -> str | None:
 
 
 def _differences(survey: Survey) -> Iterator[Finding]:
-    nodes, versions, oldest = survey.examined, _versions(survey), Capabilities()
+    """Report what must be equal on all nodes and is not: one write may then have different effects on them."""
+    yield from _version_differences(survey)
+    yield from _flag_differences(survey)
+    yield from _schema_differences(survey)
+
+
+def _version_differences(survey: Survey) -> Iterator[Finding]:
+    versions, oldest = _versions(survey), Capabilities()
     for version in versions.values():
         oldest.read_header(version)
     if not oldest.is_supported:
@@ -209,6 +216,10 @@ def _differences(survey: Survey) -> Iterator[Finding]:
             f"The versions differ: {found}. One write may store other values on each.",
             "Finish the upgrade, then run `pyrqlite verify`.",
         )
+
+
+def _flag_differences(survey: Survey) -> Iterator[Finding]:
+    nodes = survey.examined
     known = (node for node in nodes if node.foreign_keys is not None)
     if found := _disagreement({n.name: "-fk" if n.foreign_keys else "no -fk" for n in known}):
         yield Finding(
@@ -227,6 +238,10 @@ def _differences(survey: Survey) -> Iterator[Finding]:
             f"The extensions differ: {found}. A node drops each write that needs one which it lacks.",
             "Start all nodes with the same -extensions-path, then run `pyrqlite verify`.",
         )
+
+
+def _schema_differences(survey: Survey) -> Iterator[Finding]:
+    nodes = survey.examined
     if len(schemas := distinct_definitions(nodes)) > 1:
         usual = survey.leader and survey.leader.definitions
         usual = usual if usual in schemas else next(iter(schemas))

@@ -189,6 +189,19 @@ def take_survey(connection: Connection, wait: float) -> Survey:
 def _find_nodes(survey: Survey) -> None:
     """Learn the members from the user's addresses, and find an address for each of them."""
     seeds = survey.connection.options.nodes()
+    named = _ask_seeds(survey, seeds)
+    if not survey.members or len(survey.members) == len(named) == 1:
+        survey.examined = named
+        return
+    found = _ask_advertised(survey, seeds)
+    if _is_other_cluster(found, named):
+        found = []
+    # An advertised address comes last, and wins: that of the user may be a load balancer's.
+    survey.examined = _members_among(survey, [*named, *found], seeds) or named
+
+
+def _ask_seeds(survey: Survey, seeds: list[Node]) -> list[Examined]:
+    """Return the nodes at the user's addresses, and record the longest list of members that one of them has."""
     listing = _get("/nodes", {**LISTING, "timeout": duration(survey.wait / 2)})
     named: list[Examined] = []
     lists: list[tuple[bool, list[NodeInfo]]] = []
@@ -204,28 +217,36 @@ def _find_nodes(survey: Survey) -> None:
             with suppress(InternalError):  # the rules report that there is no list
                 lists.append((bool(node and node.leads), listed_nodes(listed)))
     survey.members = max(lists, key=lambda each: (len(each[1]), each[0]), default=(False, []))[1]
-    if not survey.members or len(survey.members) == len(named) == 1:
-        survey.examined = named
-        return
+    return named
+
+
+def _ask_advertised(survey: Survey, seeds: list[Node]) -> list[Examined]:
+    """Return the nodes that answer at the addresses which the members advertise."""
     others = [address for address in _advertised(survey) if address not in seeds]
     found = []
     for address, (status, ping) in survey.ask_each(others, [_STATUS, _PING]):
         found.append(_node_in(address, status))
         if _is_blocked(status, ping):
             survey.blocked.append(address)
-    # Through a tunnel, the advertised addresses may be those of another cluster with the same ids.
+    return [*filter(None, found)]
+
+
+def _is_other_cluster(found: list[Examined], named: list[Examined]) -> bool:
+    """Through a tunnel, the advertised addresses may be those of another cluster with the same ids."""
     folders = {node.name: node.store.get("dir") for node in named}
-    if any(folders.get(n.name) not in (None, n.store.get("dir")) for n in found if n and n.store):
-        found = []
+    return any(folders.get(n.name) not in (None, n.store.get("dir")) for n in found if n.store)
+
+
+def _members_among(survey: Survey, nodes: list[Examined], seeds: list[Node]) -> list[Examined]:
+    """Return the last node of each member, sorted by name. Record the user's addresses that lead to no member."""
     members = {(member.id, member.address) for member in survey.members}
     by_name: dict[str, Examined] = {}
-    # An advertised address comes last, and wins: that of the user may be a load balancer's.
-    for node in (*named, *filter(None, found)):
+    for node in nodes:
         if (node.name, node.store.get("addr")) in members or node.store.get("open") is False:
             by_name[node.name] = node
         elif node.store and node.address in seeds:
             survey.strangers.append(node.address)
-    survey.examined = sorted(by_name.values(), key=lambda node: node.name) or named
+    return sorted(by_name.values(), key=lambda node: node.name)
 
 
 def _is_blocked(status: Reply, ping: Reply) -> bool:
