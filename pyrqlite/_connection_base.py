@@ -142,8 +142,8 @@ class BaseConnection(Generic[R]):
         self._saved_mode = Mode.of(self.options.isolation_level, self.options.autocommit)
         self._held_records: deque[LogRecord] = deque(maxlen=_MOST_HELD_RECORDS)
         self._session = self._new_session()
-        self._has_file = self._session.database.replica is not None
-        if self._has_file:
+        self._has_replica = self._session.database.replica is not None
+        if self._has_replica:
             self._session.see_writes(of_machine=True)
         with_lock(self, BaseConnection._leave_writes_to_parent)
 

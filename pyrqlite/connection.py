@@ -111,7 +111,7 @@ class Connection(BaseConnection[R]):
             self._record_interruption()
             raise
 
-    def _read_at_once(
+    def _read_from_replica(
         self, operation: str | Template, parameters: Parameters | None, options: CallOptions
     ) -> Outcome | None:
         """Return the rows of a query from the replica; None if it needs `run`."""

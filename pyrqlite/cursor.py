@@ -27,7 +27,7 @@ class Cursor(BaseCursor[R]):
 
     _connection: Connection
     # A local file may answer without `_execute`.
-    _reads_at_once = True
+    _uses_replica_fast_path = True
 
     @property
     def connection(self) -> Connection:
@@ -62,8 +62,12 @@ class Cursor(BaseCursor[R]):
         has to run again.
         """
         connection = self._connection
-        if connection._has_file and self._reads_at_once and not (options or self._closed):
-            outcome = connection._read_at_once(operation, parameters, self._defaults)
+        if (
+            connection._has_replica
+            and self._uses_replica_fast_path
+            and not (options or self._closed)
+        ):
+            outcome = connection._read_from_replica(operation, parameters, self._defaults)
             if outcome is not None:
                 self._begin(operation, options)
                 self._show(outcome)

@@ -142,7 +142,7 @@ def _write_rows(
         if state.settings:
             statement = yield from _admit(session, statement, options)
         flow = _in_transaction(session, statement, rows, options, not options.queue)
-        outcome = yield from flow or _write_at_once(session, statement, rows, options)
+        outcome = yield from flow or _write_in_autocommit(session, statement, rows, options)
     except BaseException as error:
         if rows:
             counts = WritePlan.of(given, _known_schema(session)).counts
@@ -153,7 +153,7 @@ def _write_rows(
     return outcome
 
 
-def _write_at_once(
+def _write_in_autocommit(
     session: EngineSession, statement: Statement, rows: Rows, options: CallOptions
 ) -> Flow[Outcome]:
     """Write rows outside of the program's transactions."""

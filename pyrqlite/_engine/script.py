@@ -28,7 +28,7 @@ from pyrqlite._engine.engine_session import EngineSession
 from pyrqlite._engine.execute import execute
 from pyrqlite._engine.implicit_transaction import in_own_transaction
 from pyrqlite._engine.pragma_emulation import accept_setting, apply_settings
-from pyrqlite._engine.script_counters import ScriptState
+from pyrqlite._engine.script_counters import ScriptCounters
 from pyrqlite._engine.transaction_control import commit_open
 from pyrqlite._plan.binding.column_values import names_in
 from pyrqlite._plan.binding.statement_shape import may_insert_into
@@ -272,7 +272,7 @@ class _ScriptRequest:
         self._stored = stored  # the schema before the script
         self._has_recursion = has_recursion  # recursive_triggers is on for some statement
         self.options = options
-        self.counters = ScriptState(session.state, statements)
+        self.counters = ScriptCounters(session.state, statements)
         self.items: list[Item] = [*self.counters.lead]
         self.used = {ROW_KEYS}  # the tables and views whose definitions the plans depend on
         self._defined: set[str] = set()  # all names in the DDL so far

@@ -31,7 +31,7 @@ _CHECKED_ROWID = (
 )
 
 
-class ScriptState:
+class ScriptCounters:
     """Follows the state of a connection through the statements of one request."""
 
     def __init__(self, state: ConnectionState, statements: Sequence[Statement]) -> None:

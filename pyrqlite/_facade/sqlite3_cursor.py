@@ -96,7 +96,7 @@ class Cursor(pyrqlite.Cursor, StandardCursor, OfDriver):  # type: ignore[misc]  
     """The driver's cursor. As in `sqlite3`, a statement without a result has no rows, and that is no error."""
 
     _connection: HookedConnection
-    _reads_at_once = False
+    _uses_replica_fast_path = False
     # The names that its C part has.
     _described: tuple[str, ...] | None = None
     # These hide those of the C part.

@@ -150,7 +150,7 @@ class AsyncConnection(BaseConnection[R]):
         with _transports.borrowed(session.cluster) as transport:
             return await run(flow, transport.send)
 
-    def _read_at_once(
+    def _read_from_replica(
         self, operation: str | Template, parameters: Parameters | None, options: CallOptions
     ) -> Outcome | None:
         """Return the rows of a query from the replica; None if it needs `run`."""

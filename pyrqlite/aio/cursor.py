@@ -55,10 +55,10 @@ class AsyncCursor(BaseCursor[R]):
         has to run again.
         """
         connection = self._connection
-        if connection._has_file and next(_lets_others_run):
+        if connection._has_replica and next(_lets_others_run):
             await asyncio.sleep(0)
-        if connection._has_file and not (options or self._closed):
-            outcome = connection._read_at_once(operation, parameters, self._defaults)
+        if connection._has_replica and not (options or self._closed):
+            outcome = connection._read_from_replica(operation, parameters, self._defaults)
             if outcome is not None:
                 self._begin(operation, options)
                 self._show(outcome)
