@@ -1,4 +1,9 @@
-"""pyrqlite: a PEP 249 driver for rqlite, the distributed database of SQLite nodes kept in step by Raft."""
+"""pyrqlite: a PEP 249 driver for rqlite, the distributed database of SQLite nodes kept in step by Raft.
+
+Begin with `connect`. This package also exports the errors, the row factories and the types of PEP 249.
+`pyrqlite.aio` is the driver for asyncio, and `pyrqlite.sqlite3` has the interface of the standard module.
+Modules whose names begin with an underscore are private.
+"""
 
 from typing import TYPE_CHECKING
 

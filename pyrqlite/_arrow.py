@@ -1,4 +1,8 @@
-"""Results as Arrow tables, built by pyarrow or nanoarrow."""
+"""Convert results to Arrow tables, with pyarrow or nanoarrow. Both are optional, and imported on first use.
+
+SQLite has a type for each value, Arrow one for each column. So the type of a column is taken from its values,
+and from its declaration only if all are NULL. Values that no Arrow type holds exactly raise DataError.
+"""
 
 from __future__ import annotations
 

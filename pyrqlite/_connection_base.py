@@ -1,6 +1,13 @@
-"""What a connection does without a server: its state, its transaction, and what an interrupted call leaves.
+"""What the blocking and the asyncio connection share: options, session, modes, and recovery from interruptions.
 
-The methods that talk to the server are generators. `Connection` and `AsyncConnection` run them.
+Nothing here does I/O. Work for the server is a flow: a generator of requests, which `Connection` or
+`AsyncConnection` runs.
+
+| rule                                                  | without it                                      |
+|-------------------------------------------------------|-------------------------------------------------|
+| the call after an interrupted write finds its outcome | a program might repeat a write that was applied |
+| a forked child gives up the writes of its parent      | both processes could commit them                |
+| dropping uncommitted writes gives a warning           | a forgotten `commit()` would go unnoticed       |
 """
 
 from __future__ import annotations
@@ -45,8 +52,6 @@ from pyrqlite.errors import (
 from pyrqlite.events import listeners
 from pyrqlite.options import LEGACY_TRANSACTION_CONTROL, Options, resolve
 from pyrqlite.row import R, RowFactory
-
-# What a cancelled task or a Ctrl-C leaves: writes that were sent, and whose outcome is not known.
 
 T = TypeVar("T")
 
@@ -276,9 +281,10 @@ class BaseConnection(Generic[R]):
         return cursor
 
     def _with_recovery(self, session: EngineSession, flow: Flow[T]) -> Flow[T]:
-        """Return `flow` with what comes before and after it.
+        """Wrap the flow of a call in what every call needs.
 
-        If a write was interrupted before, its outcome is found out first. The flow ends with the deadline.
+        That is: finding the outcome of interrupted writes, staying on one cluster, the `deadline`, and the
+        report to the listeners of `pyrqlite.events`.
         """
         if pending_writes.get():
             pending_writes.set(())
@@ -297,7 +303,7 @@ class BaseConnection(Generic[R]):
         return LoggedCall(self._held_records, self._may_report)
 
     def _pass_on_records(self) -> None:
-        """Pass on the records that are held back, after a call without that block."""
+        """Give the held log records to the handlers, after a call that ran without `_logged`."""
         with self._logged():
             pass
 

@@ -1,7 +1,8 @@
-"""What a cursor does without a server: results, rows, fetching.
+"""What the blocking and the asyncio cursor share: the current result, its conversion to rows, and fetching.
 
-The methods that talk to the server are generators. `Cursor` and `AsyncCursor` run them, and return what they return
-without a step of their own: an interrupt between two steps could hide that a write was applied.
+The methods that need the server are flows: generators of requests. `Cursor` and `AsyncCursor` run them, and must
+do no further work afterwards. An interrupt in such work would not be recorded, and the program could not learn
+that its write was applied.
 """
 
 from __future__ import annotations

@@ -1,4 +1,13 @@
-"""What a forked process must not take over from its parent: locks that are held, sockets, open transactions."""
+"""Make the driver safe to use after `fork()`, as in pre-forking web servers.
+
+A child inherits the locks, sockets and transactions of its parent, but only one of its threads.
+
+| tool           | what it does                                     | without it                                |
+|----------------|--------------------------------------------------|-------------------------------------------|
+| `with_lock`    | renews an object's lock, and calls its reset     | deadlocks, or sockets used by both        |
+| `fork_barrier` | delays a fork during an import or work in SQLite | the child inherits locks we cannot renew  |
+| `notice_fork`  | detects a fork that skipped Python's hooks       | no reset under servers written in C       |
+"""
 
 from __future__ import annotations
 

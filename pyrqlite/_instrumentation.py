@@ -1,4 +1,8 @@
-"""Run a flow, and tell the listeners of `pyrqlite.events` what it has done."""
+"""Record the requests and the duration of a call, and report them to the listeners of `pyrqlite.events`.
+
+A call is a flow: a generator of requests. Wrapping that generator shows each request and retry, for the blocking
+and the asyncio driver, with no hook in the transports. Without listeners nothing is wrapped.
+"""
 
 from __future__ import annotations
 

@@ -25,7 +25,7 @@ _running: ContextVar[LoggedCall | None] = ContextVar("logged_call", default=None
 # Whether a listener or a handler has started this code. A task that they create inherits it.
 in_listener: ContextVar[bool] = ContextVar("in_listener", default=False)
 _in_handler: ContextVar[bool] = ContextVar("in_handler", default=False)
-# Those of the driver's own threads, which must not wait for a handler, and the warnings of calls that have no
+# Records of the driver's own threads, which must not wait for a handler, and the warnings of calls that have no
 # `LoggedCall`. The next call that ends passes them on.
 left_records: deque[logging.LogRecord] = deque(maxlen=20)
 # How the last messages began. A program may store them from a queue of its own, outside of any handler.
@@ -60,7 +60,7 @@ class LoggedCall:
             _running.reset(self._token)
         except ValueError:  # the garbage collector ends a task in another context
             return
-        if in_listener.get():  # the call that it is told of has not ended
+        if in_listener.get():  # the call that is being reported to the listener has not ended
             return
         if self.records and not self._stores_message():
             self._held.extend(self.records)
@@ -68,6 +68,7 @@ class LoggedCall:
             _pass_on(self._held)
 
     def _stores_message(self) -> bool:
+        """Return whether this call has written a recent log message of the driver to the database."""
         return any(each in body for each in [*_beginnings] for body in self.bodies)
 
 

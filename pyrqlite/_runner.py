@@ -1,4 +1,10 @@
-"""The blocking runner of flows."""
+"""Run flows with blocking I/O. `aio/_runner.py` is the twin for asyncio.
+
+A flow is a generator that yields steps (`Send`, `SendAll`, `Sleep`) and receives their results. The driver's
+logic is written once, as flows; a runner performs the steps. It throws transport errors into the flow, which
+decides about retries, and reports an interrupt to it, so that a write in flight is not forgotten. A fork waits
+while the flow computes, but not while it waits for the network.
+"""
 
 from __future__ import annotations
 

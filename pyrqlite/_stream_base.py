@@ -1,4 +1,8 @@
-"""What `Stream` and `AsyncStream` share. The methods that may talk to the server are generators."""
+"""What `Stream` and `AsyncStream` share: turning the batches of `_engine/stream.py` into rows or Arrow batches.
+
+The statement runs when the first row is asked for, and only once, since it may be a write. The methods that may
+need the server are flows: generators of requests, which the two subclasses run.
+"""
 
 from __future__ import annotations
 

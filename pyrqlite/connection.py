@@ -1,4 +1,8 @@
-"""The blocking connection: `connect`, and transactions that are run again after a conflict."""
+"""The blocking connection, `connect`, and `run_transaction`, which retries a transaction after a conflict.
+
+The state is in `_connection_base.py`, and the logic in `_engine`. This module adds blocking I/O, and the lock
+that keeps threads from interleaving their statements inside a transaction.
+"""
 
 from __future__ import annotations
 
@@ -114,7 +118,7 @@ class Connection(BaseConnection[R]):
     def _read_from_replica(
         self, operation: str | Template, parameters: Parameters | None, options: CallOptions
     ) -> Outcome | None:
-        """Return the rows of a query from the replica; None if it needs `run`."""
+        """Answer a query from the replica without the cost of a flow. Return None if it has to go through `run`."""
         session = self._session
         replica: Replica | None = None if session is None else session.database.replica
         if session is None or replica is None or type(operation) is not str or listeners:

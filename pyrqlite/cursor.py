@@ -1,4 +1,7 @@
-"""The blocking cursor."""
+"""The blocking cursor and its streams.
+
+Results and fetching are in `_cursor_base.py`. This module adds the methods that wait for the server.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +29,7 @@ class Cursor(BaseCursor[R]):
     """Runs statements and returns their rows: the cursor of PEP 249, with the additions of `sqlite3`."""
 
     _connection: Connection
-    # A local file may answer without `_execute`.
+    # Whether the replica may answer without `_execute`. False in subclasses that must see each statement there.
     _uses_replica_fast_path = True
 
     @property

@@ -1,4 +1,7 @@
-"""The address of a node."""
+"""The address of a node, and parsing it from options and URLs.
+
+No error here quotes its input: a malformed address may hold a password.
+"""
 
 from __future__ import annotations
 

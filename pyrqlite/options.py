@@ -1,4 +1,8 @@
-"""The one table of options: the signature of `connect`, the keys of URLs and the documentation come from it."""
+"""Declare, parse and check the options of a connection.
+
+`Options` is the only list of them. The signature of `connect`, the keys of URLs and the documentation are
+derived from it, so they cannot disagree. To add an option, add a field.
+"""
 
 from __future__ import annotations
 

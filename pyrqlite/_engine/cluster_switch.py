@@ -1,4 +1,9 @@
-"""What a connection does when the name of its cluster has moved to another one (`_cluster/dns_pinning.py`)."""
+"""End a connection's open work when its DNS name moves to another cluster.
+
+`_cluster/dns_pinning.py` notices the move. Here each call is pinned to one cluster, and the first call after a
+move fails a transaction that has statements or locks, and the streams that have pages left. Otherwise a commit
+could validate reads of the old cluster against the new one, and a stream could mix the rows of both.
+"""
 
 from __future__ import annotations
 
@@ -27,6 +32,7 @@ def release_own_locks(session: Session) -> Flow[None]:
 
 
 def _follow(session: EngineSession, flow: Flow[T]) -> Flow[T]:
+    """Refresh the DNS name if that is due, handle a move, and run `flow` pinned to the current cluster."""
     cluster = session.cluster
     names = cluster.names
     assert names is not None

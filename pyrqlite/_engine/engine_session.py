@@ -1,4 +1,10 @@
-"""What a connection has open: its transaction and its streams. The packages below know of neither."""
+"""Hold what a connection has open: its transaction, its streams and its client-only objects.
+
+rqlite keeps no state for a client between requests, so the driver must decide which transaction a statement
+belongs to, and when one begins implicitly. `EngineSession.for_statement` does that. The base class `Session` has
+none of this state, so that `_database` need not import the packages above it. Streams and client-only objects
+are known here only by their protocols.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +23,7 @@ from pyrqlite.errors import Error, OperationalError
 
 
 class OpenStream(Protocol):
-    """A stream that reads in pages."""
+    """A stream that reads in pages, so that a write of its connection could change its remaining rows."""
 
     def may_see(self, rw_sets: ReadWriteSets | None) -> bool:
         """Return whether a later page may show what a statement writes; None stands for any."""
@@ -66,7 +72,7 @@ class EngineSession(Session):
     _transaction: Transaction | None = None
 
     def client_state(self) -> ClientObjects:
-        """Return `client`, which most connections never need."""
+        """Return the client-only objects, and create them on first use. Most connections never need them."""
         if self.client is None:
             assert self.open_client is not None
             self.client = self.open_client()
@@ -91,14 +97,16 @@ class EngineSession(Session):
     def is_shared(self) -> bool:
         """Return whether the statements of several threads or tasks may run at the same time.
 
-        One that uses what only the client has may begin a transaction, which would take the others in.
+        Not with client-only objects: a statement that uses them may begin a transaction, and the statements of
+        other threads would become part of it.
         """
         return self.mode.autocommit and self.client is None and self.transaction is None
 
     def begin(self, *, ends_with_release: bool = False, is_block: bool = False) -> Transaction:
         """Begin an explicit transaction.
 
-        It replaces one that began by itself and has only read. Raises OperationalError if another one is open.
+        It replaces an implicit transaction that has only read. Raises OperationalError if any other is open.
+        `ends_with_release` is for one that SAVEPOINT begins, `is_block` for one that a `with` block ends.
         """
         self.drop_refused()
         if (old := self.transaction) is not None:
@@ -144,9 +152,9 @@ class EngineSession(Session):
         return transaction
 
     def drop_refused(self) -> Transaction | None:
-        """End a transaction whose commit was refused, and return any other.
+        """Discard the transaction if its commit was refused, and return the one that is still open, or None.
 
-        The program goes on, or runs it again, as with PostgreSQL.
+        As with PostgreSQL, a program need not roll back after a refused commit.
         """
         transaction = self.transaction
         if transaction is not None and transaction.status is REFUSED:

@@ -1,4 +1,19 @@
-"""Run statements: the way from a cursor's `execute` to the module for each kind of statement."""
+"""Route one statement to the code that runs its kind. `Cursor.execute` and `executemany` lead here.
+
+| statement                                   | goes to                                |
+|---------------------------------------------|----------------------------------------|
+| any, if the connection has client objects   | `ClientObjects.execute`, which may pass it back |
+| BEGIN, COMMIT, ROLLBACK, savepoints         | `transaction_control.py`               |
+| a PRAGMA that the driver emulates           | `pragma_emulation.py`                  |
+| a query, write or DDL in a transaction      | `_transaction/statements/dispatch.py`  |
+| a query outside of transactions             | `_database/reads/query.py`             |
+| a write or DDL outside of transactions      | `_database/writes/autocommit.py`       |
+
+This module also records the connection's counters after each write. All clients share the server's connection,
+so its `last_insert_rowid()` and `changes()` may be those of another client.
+
+Several functions return a flow and are no generators themselves. That saves a frame for each statement.
+"""
 
 from __future__ import annotations
 
@@ -77,6 +92,7 @@ def execute(
 def _execute_after_check(
     session: EngineSession, sql: str, parameters: Parameters | None, options: CallOptions
 ) -> Flow[Outcome]:
+    """Check that the cluster has the database of the option `name`, then run the statement."""
     yield from database_name.check(session)
     return (yield from execute(session, sql, parameters, options))
 
@@ -105,6 +121,7 @@ def execute_with_state(
 def _execute_anywhere(
     session: EngineSession, statement: Statement, rows: Rows, options: CallOptions
 ) -> Flow[Outcome]:
+    """Let the client-only objects decide whether a statement runs in the client or on the server."""
     if statement.calls_state:
         yield from _find_last_rowid(session, statement)
     return (
@@ -117,6 +134,7 @@ def _execute_anywhere(
 def _execute_on_server(
     session: EngineSession, statement: Statement, rows: Rows, options: CallOptions
 ) -> Flow[Outcome]:
+    """Run a statement that turned out to need no client-only object."""
     is_plain = statement.is_stateless and not (session.state.settings or options.queue)
     if is_plain and session.for_statement(writes=False) is None:
         return read(session, statement.bind(rows[0]), options)
@@ -156,7 +174,11 @@ def _write_rows(
 def _write_in_autocommit(
     session: EngineSession, statement: Statement, rows: Rows, options: CallOptions
 ) -> Flow[Outcome]:
-    """Write rows outside of the program's transactions."""
+    """Run an INSERT, REPLACE, UPDATE or DELETE outside of the program's transactions.
+
+    Most are sent directly. An internal transaction is used if a lost response would lose the rows of RETURNING,
+    if RETURNING comes with foreign keys off or recursive triggers, or if each row needs its own random value.
+    """
 
     def in_transaction(attempts: int | None = None) -> Flow[Outcome]:
         run = partial(execute_in, session, statement=statement, rows=rows, options=options)
@@ -194,6 +216,7 @@ def _find_last_rowid(session: EngineSession, statement: Statement) -> Flow[None]
 
 
 def _known_schema(session: EngineSession) -> Schema | None:
+    """Return the schema without a request: the transaction's if it has run DDL, else the cached one."""
     transaction = session.transaction
     if transaction is not None and transaction.log.changes_schema:
         return transaction.schema
@@ -230,7 +253,7 @@ def _in_transaction(
 def _dispatch(
     session: EngineSession, statement: Statement, rows: Rows, options: CallOptions
 ) -> Flow[Outcome]:
-    """Run any other statement. DDL may change the counts of the connection."""
+    """Run a statement that is not DML. Forget `changes()` and the other counters if DDL may have written rows."""
     state, schema = session.state, session.database.schema_cache.schema
     if statement.verb == "DROP" and state.foreign_keys is not False and not session.pipelines:
         # Its foreign keys say whether it counts rows.
@@ -279,7 +302,7 @@ def _by_kind(
 
 
 def _calls_writing_function(query: Statement) -> bool:
-    """Return False if only something else has the name of such a function, as a common table may."""
+    """Return whether a query may call a function that writes. A common table of the same name is no call."""
     calls = query.tree.walk(tree.Call)
     return query.tree.has(tree.Unknown) or any(is_writing_function(call.function) for call in calls)
 

@@ -1,4 +1,9 @@
-"""Run a statement that begins a transaction: one that it commits itself, or one with a level of `sqlite3`."""
+"""Run the transactions that the driver begins without a BEGIN of the program.
+
+- `in_own_transaction` wraps work that is one call for the program, but takes several steps. It retries after a
+  conflict, since a program in autocommit mode does not expect a SerializationError.
+- `as_first_statement` follows `sqlite3`, where some errors of the first write leave no transaction open.
+"""
 
 from __future__ import annotations
 
@@ -28,12 +33,13 @@ def in_own_transaction(
     is_hidden: bool = False,
     attempts: int | None = None,
 ) -> Flow[T]:
-    """Run a write in a new transaction, and commit. After a conflict it runs again.
+    """Run `attempt` in a new transaction and commit it. After a conflict, run it again.
 
-    It takes all statements of the session meanwhile, unless it `is_hidden`. It must be if other threads or tasks
+    All statements of the session join this transaction, unless it `is_hidden`. Hide it if other threads or tasks
     may be using the session: a conflict would undo their writes.
 
-    A caller that limits the `attempts` has another way, so nobody has to wait for it.
+    After repeated conflicts it locks the database. A caller that limits the `attempts` must have a fallback:
+    then no lock is taken, and the last SerializationError is raised.
     """
     retries, conflicts = None, 0  # a policy costs as much as a request, and most writes need none
     while retries is None or (yield from retries.next()):
@@ -65,9 +71,11 @@ def _after_lock(
 
 
 def as_first_statement(session: EngineSession, transaction: Transaction, flow: Flow[T]) -> Flow[T]:
-    """Run the statement that opens a transaction with a level of `sqlite3`. As there, some errors leave none open.
+    """Run the statement that implicitly begins a transaction at an isolation level of `sqlite3`.
 
-    A program that then creates the missing table does not expect that it has to commit this.
+    Discard the transaction if the statement is invalid, needs the server, or did not get the lock. `sqlite3` has
+    none open after such an error: a program that then creates the missing table does not expect that it has to
+    commit.
     """
     try:
         return (yield from flow)

@@ -1,4 +1,16 @@
-"""PRAGMAs that set something. The server has one setting for all connections; the driver does what else it can."""
+"""Emulate the PRAGMAs that SQLite keeps for each connection.
+
+All clients share the server's connection, so a setting that was sent would change the behaviour of other
+programs. The driver keeps it in the session instead, and for each later statement reproduces its effect or
+raises an error.
+
+| function         | when                      | what it does                                     |
+|------------------|---------------------------|--------------------------------------------------|
+| `accept_setting` | at the PRAGMA             | records it, or finds that it changes nothing     |
+| `answer_setting` | after it was accepted     | returns the rows that SQLite would return        |
+| `apply_settings` | before a later statement  | rewrites LIKE; enforces `query_only`             |
+| `check_settings` | before a later statement  | refuses a LIKE that it cannot rewrite            |
+"""
 
 from __future__ import annotations
 
@@ -37,9 +49,9 @@ from pyrqlite.errors import InvalidStatementError, NotSupportedError
 def accept_setting(
     session: EngineSession, statement: Statement, options: CallOptions
 ) -> Flow[bool]:
-    """Return whether the server need not see this PRAGMA.
+    """Record a PRAGMA in the session if possible. Return whether the server need not see it.
 
-    It only tunes, or sets a value that holds already, or the driver takes care of it from now on.
+    True if it only tunes performance, if the server has that value already, or if the driver emulates it.
     """
     if pragma_name(statement) == "busy_timeout":
         seconds = busy_timeout(statement)
@@ -81,7 +93,7 @@ def _set_foreign_keys(
         return True
     if is_on and not (yield from _holds(session, statement, options)):
         return False
-    # There SQLite leaves them as they are. If the program has not set them, it may take them for off.
+    # In a transaction SQLite ignores this PRAGMA. But a program that has never set it may assume that keys are off.
     if not is_inside or (state.foreign_keys is None and not is_on):
         state.foreign_keys = is_on
     return True
@@ -165,7 +177,7 @@ def _refuse_repointing(session: EngineSession, table: tree.Name) -> Flow[None]:
 def check_settings(
     session: EngineSession, statement: Statement, options: CallOptions
 ) -> Flow[None]:
-    """Do as `refuse_other_effect`, with the settings and the schema of a connection."""
+    """Raise NotSupportedError if `case_sensitive_like` would affect a trigger, view or constraint."""
     settings = session.state.settings
     if depends_on_settings(statement, settings):
         schema = yield from _schema_of(session, statement, options)
@@ -175,9 +187,10 @@ def check_settings(
 def _schema_of(
     session: EngineSession, statement: Statement, options: CallOptions
 ) -> Flow[Schema | None]:
-    """Return the schema that a statement will meet.
+    """Return the schema that a statement will run against.
 
-    Only a write asserts its schema. Another statement may read a view that a client has just made or changed.
+    Only a write has the server check its cached schema. Another statement may read a view that some client has
+    just created or changed, so for views the cache is refreshed.
     """
     cache, transaction = session.database.schema_cache, session.transaction
     if transaction is not None and transaction.log.changes_schema:

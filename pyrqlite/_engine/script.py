@@ -1,4 +1,15 @@
-"""Run a script: its statements are prepared as single ones are, and applied in one request."""
+"""Run `executescript`: plan each statement as a single one is planned, and apply them in one atomic request.
+
+The text cannot be sent as it is.
+
+| rule                                         | without it                                                |
+|----------------------------------------------|-----------------------------------------------------------|
+| each statement is planned                    | nodes would store different times and random values       |
+| plans use the schema after the script's DDL  | they would miss new DEFAULTs, keys and triggers           |
+| BEGIN and COMMIT are not sent                | they would act on the connection that all clients share   |
+| VACUUM gets a request of its own             | it would fail, since the request is a transaction         |
+| switching foreign keys starts a new request  | one setting would hold for the statements on both sides   |
+"""
 
 from __future__ import annotations
 
@@ -94,7 +105,11 @@ def execute_script(session: EngineSession, script: str, options: CallOptions) ->
 def _one_by_one(
     session: EngineSession, statements: Sequence[Statement], options: CallOptions
 ) -> Flow[None]:
-    """Run them in one transaction, if they can be. Else an error may leave the only copy of some rows in TEMP."""
+    """Run a script that uses client-only objects, statement by statement.
+
+    Use one transaction where possible. Without it, an error may leave the only copy of some rows in a TEMP
+    table.
+    """
     mode, options = session.mode, replace(options, queue=False, wait=False)
 
     def run() -> Flow[None]:
@@ -114,6 +129,9 @@ def _one_by_one(
 def _run(
     session: EngineSession, statements: Sequence[Statement], options: CallOptions
 ) -> Flow[None]:
+    """Apply the statements before an unclosed BEGIN as requests, and run the rest in the transaction that it
+    opens.
+    """
     begin = _open_begin(statements)
     closed = statements[:begin]
     _check_allowed(statements[: begin + 1])
@@ -147,7 +165,7 @@ def _open_begin(statements: Sequence[Statement]) -> int:
 def _apply(
     session: EngineSession, statements: Sequence[Statement], options: CallOptions
 ) -> Flow[None]:
-    """Take the settings among these statements, and send the others."""
+    """Handle the PRAGMAs among these statements in the client, and send the other statements."""
     kept: list[Statement] = []
     settings: list[Set[str]] = []  # that hold for each of them
     in_transaction = False
@@ -190,6 +208,9 @@ def _send(
     settings: Sequence[Set[str]],
     options: CallOptions,
 ) -> Flow[Outcome]:
+    """Send statements as one request, with foreign keys off if they need that. `settings` has the PRAGMAs of
+    each.
+    """
     has_keys_off = yield from needs_keys_off(session, session.transaction, kept)
     pragmas = frozenset({FOREIGN_KEYS_OFF}) if has_keys_off else NO_PRAGMAS
     options = replace(options, queue=False, wait=False, pragmas=pragmas)
@@ -217,6 +238,7 @@ def _vacuum(session: EngineSession, statement: Statement, options: CallOptions) 
 
 
 def _check_allowed(statements: Sequence[Statement]) -> None:
+    """Raise an error for parameters, a nested BEGIN, VACUUM after BEGIN, and for ROLLBACK or savepoints."""
     in_transaction = False
     for statement in statements:
         if statement.placeholders.count:
@@ -371,7 +393,10 @@ def _attempt(
 
 
 def _recurses(settings: Set[str], earlier: set[bool]) -> bool:
-    """Return whether triggers are recursive for a write, and add that to what holds for the earlier ones."""
+    """Return whether `recursive_triggers` is on for a write, and add the answer to `earlier`.
+
+    Raise an error if it differs from that for an earlier write: a request has only one setting.
+    """
     earlier.add(RECURSION in settings)
     if len(earlier) > 1:
         raise mixed_recursion()
@@ -381,7 +406,7 @@ def _recurses(settings: Set[str], earlier: set[bool]) -> bool:
 def _plan_with_keys(
     statement: Statement, schema: Schema | None, *, is_after_ddl: bool
 ) -> ReadPlan | WritePlan:
-    """Return a plan that keeps off reserved keys. DDL ends all reservations."""
+    """Plan a statement so that an INSERT avoids keys that clients have reserved. DDL ends all reservations."""
     if statement.kind is not StatementKind.WRITE or is_after_ddl:
         return plan(statement, schema)
     return with_next_key_in_text(WritePlan.of(statement, schema))

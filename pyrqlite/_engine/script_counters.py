@@ -1,7 +1,9 @@
-"""`last_insert_rowid()` and `changes()` in a script.
+"""Keep `last_insert_rowid()` and `changes()` right in a script, and after it.
 
-No statement of the driver comes between those of a script. So the server's own functions are right, on every
-node, once the same request has set their values.
+For a single statement the driver replaces these functions with the values of its connection. In a script it
+cannot: they depend on earlier statements of the same request. But nothing runs between those statements, so the
+server's own functions are right, on every node, once the request has set their values. If the script needs the
+rowid from before it, extra statements set that first. Otherwise it would read the rowid of another client.
 """
 
 from __future__ import annotations
@@ -53,7 +55,11 @@ class ScriptCounters:
         )
 
     def add(self, plan: Plan, schema: Schema | None, *, is_current: bool) -> None:
-        """Follow a statement. Its plan `is_current` if it knows all DDL before it; `schema` may be older."""
+        """Record the next statement, and update `values` for the one after it.
+
+        `is_current` says whether its plan knows all earlier DDL of the script. `schema` may be older than that
+        DDL.
+        """
         if isinstance(plan, WritePlan) and plan.statement.kind is StatementKind.WRITE:
             counts = plan.counts
             self._counts.append(counts if is_current else counts._replace(has_side_effects=True))

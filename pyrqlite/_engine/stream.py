@@ -1,7 +1,14 @@
-"""Streams: hand out the rows of a query in batches, and keep only one batch in memory.
+"""Hand out the rows of a query in batches, so that a large result need not fit into memory.
 
-rqlite has no cursors. If a key allows it, a stream is a series of ordinary reads, its pages (`_plan/keyset_pagination.py`).
-Any other query is one read, whose answer waits in a file (`_protocol/spool.py`).
+rqlite has no server-side cursors. If a unique key allows it, a stream is a series of queries, its pages
+(`_plan/keyset_pagination.py`). Any other query is sent once, and its response waits in a file
+(`_protocol/spool.py`).
+
+| rule for pages                                         | without it                                    |
+|--------------------------------------------------------|-----------------------------------------------|
+| read the rest before the connection writes the table   | a loop could meet the rows that it inserted   |
+| past the last key of the start, read all that is left  | faster writers would keep the stream alive    |
+| check the schema with each later page                  | rows of different shapes could be mixed       |
 """
 
 from __future__ import annotations
@@ -259,6 +266,7 @@ def _pager(
 
 
 def _schema(session: EngineSession, options: CallOptions) -> Flow[Schema | None]:
+    """Return the schema for planning pages. A read that needs no leader waits only briefly for it."""
     if options.read_kind.led:
         return (yield from current_schema(session))
     cache = session.database.schema_cache
@@ -273,7 +281,9 @@ class _NullKey(Exception):
 
 
 class _Pager:
-    """Reads one page after another. While the transaction of the first is open, they are its reads."""
+    """Reads one page after another. They belong to the transaction of the first page for as long as that is
+    open.
+    """
 
     def __init__(
         self, session: EngineSession, pages: Pages, rw_sets: ReadWriteSets, options: CallOptions
@@ -340,5 +350,7 @@ class _Pager:
         return bool(end) and (key <= end if self._pages.is_descending else key >= end)
 
     def _was_repeated(self) -> bool:
-        """Return whether the transaction had to validate the pages so far. It might do that after each page."""
+        """Return whether the transaction has revalidated the first page. With more pages it might do so after
+        each.
+        """
         return any(step.time != time for step, time in self._first_read)

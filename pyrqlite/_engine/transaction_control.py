@@ -1,4 +1,8 @@
-"""Lead from SQL such as BEGIN, and from the methods and blocks of a connection, to its `Transaction`."""
+"""Begin and end transactions: for SQL such as BEGIN and SAVEPOINT, and for a connection's methods and blocks.
+
+None of these statements is sent. All clients share the server's connection, so a BEGIN there would take in the
+writes of other programs. Each acts on the connection's own `Transaction` instead, with SQLite's error messages.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +27,7 @@ from pyrqlite.errors import (
 def control(session: EngineSession, statement: Statement) -> Flow[Outcome]:
     """Run a statement of transaction control."""
     if session.mode.rules.begins_at_first_write:
-        session.for_statement(writes=False)  # it ends one that was postponed
+        session.for_statement(writes=False)  # discards an empty transaction left by `migrating`
     is_active = session.transaction is not None or session.mode.is_always_open
     match statement.tree:
         case tree.Begin(behavior="DEFERRED"):
@@ -52,6 +56,7 @@ def control(session: EngineSession, statement: Statement) -> Flow[Outcome]:
 
 
 def _begin_immediate(session: EngineSession) -> Flow[None]:
+    """Begin a transaction and wait for the lock of the whole database: BEGIN IMMEDIATE or EXCLUSIVE."""
     transaction = session.begin()
     try:
         yield from transaction.lock.acquire(WHOLE_DATABASE)
@@ -115,7 +120,7 @@ def lock_name(session: EngineSession, name: str) -> Flow[None]:
 
 @contextmanager
 def pipelining(session: EngineSession) -> Iterator[None]:
-    """Return a context in which writes are only noted, not sent."""
+    """Return a context in which writes have no results, and are deferred until the commit."""
     if session.for_statement() is None:
         raise ProgrammingError("a pipeline is a part of a transaction: begin one first")
     session.pipelines += 1
@@ -155,6 +160,7 @@ def _savepoint(session: EngineSession, name: str) -> None:
 
 
 def _owner_of(session: EngineSession, savepoint: str) -> Transaction:
+    """Return the open transaction. Without one, raise SQLite's error for an unknown savepoint."""
     if session.transaction is None:
         raise InvalidStatementError(f"no such savepoint: {savepoint}")
     return session.transaction

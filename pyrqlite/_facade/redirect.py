@@ -1,6 +1,6 @@
 """Let the standard `sqlite3` open a cluster in place of chosen files, in this process and in its children.
 
-Children get the routes in an environment variable. `_facade/startup/sitecustomize.py`, which Python finds on PYTHONPATH,
+Children get the routes in an environment variable. `startup/sitecustomize.py`, which Python finds on PYTHONPATH,
 reads it. The passwords are in another one: tools that print the environment hide it because of its name.
 """
 

@@ -1,4 +1,8 @@
-"""The groups of an event loop: see `_database/group_commit.py`."""
+"""Merge concurrent requests of one event loop's tasks into one request: group commit, and batched reads.
+
+The rules are in `_database/group_commit.py`; this module adds the waiting for asyncio. A task of its own sends
+each merged request, so that cancelling one caller does not cancel the requests of the others.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +29,7 @@ _READS = (RequestKind.READ, RequestKind.ANY_NODE, RequestKind.AUTO)
 async def send_in_group(
     node: Node, request: Request, send: Callable[[Node, Request], Awaitable[Response]]
 ) -> Response:
-    """Do what `send` does, perhaps in one request with other tasks."""
+    """Send a request and return its response. It may be merged with the requests of other tasks."""
     if not may_wait(request):
         return await send(node, request)
     loop = asyncio.get_running_loop()

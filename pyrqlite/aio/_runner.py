@@ -1,4 +1,9 @@
-"""The asyncio runner of flows."""
+"""Run flows on an event loop. `pyrqlite/_runner.py` is the blocking twin.
+
+A flow is a generator that yields steps (`Send`, `SendAll`, `Sleep`) and receives their results, so both drivers
+share their logic. A cancellation is reported to the flow before it is raised: otherwise a write in flight would
+be forgotten.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""The transports of event loops, which the loop's connections share."""
+"""Give each event loop one transport for each cluster, which all connections of that loop share.
+
+A socket of asyncio belongs to one loop, so these cannot be shared by the process as the blocking ones are.
+Without sharing, each short-lived connection would open new sockets. The embedded server blocks, so it is called
+in a thread.
+"""
 
 from __future__ import annotations
 

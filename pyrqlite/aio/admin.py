@@ -1,4 +1,7 @@
-"""`connection.admin` of asyncio connections."""
+"""`connection.admin` of asyncio connections: nodes, tracking, backups and loading.
+
+It awaits the operations of `pyrqlite.admin`, and uses threads for work on files that would block the event loop.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""The asyncio connection: `connect`, and transactions that are run again after a conflict."""
+"""The asyncio connection, `connect`, and `run_transaction`, which retries a transaction after a conflict.
+
+The state is in `_connection_base.py`, and the logic in `_engine`. This module adds the I/O of the running loop.
+It refuses a second task while one runs a statement of a transaction: their steps would interleave.
+"""
 
 from __future__ import annotations
 
@@ -153,7 +157,7 @@ class AsyncConnection(BaseConnection[R]):
     def _read_from_replica(
         self, operation: str | Template, parameters: Parameters | None, options: CallOptions
     ) -> Outcome | None:
-        """Return the rows of a query from the replica; None if it needs `run`."""
+        """Answer a query from the replica without the cost of a flow. Return None if it has to go through `run`."""
         session = self._session
         replica: Replica | None = None if session is None else session.database.replica
         if session is None or replica is None or type(operation) is not str or listeners:
@@ -336,13 +340,11 @@ class AsyncConnection(BaseConnection[R]):
             await self.rollback()
 
 
-# These are classes, not asynchronous generators: a loop that ends closes all generators at once, and the outer ones
-# first.
-
-
 calls.add(AsyncConnection.run.__code__)
 
 
+# The context managers below are classes, not asynchronous generators: a loop that ends closes all generators at
+# once, and the outer ones first.
 class _AsyncTransaction(AbstractAsyncContextManager[None]):
     """A transaction block."""
 

@@ -1,4 +1,7 @@
-"""The cursor of asyncio."""
+"""The asyncio cursor and its streams.
+
+Results and fetching are in `_cursor_base.py`. This module adds the methods that await the server.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +24,7 @@ if TYPE_CHECKING:
 
 __all__ = ["AsyncCursor", "AsyncStream"]
 
-# A read from a local file waits for nothing. So one statement in 64 lets other tasks run, and can be cancelled.
+# A read from the replica waits for nothing. So one statement in 64 lets other tasks run, and can be cancelled.
 _lets_others_run = cycle([False] * 63 + [True])
 
 
@@ -152,7 +155,7 @@ class AsyncStream(BaseStream[R]):
             await asyncio.sleep(0)
 
     async def aclose(self) -> None:
-        """Do the same as `close`, for `contextlib.aclosing`."""
+        """Drop the remaining rows. This is `close` under the name that `contextlib.aclosing` calls."""
         self.close()
 
     async def __aenter__(self) -> Self:

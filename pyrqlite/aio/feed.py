@@ -1,4 +1,4 @@
-"""The feed of changes, for asyncio."""
+"""The change feed for `async for`. Its logic is in `_feed`; this module only awaits the reads."""
 
 from __future__ import annotations
 
