@@ -15,8 +15,8 @@ from pyrqlite._plan.plan import rw_sets_of
 from pyrqlite._sql.statement import parse
 from pyrqlite.types import Value
 from tests.support.properties import examples
+from tests.unit.plan.conflicts.test_read_write_sets import check, read_names
 from tests.unit.plan.plain_sqlite import Database, Sql
-from tests.unit.plan.test_access import check, read_names
 
 TYPES = ("INT", "UUID", "BLOB", "TEXT", "UUID COLLATE NOCASE", "TEXT COLLATE RTRIM")
 VALUES: tuple[tuple[Value, ...], ...] = (
