@@ -48,7 +48,7 @@ class Attempt:
         return self.plan.described[0] if self.plan.described else []
 
     @property
-    def told(self) -> Sequence[tuple[Any, ...]]:
+    def visible_result(self) -> Sequence[tuple[Any, ...]]:
         """All that the program learns, in the form of rows."""
         if self.error is not None:
             return [(str(self.error),)]
