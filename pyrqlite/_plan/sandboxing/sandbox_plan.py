@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import enum
-from collections.abc import Sequence
+from collections.abc import Container, Iterable, Sequence
 from dataclasses import dataclass, field
 from operator import itemgetter
 from typing import NamedTuple
@@ -33,7 +33,7 @@ from pyrqlite._plan.sandboxing.supported_writes import (
 )
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold
-from pyrqlite._sql.schema import Schema, Table
+from pyrqlite._sql.schema import Schema, Table, Trigger
 from pyrqlite._sql.statement import Statement
 
 
@@ -98,21 +98,24 @@ def plan_sandbox(statement: Statement, schema: Schema, written: frozenset[str]) 
         return SandboxPlan(statement.text, schema, scans.all)
     if not isinstance(node, tree.Write):
         raise NeedsServer("it is neither a query nor a write of rows")
+    return _plan_write(statement, node, schema, written, scans)
+
+
+def _plan_write(
+    statement: Statement, node: tree.Write, schema: Schema, written: frozenset[str], scans: Scans
+) -> SandboxPlan:
+    layouts = layouts_of(schema)
     target = layouts[node.target.name.folded]
     check_write(node, target, scans)
     check_parent_keys(node, schema)
     triggers = reach(statement, schema).triggers
-    steps = [
-        step
-        for trigger in triggers
-        for step in writes_of(trigger)
-        if not is_search_index(schema.table(step.target.name.folded))
-    ]
+    steps = _trigger_writes(triggers, schema)
     tables = [layouts[name] for name in sorted(written) if not is_search_index(schema.table(name))]
     resolutions = {each.resolution for each in (node, *steps)}
     resolutions = resolutions.union(*(resolutions_of(each.table) for each in tables))
-    may_skip = "IGNORE" in resolutions or any(trigger.ignores for trigger in triggers)
-    shows = Shows.ROWS if may_skip else _shows(node, target.table, scans)
+    shows = (
+        Shows.ROWS if _may_skip_rows(resolutions, triggers) else _shows(node, target.table, scans)
+    )
     if shows is Shows.EXISTENCE and not _has_certain_keys(
         node, target, used_tables(statement, schema)
     ):
@@ -132,6 +135,20 @@ def plan_sandbox(statement: Statement, schema: Schema, written: frozenset[str]) 
         changed=scans.target,
         counts_all=len(tables) == len(written) and (shows is Shows.ROWS or not has_side_effects),
     )
+
+
+def _trigger_writes(triggers: Iterable[Trigger], schema: Schema) -> list[tree.Write]:
+    """Return the writes in these triggers, except those to full-text indexes, which the sandbox skips."""
+    return [
+        step
+        for trigger in triggers
+        for step in writes_of(trigger)
+        if not is_search_index(schema.table(step.target.name.folded))
+    ]
+
+
+def _may_skip_rows(resolutions: Container[str], triggers: Iterable[Trigger]) -> bool:
+    return "IGNORE" in resolutions or any(trigger.ignores for trigger in triggers)
 
 
 def plan_on_new_tables(statement: Statement, schema: Schema) -> SandboxPlan:
