@@ -1,4 +1,17 @@
-"""What only one connection has: TEMP objects, attached files and functions in Python."""
+"""What only one connection has: TEMP objects, attached files and functions in Python.
+
+The server cannot see them, so a statement that uses one runs in a private SQLite, on rows fetched from the
+cluster. This package is a leaf: the core reaches it only through the protocol `ClientObjects`.
+
+| modules | what they do |
+|---|---|
+| `routing`, `name_resolution` | decide whether a statement needs the client |
+| `executor`, `split_executor` | run such a statement |
+| `prefetch_plan`, `constant_folding` | limit the rows that are fetched for it |
+| `client_state`, `connection_sandbox` | keep the objects of a connection |
+| `python_functions`, `attach` | register functions, and open files |
+| `stable_column_names` | rewrite SQL without changing the names of results |
+"""
 
 from __future__ import annotations
 

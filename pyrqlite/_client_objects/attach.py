@@ -1,4 +1,8 @@
-"""ATTACH and DETACH of local files."""
+"""Run ATTACH and DETACH of local files in the connection's private SQLite.
+
+Two kinds of name are refused. One that stands for a cluster would open an unrelated local file. A file in WAL
+mode that another copy of SQLite in this process has open could lose its WAL, since their locks do not conflict.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""What only the client has of one connection: functions in Python, TEMP objects and attached files."""
+"""The state of one connection that the server lacks: functions in Python, TEMP objects and attached files.
+
+The private SQLite that holds them is opened only when a statement needs it. A forked child gives it up without
+closing it, because closing would roll back the parent's writes to attached files.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +17,7 @@ from pyrqlite._fork_safety import fork_barrier
 if TYPE_CHECKING:
     from pyrqlite._client_objects.connection_sandbox import ConnectionSandbox
 
-# After a fork. To close one would roll back the parent's writes in its files.
+# The sandboxes inherited by a fork. To close one would roll back the parent's writes in its files.
 _of_parent: list[ConnectionSandbox] = []
 
 
@@ -27,7 +31,7 @@ class ClientState:
 
     def __init__(self) -> None:
         self.functions = Functions()
-        # The functions and collations that only the client has: those, and SQLite's own that the server lacks.
+        # The functions and collations that only the client has: the program's, and built-in ones.
         self.names: frozenset[str] = frozenset()
         self.sandbox: ConnectionSandbox | None = None
         # Only TEMP may be written.
@@ -49,7 +53,7 @@ class ClientState:
         return not (self.names or self.authorizer or self.has_tables)
 
     def define(self, name: str, count: int | None, function: Function) -> None:
-        """Add, replace or remove a function with so many arguments; with None for these, a collation."""
+        """Add, replace or remove a function with `count` arguments, or a collation if `count` is None."""
         built_in, self.functions = (
             self.names - self.functions.names,
             self.functions.replace(name, count, function),
@@ -57,7 +61,10 @@ class ClientState:
         self.names = built_in | self.functions.names
 
     def open(self, session: Session) -> ConnectionSandbox:
-        """Return the sandbox for the next statement. That of a function's own statement has no private tables."""
+        """Return the connection's sandbox, configured for the next statement.
+
+        A statement that a Python function runs during another one gets a new sandbox, without private tables.
+        """
         sandbox = self.sandbox
         if sandbox is None or sandbox.is_busy:
             with fork_barrier():

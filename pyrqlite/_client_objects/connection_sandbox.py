@@ -90,7 +90,7 @@ class ConnectionSandbox(Sandbox):
         )
 
     def table(self, database: str, name: str) -> Table | None:
-        """Return the columns of an ordinary table, without its keys."""
+        """Return the columns of a table that is not virtual, without its keys."""
         found = self._ask(
             f"SELECT sql, strict FROM {quote_name(database)}.sqlite_schema AS s JOIN pragma_table_list(?1) AS t"
             " USING (name) WHERE t.schema = ?2 COLLATE NOCASE AND t.type = 'table' AND s.type = 'table'",
@@ -107,7 +107,7 @@ class ConnectionSandbox(Sandbox):
         )
 
     def distinct(self, database: str, name: str, column: str, most: int) -> Sequence[Value]:
-        """Return at most so many of the values in a column, without NULL."""
+        """Return at most `most` of the values in a column, without NULL."""
         column, table = quote_name(column), f"{quote_name(database)}.{quote_name(name)}"
         query = f"SELECT DISTINCT {column} FROM {table} WHERE {column} NOT NULL LIMIT ?"
         return [value for [value] in self._ask(query, most)]
@@ -126,7 +126,7 @@ class ConnectionSandbox(Sandbox):
 
     @contextmanager
     def opening_files(self) -> Iterator[None]:
-        """Return a block for an ATTACH, DETACH or VACUUM of the program. No SQL from the server runs in it."""
+        """Open a block for an ATTACH, DETACH or VACUUM of the program. No SQL from the server runs in it."""
         self.sqlite.limit(apsw.SQLITE_LIMIT_ATTACHED, _MOST_FILES)
         try:
             yield
@@ -146,7 +146,7 @@ class ConnectionSandbox(Sandbox):
         keeps: bool = False,
         for_writes: bool = False,
     ) -> Iterator[None]:
-        """Return a block in which these tables and views of the cluster exist, without rows.
+        """Open a block in which these tables and views of the cluster exist, without rows.
 
         With `for_writes`, so do those that their triggers and foreign keys use.
         All that happens in it is undone, unless it `keeps` its writes and ends without an error.
@@ -313,7 +313,7 @@ class ConnectionSandbox(Sandbox):
     # The transaction of the connection. It has a savepoint here only if a statement has run after that.
 
     def join(self, savepoints: int) -> None:
-        """Have the next statement belong to a transaction with so many savepoints."""
+        """Have the next statement belong to a transaction that has `savepoints` savepoints."""
         if not self.sqlite.in_transaction:
             self._ask("BEGIN")
             self._savepoints = 0
@@ -323,13 +323,13 @@ class ConnectionSandbox(Sandbox):
             self._savepoints += 1
 
     def keep_savepoints(self, count: int) -> None:
-        """Release all savepoints but the first ones."""
+        """Release all savepoints but the first `count`."""
         if count < self._savepoints:
             self._ask(f"RELEASE s{count}")
             self._savepoints = count
 
     def rollback_to(self, count: int) -> None:
-        """Undo what has happened after the last of so many savepoints."""
+        """Undo what has happened after savepoint number `count`, counted from 1."""
         if count <= self._savepoints:
             self._ask(f"ROLLBACK TO s{count - 1}")
             self._savepoints, self._temporary = count, None
@@ -356,7 +356,7 @@ class ConnectionSandbox(Sandbox):
 
 @contextmanager
 def _errors() -> Iterator[None]:
-    """Return a block whose errors are those of the driver."""
+    """Open a block whose errors are those of the driver."""
     try:
         yield
     except apsw.Error as error:

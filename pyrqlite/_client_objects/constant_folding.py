@@ -1,4 +1,8 @@
-"""Find the calls in a query that have one result for all rows. The client can compute them first."""
+"""Find the calls in a query that have one result for all rows, so that the client can compute them first.
+
+With a function `f` in Python, `WHERE name = f(?)` becomes `WHERE name = ?`, which the server can answer by an
+index. Otherwise the client would have to fetch the whole table.
+"""
 
 from __future__ import annotations
 
@@ -11,9 +15,10 @@ from pyrqlite._sql.volatile_functions import JSON_TABLES
 def constant_calls(
     root: tree.Node, is_constant: Callable[[tree.Call, bool], bool]
 ) -> list[tuple[tree.Call, bool]]:
-    """Return such calls in the order of the text, and for each whether a virtual table of the server needs that.
+    """Return the calls that use no column, subquery or COLLATE, in the order of the text.
 
-    `is_constant` gets the same two, and says whether the function of a call may be computed once.
+    Each comes with whether it must be computed first, because a virtual table of the server takes its result.
+    `is_constant` gets a call and that flag, and says whether the function may be computed only once.
     """
     parts: list[tuple[tree.Node | None, bool]] = [
         *((each.where, False) for each in root.walk(tree.Select)),

@@ -1,8 +1,11 @@
 """Run the statements that use what only the client has: a TEMP object, an attached file or a function.
 
+The server would reject them, or use a table of the cluster with the same name. The connection's sandbox is a
+private SQLite that has these objects. A statement that neither side can run raises ClientRunError.
+
 | statement | how it runs |
 |---|---|
-| a query, or a write to a private table | in the connection's sandbox, on the covers of the cluster's tables |
+| a query, or a write to a private table | in the sandbox, on rows fetched from the cluster's tables |
 | a copy from the cluster into a private table | its query on the server |
 | a write to the cluster | split: its query as above, then a write of constants |
 """
@@ -104,7 +107,7 @@ def execute_anywhere(
 
 
 class _ClientRun:
-    """One statement."""
+    """The execution of one statement that needs an object of the client."""
 
     def __init__(self, session: EngineSession, options: CallOptions, server: Server) -> None:
         self._session, self._client, self._server = session, state_of(session), server
@@ -260,7 +263,7 @@ class _ClientRun:
         *,
         keeps: bool = False,
     ) -> Iterator[None]:
-        """Return a block in which the sandbox has the tables of a statement, with these rows."""
+        """Open a block in which the sandbox has the tables of a statement, with these rows."""
         names = (
             schema.objects if schema is not None and placement.shows_schema else placement.shared
         )

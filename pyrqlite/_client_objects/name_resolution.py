@@ -1,7 +1,8 @@
 """Find the database of each table in a statement: the cluster's, or a private one of the connection.
 
-Private are the TEMP database and attached files. As in SQLite, a name without a database is looked up in TEMP, then
-in the cluster, then in the files.
+Private are the TEMP database and attached files. As in SQLite, a name without a database is looked up in TEMP,
+then in the cluster, then in the files. In any other order, a write to a TEMP table could reach the cluster's
+table of the same name.
 """
 
 from __future__ import annotations
@@ -43,10 +44,10 @@ class PrivateObjects(Protocol):
         """Return the first attached database that has an object."""
 
     def table(self, database: str, name: str) -> Table | None:
-        """Return the columns of an ordinary table, without its keys."""
+        """Return the columns of a table that is not virtual, without its keys."""
 
     def distinct(self, database: str, name: str, column: str, most: int) -> Sequence[Value]:
-        """Return at most so many of the values in a column, without NULL."""
+        """Return at most `most` of the values in a column, without NULL."""
 
 
 def _database(name: tree.ObjectName) -> str | None:

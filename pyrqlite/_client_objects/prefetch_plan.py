@@ -1,7 +1,8 @@
-"""The covers with all rows that a statement of the client can read, for one fetch.
+"""Find the predicates (sets of rows) to fetch from the cluster for a statement that only the client can run.
 
-The scans are those of a transaction's sandbox. Here the server also follows their links, by subqueries. So the
-rows are of one moment, and the fetch is an ordinary read: it sees own writes, and a commit validates it.
+Too few rows would give a wrong result, and whole tables may be too large. So the server applies the conditions
+that it understands, and follows joins by subqueries. All rows come in one query, so they are of one snapshot, and
+the fetch is a read like any other: it sees the transaction's writes, and a commit validates it.
 """
 
 from __future__ import annotations
@@ -41,7 +42,7 @@ def query_predicates(
     *,
     client_names: frozenset[str] | None,
 ) -> dict[Predicate, Layout]:
-    """Return the covers of a statement with numbered placeholders, and add their values to its own.
+    """Return the predicates of a statement with numbered placeholders, and add their values to its own.
 
     It only reads the cluster's tables. The server evaluates no condition with one of the `client_names`; with None,
     none at all. Raises NeedsServer.
@@ -108,7 +109,7 @@ class _PrivateScan(Scan):
 
 
 class _QueryScans(Scans):
-    """The scans of a statement that only the client can run, so that it need not run alike on the server."""
+    """The scans of a statement that only the client runs. It may use SQL that the server does not support."""
 
     names: frozenset[str]
     given: list[Value]
@@ -191,7 +192,7 @@ class _QueryScans(Scans):
             raise NeedsServer("the driver cannot read its syntax")
 
     def _check_rowids(self, node: tree.Node, fired_on: Table | None) -> None:
-        """Allow them: all rows come with those of the server."""
+        """Allow implicit rowids: all rows of the cluster are fetched with the server's rowids."""
 
     def _add_condition(
         self, source: ScopeEntry, where: tree.Expression | None, scope: Scope

@@ -1,6 +1,7 @@
-"""The functions and collations that a program has written in Python, as apsw calls them.
+"""Register the functions and collations that a program has written in Python with apsw.
 
-Values and errors are those of `sqlite3`.
+Programs write them for `sqlite3`, whose conventions differ from apsw's. The wrappers here give them the value
+conversions, the aggregate protocol and the error messages of `sqlite3`.
 """
 
 from __future__ import annotations
@@ -31,7 +32,7 @@ class Function(NamedTuple):
 
 
 class Functions:
-    """Those of one connection at one moment. A change makes another object, so that it can be a key of caches."""
+    """The functions and collations of one connection. Immutable: a change makes a new object."""
 
     def __init__(self, all: dict[tuple[str, int | None], Function] | None = None) -> None:
         # By folded names, and the number of arguments: -1 for any, None for a collation.
@@ -52,7 +53,7 @@ class Functions:
         return Functions({key: each for key, each in found.items() if each.callback is not None})
 
     def find(self, name: str, count: int) -> Function | None:
-        """Return the function that a call with so many arguments means."""
+        """Return the function that a call with `count` arguments means."""
         return self._all.get((name, count)) or self._all.get((name, -1))
 
     def define_in(self, sqlite: apsw.Connection, old: Functions) -> None:

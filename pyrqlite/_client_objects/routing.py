@@ -1,4 +1,9 @@
-"""Decide who runs a statement: the server, or the connection's sandbox."""
+"""Decide who runs a statement: the server, or the connection's private SQLite (its sandbox).
+
+The client is needed for a TEMP object, an attached file, an authorizer, or a function that the server lacks. A
+function may also hide in a view, a trigger or a generated column, so the text of the statement does not suffice.
+All else goes to the server, which needs no copy of the rows.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""Run a write as a query and a write of constants, in the program's transaction or in one of its own."""
+"""Run a write to the cluster that needs an object of the client, as a query and a write of constants.
+
+The server cannot run `UPDATE t SET a = f(a)` if `f` is written in Python. So the client computes the new values,
+and sends those. Both steps run in one transaction, the program's or one of their own: otherwise another client's
+write between them would be lost. A write of only VALUES reads no rows, and needs none.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Change a statement so that its results keep their names, and its values their places."""
+"""Rewrite a statement without changing the names of its result columns or the meaning of its placeholders.
+
+SQLite names a result column by its text, and numbers each `?` by its position. A plain edit of the text would
+therefore change `cursor.description`, or bind values to the wrong places.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +27,7 @@ def rewrite(statement: Statement, edits: Sequence[Edit]) -> Statement:
 
 
 def with_numbers(statement: Statement) -> Statement:
-    """Give each placeholder its number. Then any part of the text can be used in another statement."""
+    """Return the statement with `?1`, `?2` ... for its placeholders, so that any part can be used elsewhere."""
     edits = [Edit(each.start, each.stop, f"?{each.number}") for each in statement.placeholders.all]
     return rewrite(statement, edits)
 
@@ -35,6 +39,6 @@ def add_value(values: list[Value], value: Value) -> str:
 
 
 def arranged(statement: Statement, values: Sequence[Value]) -> list[Value]:
-    """Return the values for a statement with numbers. Those that it does not use need not travel."""
+    """Return the values for a statement with numbered placeholders, with None for those that it does not use."""
     used = {each.number for each in statement.placeholders.all}
     return [values[n - 1] if n in used else None for n in range(1, max(used, default=0) + 1)]

@@ -1,6 +1,8 @@
-"""Triggers that tell the sandbox, while a write runs, which rows its constraints and triggers look at.
+"""Generate triggers ("hooks") that report, while a write runs, which rows its constraints and triggers read.
 
-SQLite has computed the new row by then, with defaults and conversions. For a unique column:
+The sandbox is a private SQLite with only some of the server's rows. Without hooks it would accept a duplicate of
+a row that it has not fetched, or refuse a child whose parent it lacks. The text of a statement does not tell
+those rows, but a trigger sees the new row with its defaults and conversions. For a unique column:
 
     CREATE TRIGGER ... BEFORE INSERT ON user BEGIN SELECT _pyrqlite_need(7, new.email); END
 
@@ -115,7 +117,10 @@ class Hooks:
     def _for_replaced_rows(
         self, layout: Layout, related: Sequence[_Lookup], *, has_only_keys: bool
     ) -> str:
-        """REPLACE deletes the rows in its way without firing triggers, but with their foreign keys."""
+        """Return what a trigger selects to ask for the parents and children of rows that REPLACE deletes.
+
+        REPLACE fires no DELETE trigger for them, but does apply their foreign keys.
+        """
         if not has_only_keys:
             return f"{_refusal('it replaces rows that have foreign keys')} WHERE {MAY_REPLACE}()"
         calls = (self._call(hook, map(quote_name, columns)) for hook, columns, _ in related)

@@ -1,4 +1,8 @@
-"""Run DDL in the SQLite of a sandbox, and find out what it does to the rows of tables."""
+"""Run DDL in the client's private SQLite (the sandbox), and find out what it does to the rows of tables.
+
+Later statements of the transaction need to know. A table that it has created has all its rows here, and the
+server cannot be asked for them. A table that it has redefined is stale: the server's rows no longer fit.
+"""
 
 from __future__ import annotations
 

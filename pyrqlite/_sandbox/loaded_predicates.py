@@ -1,4 +1,15 @@
-"""Which covers a sandbox has, and which ones a statement misses."""
+"""Track which predicates (sets of rows, such as `owner = 7`) a sandbox has loaded, and which a statement lacks.
+
+The sandbox is a private SQLite with some of the server's rows. Without this record, a row that was never fetched
+would look like one that does not exist.
+
+| rule | without it |
+|---|---|
+| a predicate is held only when all its rows are loaded | a statement would run on too few rows |
+| a predicate is also held if one on fewer columns includes it | the same rows would be fetched again |
+| a table that only the server has written is stale | a statement would not see that write |
+| ROLLBACK TO forgets what was loaded after the savepoint | rows that SQLite has removed would count as loaded |
+"""
 
 from __future__ import annotations
 
@@ -37,7 +48,7 @@ Stale = Mapping[str, frozenset[str] | None]
 
 
 class Checkpoint(NamedTuple):
-    """The covers at a savepoint. The numbers are lengths."""
+    """The predicates at a savepoint. The numbers are lengths."""
 
     held: int
     loaded: int
@@ -46,28 +57,29 @@ class Checkpoint(NamedTuple):
 
 
 class LoadedPredicates:
-    """The covers of one transaction in a sandbox. `schema` is that of the server."""
+    """The predicates of one transaction in a sandbox. `schema` is that of the server."""
 
     def __init__(self, sandbox: Sandbox, schema: Schema, stale: Stale) -> None:
         self._sandbox, self._schema, self._layouts = sandbox, schema, layouts_of(schema)
         self.stale = stale
-        # The tables that the transaction has made. Nobody else can write to them, so they need no covers.
+        # The tables that the transaction has made. Nobody else can write to them, so they need no predicates.
         self.made: frozenset[str] = frozenset()
-        self.held: dict[tuple[object, ...], None] = {}  # an ordered set of covers
-        # The columns of the covers of each table, to find a wider one.
+        self.held: dict[tuple[object, ...], None] = {}  # an ordered set of predicates
+        # The columns of the predicates of each table, to find a wider one.
         self._shapes: defaultdict[str, set[tuple[str, ...]]] = defaultdict(set)
-        self._progress: dict[Predicate, int] = {}  # the loaded rows of covers that are here in part
+        # How many rows are loaded of each predicate that is here only in part.
+        self._progress: dict[Predicate, int] = {}
         # The server's largest key of a table; None without rows.
         self._last_keys: dict[str, Any] = {}
         self._loaded_before_write = 0  # so many rows, at the last write
 
     def load(self, predicate: Predicate, rows: Sequence[Row], table: Table | None) -> bool:
-        """Store some more rows of a cover in this table, and return whether that was all. Raises SandboxLost."""
+        """Store the next batch of a predicate's rows, and return whether it was the last. Raises SandboxLost."""
         name, columns, _, condition, _ = predicate
         layout, held, start = self._layouts[name], self.held, self._progress.pop(predicate, 0)
         stop = start + _ROWS_AT_ONCE
         new = self._sandbox.load(layout, rows[start:stop], table)
-        if columns or condition:  # a whole table covers all keys
+        if columns or condition:  # a whole table includes all keys
             for row in new:
                 for key, pick in layout.key_pickers:
                     # A plain tuple: the garbage collector would visit a named one again and again.
@@ -83,7 +95,7 @@ class LoadedPredicates:
         return True
 
     def look(self, attempt: Attempt, scans: Sequence[Scan], values: Row, tables: set[str]) -> None:
-        """Add the missing covers of these scans to the attempt, and their tables to `tables`."""
+        """Add the missing predicates of these scans to the attempt, and their tables to `tables`."""
         found: dict[Scan, list[Predicate]] = {}
         for scan in scans:
             layout, given = scan.layout, tuple(scan.pick(values))
@@ -106,7 +118,10 @@ class LoadedPredicates:
     def _look_for_all(
         self, attempt: Attempt, scan: Scan, values: Row, predicates: list[Predicate]
     ) -> None:
-        """Do that for a scan with any number of covers, with a condition, or after DDL."""
+        """Add the missing predicates of one scan to the attempt.
+
+        This is the general case of `look`: any number of predicates, a condition, or a table changed by DDL.
+        """
         layout = scan.layout
         missing = [
             predicate for predicate in predicates if not self._holds(attempt, layout, predicate)
@@ -116,14 +131,14 @@ class LoadedPredicates:
             condition = scan.condition
             if (
                 scan.limit is not None
-            ):  # as a value, it could not share a statement with other covers
+            ):  # as a value, it could not share a statement with other predicates
                 condition += f"{self._with_changed_rows(layout, scan.limit.value(values))})"
             predicate = Predicate(layout.name, (), given, condition, tuple(map(type, given)))
             missing = [] if self._holds(attempt, layout, predicate) else [predicate]
         attempt.missing.update(dict.fromkeys(missing))
 
     def _with_changed_rows(self, layout: Layout, limit: Value) -> int:
-        """Return how many first rows of the server include so many that the transaction has not changed."""
+        """Return how many first rows to fetch so that `limit` of them are unchanged by the transaction."""
         if type(limit) is not int or not 0 <= limit < LARGEST_KEY:
             return -1
         written = itertools.islice(self._sandbox.loaded, self._loaded_before_write)
@@ -186,7 +201,10 @@ class LoadedPredicates:
         return False
 
     def _check_unchanged(self, layout: Layout, predicate: Predicate) -> None:
-        """Of a stale table only this is known: no row has entered an empty cover, unless its columns were set."""
+        """Raise NeedsServer unless a predicate of a stale table is certainly still empty.
+
+        It is if it has no rows here, and the server's write has neither added rows nor set its columns.
+        """
         changed = self.stale[predicate.table]
         if (
             changed is None
@@ -199,7 +217,7 @@ class LoadedPredicates:
             )
 
     def look_for_next_key(self, attempt: Attempt, layout: Layout) -> None:
-        """Add the missing covers with which SQLite makes the same rowid here as on the server."""
+        """Add the missing predicates with which SQLite makes the same rowid here as on the server."""
         name = layout.name
         key = quote_name(layout.implicit_rowid or layout.keys[0][0])
         largest = self._sandbox.sqlite.execute(f"SELECT max({key}) FROM {quote_name(name)}").get
@@ -213,7 +231,7 @@ class LoadedPredicates:
             attempt.missing[Predicate(name)] = None  # the last row is deleted
 
     def mark_stale(self, tables: Stale) -> None:
-        """Take account of a write that did not run here."""
+        """Record that a write which did not run here has changed these tables."""
         stale = dict(self.stale)  # savepoints keep the old one
         for name, columns in tables.items():
             before = stale.get(name, frozenset())

@@ -1,4 +1,8 @@
-"""What one run of a transaction's statement in a sandbox has found."""
+"""The result of one attempt to run a statement in the sandbox, the client's private SQLite.
+
+Some of the rows that a write needs become known only while it runs. So an attempt may end with a list of missing
+predicates (sets of rows) instead of a result. The caller fetches them and tries again.
+"""
 
 from __future__ import annotations
 
@@ -16,9 +20,9 @@ ClockReadings = dict[tuple[Value, ...], Value]
 
 
 class Attempt:
-    """One run of a statement. If covers are `missing`, it was undone, and the other fields mean nothing."""
+    """One run of a statement. If predicates are `missing`, it was undone, and the other fields mean nothing."""
 
-    # These are rarely set.
+    # Defaults in the class, since these fields are rarely set.
     error: apsw.ConstraintError | None = None
     has_implicit_rowid = (
         False  # its last new row has a rowid that is no column: the commit makes it
@@ -31,7 +35,7 @@ class Attempt:
         self.plan, self.readings = plan, readings
         self.reserved = reserved  # keys of its target that no row has
         self.missing: dict[Predicate, None] = {}  # an ordered set
-        # The covers of the reserved keys that it has met.
+        # The predicates of the reserved keys that it has met.
         self.free: dict[tuple[object, ...], None] = {}
         self.rows: list[tuple[Any, ...]] = []
         # The changed rows: of all runs, of the last one, and with those of triggers and foreign keys.
@@ -49,7 +53,7 @@ class Attempt:
 
     @property
     def visible_result(self) -> Sequence[tuple[Any, ...]]:
-        """All that the program learns, in the form of rows."""
+        """All that the program learns from the statement, as rows, so that a replay can be compared with it."""
         if self.error is not None:
             return [(str(self.error),)]
         if self.plan.target is None:

@@ -1,6 +1,9 @@
 """A private SQLite with the server's schema: it loads rows, runs statements and describes them. It sends nothing.
 
-It knows no transaction of the driver, and begins none of its own. So it lasts as long as its owner keeps it.
+Loading is not inserting: a fetched row must fire no trigger and need no parent, and is loaded only once, or a row
+that was deleted here would come back.
+
+It knows no transaction of the driver. So both a transaction and a connection's TEMP objects can build on it.
 """
 
 from __future__ import annotations
@@ -79,7 +82,7 @@ class Sandbox:
 
     @contextmanager
     def undone(self) -> Iterator[None]:
-        """Return a block whose rows and writes are gone afterwards. An open transaction goes on."""
+        """Open a block whose rows and writes are gone afterwards. An open transaction goes on."""
         loaded = len(self.loaded)
         self.sqlite.execute("SAVEPOINT undone")
         try:
@@ -127,7 +130,7 @@ class Sandbox:
 
 
 def truncate(entries: dict[Any, None], length: int) -> None:
-    """Remove the latest entries of an ordered set, until so many are left."""
+    """Remove the latest entries of an ordered set, until `length` are left."""
     while len(entries) > length:
         entries.popitem()
 

@@ -1,7 +1,14 @@
-"""Run the statements of a transaction in a sandbox that has a part of the server's rows.
+"""Run the statements of a transaction in a private SQLite that has a part of the server's rows.
 
-Its invariant: for each cover that it holds, it has exactly the rows that the server would have after the
-transaction's writes. A statement that looks only at such covers has the server's result.
+The invariant: for each predicate (set of rows) that it holds, it has exactly the rows that the server would have
+after the transaction's writes. So a statement that reads only such predicates has the server's result.
+
+| rule | without it |
+|---|---|
+| a write that lacks a predicate is undone, to be run again | its effect would rest on too few rows |
+| functions on which the two SQLites may differ are refused | the commit would store what the program never saw |
+| each run of a statement gets the same clock readings | a replay would give another result |
+| a long statement is left to the server | it would block the event loop, beyond any timeout |
 """
 
 from __future__ import annotations
@@ -147,7 +154,7 @@ class TransactionSandbox:
             self.mark_stale(self._incomplete)
 
     def _make_again(self, made: int, hooked: int) -> None:
-        """Make again what a rollback has removed: all but so many tables, and the hooks of all but so many."""
+        """Recreate what a rollback has removed: the tables after the first `made`, the hooks after `hooked`."""
         self._parts.make_again(made)
         for statements in [*self._definitions.hooked.values()][hooked:]:
             self._sqlite.execute(";".join(statements))
@@ -272,7 +279,7 @@ class TransactionSandbox:
                     # For the hooks, STRICT is checked early: also in a row that the server would skip.
                     if getattr(error, "extendedresult", 0) == apsw.SQLITE_CONSTRAINT_DATATYPE:
                         self._refuse(str(error))
-                    attempt.error = attempt.error or error  # the other rows may miss covers too
+                    attempt.error = attempt.error or error  # the other rows may miss predicates too
                 attempt.changes = self._sqlite.changes()
                 attempt.count += attempt.changes
                 if plan.allows_one_row and attempt.changes > 1:
@@ -332,7 +339,10 @@ class TransactionSandbox:
         self._attempt.refusal = self._attempt.refusal or reason
 
     def _on_automatic_key(self, name: Any) -> None:
-        """Allow it where the server will make the same key, or where that goes nowhere, as in an audit table."""
+        """Handle an INSERT that leaves the key to SQLite.
+
+        Allow it if the server will choose the same key, or if nothing uses the key, as in an audit table.
+        """
         if (attempt := self._attempt) is None:
             return
         layout, target = self._definitions.layouts[name], attempt.plan.target
@@ -371,10 +381,10 @@ class TransactionSandbox:
         self._refuse("it takes long")
         return True
 
-    # Covers
+    # Predicates
 
     def load(self, predicate: Predicate, rows: Sequence[Row]) -> bool:
-        """Store some more of the server's rows of a cover, and return whether that was all.
+        """Store some more of the server's rows of a predicate, and return whether that was all.
 
         Raises SandboxLost if they do not fit those that are here.
         """
@@ -386,7 +396,7 @@ class TransactionSandbox:
         )
 
     def mark_stale(self, tables: Stale) -> None:
-        """Take account of a write that did not run here."""
+        """Record that a write which did not run here has changed these tables."""
         self._predicates.mark_stale(tables)
 
     # Savepoints, by their depth from 0

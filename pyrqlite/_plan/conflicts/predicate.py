@@ -1,4 +1,12 @@
-"""Covers: the sets of rows that a transaction fetches. The literature calls them predicates."""
+"""Predicates: the sets of rows that a transaction fetches, such as "the rows of `item` with `owner = 7`".
+
+A transaction runs its statements in the sandbox, a private SQLite with only some of the server's rows. Rows alone
+would not tell whether a missing one does not exist or was never fetched. So the unit of fetching is a predicate
+with all of its rows, even if there are none.
+
+A `Layout` has what is needed to fetch, identify and store the rows of one table. A `Shape` has what the
+predicates on the same columns share.
+"""
 
 from __future__ import annotations
 
@@ -34,7 +42,7 @@ def picker(places: Iterable[int]) -> Picker:
 
 
 def picker_of(operands: Sequence[Operand]) -> Picker:
-    """Return the function that finds the values of operands, given those of their statement."""
+    """Return a function that takes the parameter values of a statement and gives the values of `operands`."""
     if all(each.number for each in operands):
         return picker(each.number - 1 for each in operands if each.number)
     return lambda values: [each.value(values) for each in operands]
@@ -60,35 +68,35 @@ make_predicate: Callable[[tuple[object, ...]], Predicate] = partial(tuple.__new_
 
 
 class Limits(NamedTuple):
-    """The size of the largest cover that is fetched."""
+    """The size of the largest predicate that is fetched."""
 
     rows: int
     bytes: int
 
 
 class Shape:
-    """All that the covers of a table by the same columns have in common. They differ only in their values."""
+    """All that the predicates of a table by the same columns have in common. They differ only in their values."""
 
     def __init__(self, layout: Layout, columns: tuple[str, ...]) -> None:
         self.source = _source(layout.name, columns)
         self.is_unique = columns in layout.keys
         key = layout.by_key
         partitions = [] if key is None else _entrances(layout, key, columns)
-        # One of these notes any row that enters a cover. Each comes with the picker of its values.
+        # One of these notes any row that enters a predicate. Each comes with the picker of its values.
         self.entrances = [(each, picker(map(columns.index, each.names))) for each in partitions]
         self.unspecified = {each.unspecified for each in (key, *partitions) if each}
         self.has_primary_key = partitions == [key]
-        # If its columns are those of the primary key, this puts the values of a cover in that order.
+        # If its columns are those of the primary key, this puts the values of a predicate in that order.
         self.as_primary_key: Picker | None = None
         if key is not None and {*columns} == {*key.names}:
             self.as_primary_key = picker(map(columns.index, key.names))
 
 
 def _entrances(layout: Layout, key: Partition, columns: Collection[str]) -> list[Partition]:
-    """Return partitions of which one notes any row that enters a cover; none if a row may enter unnoted."""
+    """Return partitions of which one notes any row that enters a predicate; none if a row may enter unnoted."""
     if {*columns}.issuperset(key.names):
         return [key]
-    # A row may enter by an UPDATE of any one column. That of a key has unspecified rows.
+    # A row may enter by an UPDATE of any one column. An UPDATE of the key changes `unspecified_rows`.
     found: list[Partition] = []
     unwatched = {*columns}.difference(key.names)
     for each in layout.partitions(columns):
@@ -100,7 +108,10 @@ def _entrances(layout: Layout, key: Partition, columns: Collection[str]) -> list
 
 @lru_cache(512)
 def reduction(columns: tuple[str, ...], fewer: tuple[str, ...]) -> Picker | None:
-    """Return what gives the values of a wider cover, which has fewer columns; None if it has another one."""
+    """Return a function that turns the values of a predicate on `columns` into those of one on `fewer`.
+
+    The predicate on fewer columns includes all rows of the other. Return None unless `fewer` is a subset.
+    """
     return picker(map(columns.index, fewer)) if {*fewer} <= {*columns} else None
 
 
@@ -148,7 +159,7 @@ class Layout:
 
     @cached_property
     def keys(self) -> list[tuple[str, ...]]:
-        """The sets of columns whose covers have at most one row. The primary key is the first."""
+        """The sets of columns whose predicates have at most one row. The primary key is the first."""
         rowid = self.table.rowid_column
         indexes = sorted(self.table.unique_indexes, key=lambda index: index.origin != "pk")
         keys = [*filter(None, map(self.key_of, indexes))]
@@ -166,7 +177,10 @@ class Layout:
 
     @cached_property
     def last_row(self) -> Predicate:
-        """The row that SQLite's next key follows. Also the row -1: a hook cannot tell that key from none."""
+        """The predicate for the row with the largest rowid, from which SQLite derives the next one.
+
+        It includes the row -1, because a BEFORE INSERT trigger sees -1 for a rowid that is not yet chosen.
+        """
         key = quote_name(self.keys[0][0])
         return Predicate(
             self.name,
@@ -188,7 +202,7 @@ class Layout:
         return *self.identity(row), *[value for _, pick in self.key_pickers for value in pick(row)]
 
     def predicates_of(self, row: Row) -> list[Predicate]:
-        """Return the covers whose only row this is."""
+        """Return a predicate for each unique key of a row that has no NULL. Each selects only this row."""
         predicates = []
         for key, pick in self.key_pickers:
             if None not in (values := tuple(pick(row))):
@@ -198,7 +212,7 @@ class Layout:
     def _fetch_query(
         self, columns: tuple[str, ...], condition: str, limits: Limits, has_exact_reals: bool
     ) -> str:
-        """Return the query for the rows of a cover, as one text: JSON arrays with a comma and a line break between.
+        """Return the query for the rows of a predicate, as one text: JSON arrays joined by a comma and a newline.
 
         If they are too large, it gives 0. Then the server has read no more than the limit. It may give no row.
         """

@@ -1,8 +1,14 @@
-"""The regions that change if the rows of a cover do.
+"""Translate predicates (sets of rows) into regions (the parts of the database that have a version).
 
-A row that enters a cover changes the region of one of its values. A row that changes or leaves changes only the
-region of its key. So the read set needs the keys of the rows. The sandbox has fetched them. If the server runs a
-query, the key query finds them.
+A commit validates only regions, so they must change whenever the rows of a predicate do:
+
+| another client | changes the region of | without it in the read set |
+|---|---|---|
+| makes a row match | the value that was looked up | a phantom goes unnoticed |
+| updates or deletes a matching row | that row's primary key | a stale read goes unnoticed |
+
+So the read set needs the primary keys of the rows. A statement that runs in the client's sandbox has fetched
+them. For a query that the server runs, an additional *key query* finds them.
 """
 
 from __future__ import annotations
@@ -25,15 +31,15 @@ from pyrqlite._plan.conflicts.regions import BUCKET_MASK, Partition, Region, buc
 from pyrqlite._sql.identifiers import fold, quote_name
 from pyrqlite._sql.schema import Table
 
-# If a statement or a cover has more rows, it gets the whole table.
+# If a statement or a predicate has more rows, it gets the whole table.
 MOST_KEYS = 100
 
 
-# Fetched covers
+# Fetched predicates
 
 
 def regions_of(layout: Layout, predicate: Predicate, rows: Sequence[Row]) -> set[Region]:
-    """Return the read set of a cover with these rows."""
+    """Return the read set of a predicate with these rows."""
     shape, key = layout.shape(predicate.columns), layout.by_key
     if key is not None and shape.entrances and len(rows) <= MOST_KEYS:
         found: set[Any] = {*shape.unspecified}
@@ -68,11 +74,11 @@ def existence_of(layout: Layout, predicate: Predicate | None) -> set[Region]:
     return {layout.any_deleted, Region.vacated_keys(layout.name)}
 
 
-# The covers of a statement that the server runs. Each table has those of its finest partition.
+# The predicates of a statement that the server runs. Each table has those of its finest partition.
 
 
 class Match:
-    """Covers: each column of a partition equals one of its operands."""
+    """The rows in which each column of a partition equals one of its operands, as in `a = ? AND b IN (1, 2)`."""
 
     def __init__(self, partition: Partition, operands: Sequence[Sequence[Operand]]) -> None:
         self.partition, self.operands = partition, operands
@@ -90,7 +96,7 @@ class Match:
 
 
 def match_of(entry: ScopeEntry, layout: Layout) -> Match | None:
-    """Return what the terms of a table say about its key, or else about a lookup."""
+    """Return how a table's conditions fix its primary key, or else an index or foreign key; None if they do not."""
     found = operands_of(entry.terms)
     if (partition := next(layout.partitions(found), None)) is None:
         return None
@@ -172,7 +178,7 @@ def _shares_buckets(term: Term, partner: Cell) -> bool:
 
 
 def _missing_key(entry: ScopeEntry, layout: Layout, found_by: Partition) -> list[_KeyColumns]:
-    """Return the key of a table, unless its rows are found by that."""
+    """Return the primary key columns that the key query must add; none if the rows are looked up by that key."""
     if (key := layout.by_key) is None or found_by is key:
         return []
     return [_KeyColumns(key, [Cell(entry, layout.table, each) for each in key.columns])]

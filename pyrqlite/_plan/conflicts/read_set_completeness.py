@@ -1,7 +1,11 @@
-"""How far the result of a statement can be trusted, and compared.
+"""Decide whether the read set of a statement is complete, and how its results can be compared.
 
-The regions of an *ordinary* statement are known to cover all that it depends on. The list of its forms is positive:
-what nobody has thought of is not on it, and the commit replays its transaction.
+A commit checks only the read set. If a result depends on anything else, a concurrent change would go unnoticed,
+and the transaction would not be serializable.
+
+So this is an allowlist of syntax. With any other statement, the commit replays the transaction: slower, but safe.
+Add a form only with a test in which another client changes what it depends on. The other functions tell what may
+differ in a replay although the data are the same: volatile values, implicit rowids, the order of rows.
 """
 
 from __future__ import annotations
@@ -31,7 +35,10 @@ _VOLATILE = Source.CLOCK | Source.RANDOM | Source.STATE
 
 
 def has_complete_read_set(root: tree.Node, schema: Schema | None, rw_sets: ReadWriteSets) -> bool:
-    """Return whether a statement is ordinary. Triggers and cascades may take part: they get whole tables."""
+    """Return whether the read set is known to include all that the result of a statement depends on.
+
+    Triggers and cascades are allowed, since their tables are in the read set as a whole.
+    """
     if isinstance(root, tree.Definition | tree.Pragma | tree.Maintenance):
         return True  # it tells only that it has succeeded, and the commit runs it anyway
     if schema is None or not rw_sets.has_known_tables:

@@ -1,8 +1,11 @@
-"""Find the read set and the write set of a statement.
+"""Find the read set and the write set of a statement: the regions whose versions a commit checks and raises.
 
-The footprint gives its tables, and whole tables are always right. The statements that ORMs send most get narrower
-regions, so that clients who use other rows do not conflict: INSERT of values, UPDATE and DELETE by key, and SELECT
-by a key or a lookup (a foreign key, or a prefix of an index), also with joins.
+A set that is too small hides a conflict; one that is too large only causes needless retries. So the default is
+the whole of each table that the statement uses ("wide"). The statements that ORMs send most get "narrow" regions,
+so that clients who use other rows do not conflict: INSERT of values, UPDATE and DELETE by key, and SELECT by a
+key or a lookup (a foreign key, or a prefix of an index), also with joins.
+
+`plan_rw_sets` does what needs only the statement and the schema; `bind_rw_sets` applies the parameter values.
 """
 
 from __future__ import annotations
@@ -84,21 +87,21 @@ class ReadWriteSets(NamedTuple):
 
 # Takes all fields as one tuple, and a third of the time.
 _rw_sets: Callable[[tuple[object, ...]], ReadWriteSets] = partial(tuple.__new__, ReadWriteSets)
-# Finds a narrow access by the values of a statement; None if these values allow none.
+# Finds narrow read and write sets by the values of a statement; None if these values allow none.
 _Narrow = Callable[[Sequence[Value]], ReadWriteSets | None]
 
 _ALL = frozenset({EVERYTHING})
 _NOTHING = frozenset[Region]()
 UNKNOWN = ReadWriteSets(frozenset({ANYTHING}), _ALL, _ALL, _ALL)
 EMPTY_RW_SETS = ReadWriteSets(_NOTHING, _NOTHING, _NOTHING, _NOTHING)
-# The access of DDL, and of PRAGMA, ANALYZE and REINDEX.
+# The read and write sets of DDL, and of PRAGMA, ANALYZE and REINDEX.
 DEFINITION = ReadWriteSets(frozenset({SCHEMA}), _ALL | {SCHEMA}, _ALL, _ALL)
-# The access of a read that only DDL can change.
+# The read and write sets of a read that only DDL can change.
 ONLY_SCHEMA = ReadWriteSets(_ALL, _NOTHING, frozenset({"sqlite_master"}), _NOTHING)
 
 
 class ReadWriteSetsPlan(NamedTuple):
-    """What is known about the access of a statement before its values are."""
+    """What is known about the read and write sets of a statement before its values are."""
 
     wide: ReadWriteSets  # whole tables
     narrow: _Narrow | None = None
@@ -107,7 +110,7 @@ class ReadWriteSetsPlan(NamedTuple):
 def bind_rw_sets(
     statement: Statement, plan: ReadWriteSetsPlan, rows: Sequence[Sequence[Value]]
 ) -> ReadWriteSets:
-    """Return the access of a statement that runs once for each row of values, as the application gave them."""
+    """Return the read and write sets of a statement that runs once for each row of the application's values."""
     wide, narrow = plan
     if narrow is None:
         return wide
@@ -136,7 +139,7 @@ def plan_rw_sets(statement: Statement, schema: Schema | None) -> ReadWriteSetsPl
 
 
 def rw_sets_of_key_check(child: str, schema: Schema | None) -> ReadWriteSets:
-    """Return the access of PRAGMA foreign_key_check for one table: that, and its parents."""
+    """Return the sets of PRAGMA foreign_key_check for one table: it reads that table and its parents."""
     if schema is None or (table := schema.tables.get(fold(child))) is None:
         return UNKNOWN
     tables = frozenset({fold(child), *(key.parent for key in table.foreign_keys)})
@@ -201,7 +204,7 @@ class _Entrance(NamedTuple):
 
     partition: Partition
     pick: Picker  # those of its values that the statement has
-    is_known: bool  # that is all
+    is_known: bool  # the statement has all of them
 
 
 def _entrance(partition: Partition, cells: Cells) -> _Entrance:

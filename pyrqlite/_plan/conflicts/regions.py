@@ -1,6 +1,7 @@
 """Regions: the parts of the database that have a version. Read sets and write sets consist of them.
 
-A write conflicts with a read if their sets share a region. Two rules make sure that they do:
+A commit raises the versions of the regions that it writes, and fails if one that it has read has changed. So a
+write conflicts with a read only if their sets share a region. Two rules keep a conflict from being missed:
 
 - A write to a table has `whole_table`, and either `unspecified_rows` or the buckets of all that it changes.
 - A read has `whole_table`, or `unspecified_rows` and the buckets of all that it depends on.
@@ -65,7 +66,10 @@ class Region(str):
 
 
 def is_unspecified_rows(region: str) -> bool:
-    """Return whether all who read some rows of its table share a region. A lock on it would make them all wait."""
+    """Return whether a region stands for unspecified rows of a partition.
+
+    All who read a bucket of that partition read it too, so a lock on it would make them all wait.
+    """
     return region.endswith("!")
 
 
@@ -88,7 +92,7 @@ class Partition:
     def __init__(self, prefix: str, columns: tuple[Column, ...] = ()) -> None:
         self.prefix = prefix  # the text of its regions, before the number of the bucket
         self.columns, self.names = columns, _names(columns)  # whose values give the bucket
-        # The region that a write changes if it cannot tell the bucket. Who reads a bucket reads it too.
+        # The region that a write changes if it cannot tell the bucket. Each reader of a bucket reads it too.
         self.unspecified = Region(f"{prefix.removesuffix(':')}!")
         self._has_text = any(column.affinity == "TEXT" for column in columns)
 
@@ -122,7 +126,7 @@ class Partition:
         return joint & BUCKET_MASK
 
     def region_of(self, values: Sequence[Value]) -> Region | None:
-        """Return the region of `bucket_of`."""
+        """Return the region of the rows with these values in its columns; None if their bucket is unknown."""
         number = self.bucket_of(values)
         return None if number is None else self.prefix + _NUMBERS[number]  # type: ignore[return-value]
 

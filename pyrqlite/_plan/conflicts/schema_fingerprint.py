@@ -1,8 +1,11 @@
-"""The definitions that a plan rests on, and the SQL that compares them with those in the database.
+"""Build the SQL that checks whether the definitions that a plan relies on are still those in the database.
 
-Other programs change the schema without a note in the version table. SQLite's `schema_version` would tell, but
-nodes count it differently. The texts in `sqlite_schema` are the same on every node and at every replay. SQLite
-has no hash function, so the texts themselves are sent: only those of the tables that are used.
+Other programs change the schema without updating the driver's version table. Without this check, a write planned
+for an old schema could miss a new trigger, index or cascade.
+
+SQLite's `schema_version` would tell, but nodes count it differently. The texts in `sqlite_schema` are the same on
+every node and at every replay. SQLite has no hash function, so the texts themselves are sent: only those of the
+tables that are used.
 """
 
 from __future__ import annotations

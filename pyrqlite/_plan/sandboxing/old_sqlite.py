@@ -1,7 +1,8 @@
-"""What SQLite before 3.53 does in another way than the client's.
+"""Keep a statement out of the client's sandbox if a server with SQLite before 3.53 would give another result.
 
-Above all, it writes a REAL as a text with 15 digits and not 17. To store, add and compare REALs is alike, so only
-a statement in which one may become a text needs the server.
+Above all, such a server converts a REAL to text with 15 digits, not 17. Without this check the program would see
+one text, and the commit would store another. Storing, adding and comparing REALs is the same in both versions, so
+only a statement in which a REAL may become a text needs the server.
 """
 
 from __future__ import annotations

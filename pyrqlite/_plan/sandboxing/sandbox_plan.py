@@ -1,4 +1,11 @@
-"""How a statement runs in the sandbox, and what its result tells the program about the rows there."""
+"""Plan how a statement runs in the sandbox, the client's private SQLite with some of the server's rows.
+
+A plan lists the rows to fetch first (`scans`), the tables that are written, and what the result depends on
+(`Shows`). The commit validates only that: claiming too little would hide a conflict, and claiming too much would
+make two increments of one counter conflict.
+
+`plan_cached_read` tells how the result of a query can supply rows to the sandbox, which saves a later fetch.
+"""
 
 from __future__ import annotations
 
@@ -274,12 +281,12 @@ def changed_columns(
 
 
 class CachedRead(NamedTuple):
-    """What the rows of a plain query of one table can give to the sandbox."""
+    """How the result of a query of one table maps to that table's rows, so that they need no second fetch."""
 
     scan: Scan
     # Takes the columns of the layout from its result; None if it lacks one.
     row: Picker | None
-    key: Picker | None  # the same for the first key of the table
+    key: Picker | None  # takes the table's first unique key from its result
     is_only_by_key: bool  # without a row, it shows that there is none with this key
     # Takes the columns of its result from a fetched row, if the query does no more than show these.
     shown: Picker | None = None
@@ -288,7 +295,7 @@ class CachedRead(NamedTuple):
 
 
 def plan_cached_read(statement: Statement, plan: SandboxPlan) -> CachedRead | None:
-    """Return how a query seeds the sandbox; None if its rows are not simply rows of a table."""
+    """Return how the result of a query can supply rows to the sandbox; None unless it reads one table."""
     query = statement.tree
     match query, plan.scans:
         case tree.Query(

@@ -1,7 +1,8 @@
 """Find the rows that a statement can touch: one scan for each use of a table.
 
-A scan may have too many rows, never too few. The sandbox holds only true rows, and SQLite applies the
-statement's own conditions to them. So a condition that is not understood is simply left out.
+These rows are fetched into the sandbox, the client's private SQLite, before the statement runs there. A scan may
+have too many rows, never too few: a missing row would silently give a wrong result. Extra rows do no harm, since
+SQLite applies the statement's own conditions. So a condition that is not understood is simply left out.
 """
 
 from __future__ import annotations
@@ -65,7 +66,7 @@ class Scan:
     terms: dict[str, Sequence[Operand] | Link] = field(default_factory=dict)
     condition: str = ""  # as in a `Predicate`, if it may select fewer rows than the terms
     arguments: Sequence[Operand] = ()  # of the condition
-    # The condition ends with an open LIMIT. A cover takes more rows: the transaction may have changed some.
+    # The condition ends with an open LIMIT. A predicate takes more rows: the transaction may have changed some.
     limit: Operand | None = None
 
     @property
@@ -85,12 +86,15 @@ class Scan:
 
     @cached_property
     def columns(self) -> tuple[str, ...]:
-        """The columns of its covers."""
+        """The columns of its predicates."""
         return tuple(sorted(self.terms))
 
     @cached_property
     def pick(self) -> Picker:
-        """What takes the values of its cover from those of the statement; none unless each term has one operand."""
+        """A function from the statement's values to those of the scan's predicate.
+
+        It gives no values unless each term has exactly one operand.
+        """
         terms = map(self.terms.__getitem__, self.columns)
         operands = [term[0] for term in terms if not isinstance(term, Link) and len(term) == 1]
         return picker_of(operands if len(operands) == len(self.columns) else ())
@@ -111,7 +115,7 @@ class Scan:
         return [term for term in self.terms.values() if isinstance(term, Link)]
 
     def only_predicate(self, values: Row) -> Predicate | None:
-        """Return its cover if these values of the statement give one key; else None."""
+        """Return its predicate if these values of the statement give one key; else None."""
         if self.is_by_key and (found := tuple(self.pick(values))):
             for value in found:
                 if value is None or type(value) is float:

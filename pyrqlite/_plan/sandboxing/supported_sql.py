@@ -1,4 +1,9 @@
-"""What the client's SQLite and the server's do alike. Nothing else runs in the sandbox."""
+"""The SQL for which the client's SQLite and the server's give the same result.
+
+A transaction shows the program results from the client's SQLite (the sandbox), and the commit runs its writes on
+the server, which may have another version and other build options. If the two differed, the program would see one
+thing and store another. So functions are on an allowlist, and known differences raise NeedsServer.
+"""
 
 from __future__ import annotations
 
@@ -60,9 +65,9 @@ def check_supported(node: tree.Node) -> None:
 
 
 def check_parent_keys(write: tree.Write, schema: Schema) -> None:
-    """Raise NeedsServer if a write sets the key of a parent in a way that SQLite 3.53 may refuse, and 3.55 not.
+    """Raise NeedsServer if a write updates a referenced key in a way that SQLite 3.53 may refuse, and 3.55 not.
 
-    That is so in a table that refers to itself, and with REPLACE.
+    The versions differ for a table that refers to itself, and with REPLACE.
     """
     if not (schema.enforces_foreign_keys and schema.references):
         return
@@ -72,7 +77,7 @@ def check_parent_keys(write: tree.Write, schema: Schema) -> None:
                 raise NeedsServer(f"versions of SQLite differ in a new key of {change.table}")
 
 
-# Functions that are alike for most values
+# Functions on which the two SQLites agree for most values
 
 CLOCK_KEYWORDS = words("current_date current_time current_timestamp")
 GUARDED_FUNCTIONS = frozenset(DATE_FUNCTIONS) | words("format glob like printf substr substring")

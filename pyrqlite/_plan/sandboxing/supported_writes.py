@@ -1,4 +1,16 @@
-"""Decide whether a write has the same effect on a part of the rows as on all of them."""
+"""Decide whether a write has the same effect on a part of the rows as on all of them.
+
+The sandbox, the client's private SQLite, has only the fetched rows and none of the server's statistics.
+
+| a write goes to the server if | without this rule |
+|---|---|
+| its effect may depend on the order of rows | the commit could change other rows than the program saw |
+| it resolves conflicts by ROLLBACK or FAIL | an error would undo more or less than the statement |
+| it sets a rowid | no trigger would ask for the row that has the new key |
+| it has a join, and a subquery in RETURNING or an upsert | the join could lead to rows that were not fetched |
+
+`keeps_rows` and `redefined_table` tell whether the server's rows can still be loaded after uncommitted DDL.
+"""
 
 from __future__ import annotations
 
