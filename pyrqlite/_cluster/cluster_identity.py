@@ -7,7 +7,7 @@ that it knows; if they are gone, with what they have said before.
 from __future__ import annotations
 
 import enum
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
 from typing import NamedTuple
 
@@ -60,27 +60,47 @@ class Identity:
     def judge(
         self, new: Evidence, witnesses: Collection[Evidence], known: Collection[Node]
     ) -> Verdict:
-        """Return where a node belongs. `witnesses` is what `known` nodes have said at the same time."""
-        if isinstance(new, str):
+        """Decide whether a node at a new address belongs to our cluster.
+
+        Its evidence is compared with what the `known` nodes say now (`witnesses`), or with what they said last if
+        none of them reports its status.
+        """
+        if isinstance(new, str):  # we may not read its status, and know only its leader
             is_ours = new in self._leaders or any(new == node.netloc for node in known)
             return Verdict.SAME if is_ours else Verdict.OTHER
-        statuses = [each for each in witnesses if not isinstance(each, str) and each.members]
-        earlier = statuses or [*self._statuses.values()]
-        peers = [each for each in earlier if each.members.items() & new.members.items()]
-        # A node that has lost its data comes back with its id, so its directory counts only if it cannot have.
-        if not peers or any(
-            each.id == new.id and each.directory != new.directory
-            for each in peers
-            if statuses or len(each.members) == 1
-        ):
-            return Verdict.OTHER
-        if not statuses:
-            is_behind = any((new.term, new.applied) < (each.term, each.applied) for each in peers)
-            return Verdict.OTHER if new.is_leader and is_behind else Verdict.SAME
-        if any(new.is_same_cluster(each) for each in peers):
-            return Verdict.SAME
-        has_rival = any(each.is_leader and each.term == new.term for each in peers)
-        return Verdict.OTHER if new.is_leader and has_rival else Verdict.UNSURE
+        if live := [each for each in witnesses if not isinstance(each, str) and each.members]:
+            return _judge_by_witnesses(new, _sharing_a_member(new, live))
+        return _judge_by_memory(new, _sharing_a_member(new, self._statuses.values()))
+
+
+def _judge_by_witnesses(new: NodeStatus, peers: list[NodeStatus]) -> Verdict:
+    """Compare a new node with statuses that our nodes have reported at the same time."""
+    if not peers or any(_is_namesake(new, each) for each in peers):
+        return Verdict.OTHER
+    if any(map(new.is_same_cluster, peers)):
+        return Verdict.SAME
+    # Raft elects one leader in each term. A second one must be of another cluster.
+    has_rival = any(each.is_leader and each.term == new.term for each in peers)
+    return Verdict.OTHER if new.is_leader and has_rival else Verdict.UNSURE
+
+
+def _judge_by_memory(new: NodeStatus, peers: list[NodeStatus]) -> Verdict:
+    """Compare a new node with statuses that our nodes have reported earlier."""
+    # A node may rejoin with its old id and a new disk, unless it was the only one.
+    if not peers or any(_is_namesake(new, each) for each in peers if len(each.members) == 1):
+        return Verdict.OTHER
+    # Our own leader cannot be behind what we have already seen.
+    is_behind = any((new.term, new.applied) < (each.term, each.applied) for each in peers)
+    return Verdict.OTHER if new.is_leader and is_behind else Verdict.SAME
+
+
+def _sharing_a_member(new: NodeStatus, others: Iterable[NodeStatus]) -> list[NodeStatus]:
+    return [each for each in others if each.members.items() & new.members.items()]
+
+
+def _is_namesake(new: NodeStatus, other: NodeStatus) -> bool:
+    """Return whether two nodes have the same id, but different data directories."""
+    return other.id == new.id and other.directory != new.directory
 
 
 def ask(targets: Collection[Target]) -> Flow[dict[Target, Evidence]]:

@@ -15,11 +15,12 @@ from pyrqlite._cluster.leader_probe import (
     MOST_ASKED,
     SECONDS,
     STATUS,
+    NodeStatus,
     Probe,
     ReadProbe,
 )
 from pyrqlite._cluster.node_info import LISTING, NodeInfo, listed_nodes
-from pyrqlite._cluster.node_pool import Member
+from pyrqlite._cluster.node_pool import Member, NodePool
 from pyrqlite._transport.sans_io import (
     Flow,
     Request,
@@ -159,28 +160,51 @@ def _update_nodes(cluster: Cluster) -> Flow[None]:
         return
     # The user's address of a node is kept, even if the node advertises another one.
     seeds = {status.id: node for node, status in probe.statuses.items() if node in nodes.seeds}
-    found = _addresses(cluster, [each for each in listed.values() if each.id not in seeds])
-    statuses = dict(probe.statuses)
-    new = [node for node in found if node not in statuses][:MOST_ASKED]
-    if new:
-        statuses.update((yield from identify(cluster, leader, new, may_log_in=True)).statuses)
-    # Behind NAT an advertised address may be that of another machine.
-    members = {
-        node: member
-        for node, member in found.items()
-        if node in statuses and statuses[node].id == member.id
-    }
+    advertised = _addresses(cluster, [each for each in listed.values() if each.id not in seeds])
+    members = yield from _verified(cluster, leader, advertised, probe.statuses)
     members.update(
         (node, Member(identity, listed[identity].voter))
         for identity, node in seeds.items()
         if identity in listed
     )
-    counted = {*probe.statuses[leader].members, *listed}
-    down = counted - {member.id for member in members.values()}
-    members.update((node, member) for node, member in nodes.members.items() if member.id in down)
-    nodes.set_members(
-        members, [node for identity, node in seeds.items() if identity not in counted]
-    )
+    _store_members(nodes, members, seeds, {*probe.statuses[leader].members, *listed})
+
+
+def _verified(
+    cluster: Cluster,
+    leader: Node,
+    advertised: Mapping[Node, Member],
+    known: Mapping[Node, NodeStatus],
+) -> Flow[dict[Node, Member]]:
+    """Return the advertised addresses at which the listed node answers. Ask those without a `known` status.
+
+    Behind NAT an advertised address may be that of another machine.
+    """
+    statuses = dict(known)
+    new = [node for node in advertised if node not in statuses][:MOST_ASKED]
+    if new:
+        statuses.update((yield from identify(cluster, leader, new, may_log_in=True)).statuses)
+    return {
+        node: member
+        for node, member in advertised.items()
+        if node in statuses and statuses[node].id == member.id
+    }
+
+
+def _store_members(
+    nodes: NodePool,
+    verified: Mapping[Node, Member],
+    seeds: Mapping[str, Node],
+    member_ids: set[str],
+) -> None:
+    """Replace the members of the pool. `member_ids` are all that the leader counts, `seeds` the user's by id.
+
+    A member that is down cannot be verified, so it keeps the address that it had.
+    """
+    down = member_ids - {member.id for member in verified.values()}
+    kept = {node: member for node, member in nodes.members.items() if member.id in down}
+    removed = [node for identity, node in seeds.items() if identity not in member_ids]
+    nodes.set_members({**verified, **kept}, removed)
 
 
 def list_nodes(node: Node, *, has_own_socket: bool = False) -> Flow[Mapping[str, NodeInfo] | None]:

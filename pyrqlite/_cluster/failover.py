@@ -389,23 +389,7 @@ class _Failover:
         if self._probe is not None and not self._probe.alive and self._nodes.known == [node]:
             # At a load balancer it has met a frozen node; the next may learn more.
             self._probe = None
-        limit = self._cluster.max_redirects
-        if limit is not None and self._redirects > limit:
-            if self._kind is not RequestKind.READ:
-                error = OperationalError(
-                    f"{node} redirected more than {limit} times: raise max_redirects"
-                )
-                raise self._with_attempts(error)
-            return self._forward_by(node)
-        location = response.headers.get("location", "") or ""
-        try:
-            leader = self._cluster.node_at(location)
-        except ValueError as problem:
-            text = (
-                f"{node} redirected to {location!r}, which cannot be followed: {problem}; "
-                "check the leader's -http-adv-addr"
-            )
-            raise self._with_attempts(OperationalError(text)) from problem
+        leader = self._redirect_target(node, response)
         if leader is None:
             return self._forward_by(node)
         if leader == node and self._rounds:
@@ -415,6 +399,33 @@ class _Failover:
         if leader in self._tried or self._redirects % _MOST_REDIRECTS == 0:
             self._nodes.unset_leader(leader)
             return None  # the nodes only point to one another
+        return (yield from self._route_to(node, leader))
+
+    def _redirect_target(self, node: Node, response: Response) -> Node | None:
+        """Return the leader that a redirect names; None if the user's options leave it to `node` to forward.
+
+        Raises OperationalError for an unusable address, and beyond `max_redirects` unless the kind is READ.
+        """
+        limit = self._cluster.max_redirects
+        if limit is not None and self._redirects > limit:
+            if self._kind is RequestKind.READ:
+                return None
+            error = OperationalError(
+                f"{node} redirected more than {limit} times: raise max_redirects"
+            )
+            raise self._with_attempts(error)
+        location = response.headers.get("location", "") or ""
+        try:
+            return self._cluster.node_at(location)
+        except ValueError as problem:
+            text = (
+                f"{node} redirected to {location!r}, which cannot be followed: {problem}; "
+                "check the leader's -http-adv-addr"
+            )
+            raise self._with_attempts(OperationalError(text)) from problem
+
+    def _route_to(self, node: Node, leader: Node) -> Flow[Node | None]:
+        """Return `leader` if it seems reachable, `node` if that has to forward, or None to await an election."""
         is_trusted = self._nodes.is_trusted(leader)
         is_silent = is_trusted and self._hears_leader(node) and self._nodes.has_timed_out(leader)
         if not is_silent and not self._nodes.is_in_backoff(leader):
