@@ -53,7 +53,10 @@ class AddressHealth:
             self.leaders[name] = self.served_at = time.monotonic()
 
     def record_check(self, names: set[str]) -> None:
-        """Remember the names of the present leader. If a check meets only one of its two, the other still holds."""
+        """Remember the names that a check has found for the present leader.
+
+        A leader has two names, its Raft and its HTTP address. If a check sees only one, the other stays valid.
+        """
         if not names <= self.names:
             self.names = names
         if names:

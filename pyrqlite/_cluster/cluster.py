@@ -1,4 +1,8 @@
-"""The state that all connections to a cluster share."""
+"""The state that all connections to a cluster share: nodes, leader, credentials, sockets and retry policies.
+
+Without it each new connection would have to find the leader and open sockets again, and each would run into a
+dead node by itself. `Cluster` only holds this state; `failover.py` and `discovery.py` act on it.
+"""
 
 from __future__ import annotations
 
@@ -33,7 +37,11 @@ _SEARCH_SECONDS = 5.0
 
 
 class Cluster:
-    """The known nodes, the transport to them, and the searches for a leader that run."""
+    """The known nodes, the transport to them, and the searches that are running. Shared by threads.
+
+    `search` is the leader search of failed requests, `watch` that of watchdogs, and `update` the refresh of the
+    list of nodes. `on_move` is called when the user's host names turn out to lead to another cluster.
+    """
 
     _lock: Any
     # The blocking transport, after `open_transport`. Event loops have their own.
@@ -71,12 +79,12 @@ class Cluster:
         with_lock(self)
 
     def current_names(self) -> Names | None:
-        """Return `names`; during a move, after that."""
+        """Return `names`. If another thread is in `move`, wait for it and return the new object."""
         with self._lock:
             return self.names
 
     def move(self, old: Names, pins: Pins) -> None:
-        """Forget the cluster of `old`, and go on with the one at these addresses."""
+        """Switch to the cluster at the addresses `pins`, and forget the nodes and leader of the `old` one."""
         with self._lock:
             if old.has_moved:
                 return
@@ -90,12 +98,12 @@ class Cluster:
 
     @cached_property
     def retry(self) -> tenacity.Retrying:
-        """The policy while there is no leader."""
+        """The retry policy for requests that find no leader."""
         return self._options.retry or leader_retry()
 
     @cached_property
     def once(self) -> tenacity.Retrying:
-        """The policy for writes with an idempotency key."""
+        """The retry policy for writes with an idempotency key whose response was lost."""
         return self._options.exactly_once_retry or exactly_once_retry()
 
     def is_update_due(self, kind: RequestKind) -> bool:

@@ -1,7 +1,11 @@
-"""Whether an address leads to the cluster that the process works with.
+"""Decide whether an address leads to the cluster that the process works with.
 
-rqlite has no id of a cluster. So the driver compares the status of the node at that address with those of nodes
-that it knows; if they are gone, with what they have said before.
+When a host name gets a new address, `dns_pinning.py` has to know whether a node was replaced or the name now
+belongs to another database. Taking another cluster for ours would mix the data of two; the opposite mistake
+would abort running transactions for nothing.
+
+rqlite has no cluster id. So the driver compares the status of the node at that address with the statuses of
+nodes that it knows, or with their last ones if they are gone.
 """
 
 from __future__ import annotations

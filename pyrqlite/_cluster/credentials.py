@@ -1,4 +1,8 @@
-"""The user and the password of a cluster. A password that is a function is asked again after a 401."""
+"""Turn the user and the password into the Authorization header of all requests to a cluster.
+
+A password may be a function, which is called again after a 401. Without that, rotating a password would need a
+restart of the program. `version` lets threads that were refused together share one new password.
+"""
 
 from __future__ import annotations
 

@@ -1,7 +1,11 @@
-"""Who leads, and which nodes there are: several nodes are asked at once, each with a short deadline.
+"""Find the leader and the other nodes of the cluster, by asking several nodes at once with a short deadline.
 
-Every node answers `/status` at once, even if the others are down. `/nodes` is asked of a leader that has just
-answered. If nodes may not tell their status, for want of a permission, a read shows which of them leads.
+Without the search, a request would try the nodes one by one, and could wait a minute at a follower whose leader
+has stopped. Without the updates, the driver would know only the nodes that the user has named.
+
+Every node answers `/status` without asking the others. `/nodes` waits for them, so it is asked of a leader that
+has just answered. If the user lacks the permission `status`, a small read shows who leads. `leader_probe.py`
+evaluates the answers; this module stores the results in the node pool.
 """
 
 from __future__ import annotations
@@ -80,10 +84,11 @@ def _probe_by_read(cluster: Cluster, asked: Sequence[Node], alive: set[Node]) ->
 def identify(
     cluster: Cluster, witness: Node, unknown: Sequence[Node], *, may_log_in: bool
 ) -> Flow[Probe]:
-    """Ask who is at advertised addresses. The probe keeps the statuses of those in the cluster of `witness`.
+    """Check which of the `unknown` addresses lead to the cluster of the trusted node `witness`.
 
-    Behind NAT or a tunnel such an address may lead to another cluster, so it is asked without credentials. If it
-    does not tell its status then, and `may_log_in`, it is asked with them.
+    The returned probe has only the statuses of that cluster. Behind NAT or a tunnel an advertised address may
+    lead to a stranger, so it is asked without credentials. If it refuses and `may_log_in`, it is asked with
+    them.
     """
     asked, anonymous = [witness, *unknown], set(unknown)
     probe = yield from _probe(cluster, asked, complete=True, anonymous=anonymous)
@@ -109,7 +114,7 @@ def _probe(
 ) -> Flow[Probe]:
     """Ask these nodes for their status, and note which of them answer, and how fast.
 
-    Unless the answers have to be `complete`, those that tell who leads are enough.
+    Unless the answers have to be `complete`, stop waiting once the leader is known.
     """
     nodes = cluster.nodes
     awaited = [
@@ -139,7 +144,7 @@ def _probe(
 def update_nodes(cluster: Cluster) -> Flow[None]:
     """Measure the known nodes, and learn from the leader which others there are, and which are gone.
 
-    Only the thread that does it waits for this.
+    If another thread is already updating, return at once.
     """
     if not cluster.update.is_running:
         yield from cluster.update.run(lambda: _update_nodes(cluster))

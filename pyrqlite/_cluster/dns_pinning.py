@@ -4,6 +4,9 @@ Requests go only to *pinned* addresses, never to what the resolver has just said
 failure, the driver looks the names up again. It pins a new address once that has shown that it belongs to the same
 cluster. If the user's names lead to another one, the process *moves*: it forgets all that it knew, and the
 calls that are running send nothing more. So no call reaches two clusters.
+
+Without pinning, a change of DNS could send the reads of a transaction to one cluster and its commit to another.
+`Names.pinned` wraps a flow and fills in the addresses; `_engine/cluster_switch.py` handles a move.
 """
 
 from __future__ import annotations
@@ -88,7 +91,7 @@ class Names:
         with_lock(self, Names._in_child)
 
     def _in_child(self) -> None:
-        """Forget what other threads were doing."""
+        """Forget running lookups and checks: their threads do not exist in a forked child."""
         self._lookups.clear()
         self._check: SingleFlight[None] = SingleFlight(CHECK_SECONDS)
 

@@ -1,4 +1,16 @@
-"""Send a request to the right node, and again if that is safe."""
+"""Send a request to the right node, and again if that is safe.
+
+Without this module every election, restart or redirect would reach the program as an error. `retry_decision.py`
+says whether a failed request may be sent again; this module chooses where and when.
+
+    rule                                                   without it
+    a write is resent only if it was provably not applied  it could be applied twice
+    if the leader is lost, search for it before sending    a follower would hold the request for a minute
+    an unknown redirect target must prove its membership   behind NAT a write could reach another cluster
+    a follower forwards if the leader cannot be reached    a client that reaches only followers could not write
+    a second time-out ends the call                        a slow query would be run on every node
+    a cluster's only address gets further attempts         one bad node behind a load balancer would fail the call
+"""
 
 from __future__ import annotations
 
@@ -51,7 +63,7 @@ _SHORT = 500
 _END_OF_RESULTS = b"}]}"
 # If a leader that cannot be reached is still named after so long, it is alive: elections take 3 seconds.
 _ELECTION_SECONDS = 4.0
-# For so long a read is sent again to a load balancer that swallows it.
+# For so long a read is sent again to a load balancer at which it stalls.
 _SWALLOWED_SECONDS = 6.0
 # A watchdog needs at most so long. If it has waited longer, the request was slow before the fault.
 _NOTICE_SECONDS = 6.0
@@ -108,7 +120,7 @@ def send_request(cluster: Cluster, request: Request) -> Flow[Response]:
 def _failure_in(
     response: Response, request: Request, nodes: NodePool, is_forwarded: bool
 ) -> FailedAttempt | None:
-    """Return how a request has failed. If it has not, remember that its node is well."""
+    """Return the failure that a response reports. On success, mark its node alive and return None."""
     body = response.body
     # The error of a complete call is a short answer without results, also with the status 200.
     if response.status != 200 or (
@@ -127,7 +139,7 @@ def _failure_in(
 
 
 def _with_body(response: Response, request: Request) -> Response:
-    """Return the response; if a spool has taken its body, with the outline of that."""
+    """Return the response. If its body went to a `Spool`, put the spool's outline in its place."""
     if isinstance(request.download, Spool) and response.status == 200:
         return response._replace(body=request.download.outline())
     return response
@@ -201,7 +213,11 @@ class _Failover:
         return self._refusals == 1 and self._cluster.credentials.renew(version)
 
     def record_duration(self, sent_at: float, failed: FailedAttempt) -> None:
-        """Count the time that a failed attempt has lost, but not the time in which a node may have worked on it."""
+        """Charge a failed attempt to the time limit of the retry policy.
+
+        The time in which a node may have worked on the request is left out: else a slow statement would use up
+        the limit before the first retry.
+        """
         is_lost = isinstance(failed.origin, NodeUnresponsive) or failed.failure is Failure.NOT_SENT
         worked = time.monotonic() - sent_at - (_NOTICE_SECONDS if is_lost else 0.0)
         self._began = min(self._began, sent_at) + max(0.0, worked)
@@ -254,10 +270,11 @@ class _Failover:
         return self._another()
 
     def _has_other_nodes(self, node: Node) -> bool:
-        """Count an answer without a leader, and return whether to ask the same address again at once.
+        """Count a "leader not found", and return whether to ask the same address again at once.
 
-        If it is the only one, and the search has just found a leader there, it is a load balancer's. With round
-        robin, each new search would end just before the same node.
+        If the search has just found a leader at the only known address, that is a load balancer with other nodes
+        behind it. Searching again would not help: with round robin, the request could meet the same node each
+        time.
         """
         has_leader = self._hears_leader(node) or (self._probe and self._probe.leader) == node
         self._leaderless += 1
@@ -280,15 +297,16 @@ class _Failover:
         return node if is_old and not self._is_searching else None
 
     def _is_first_cut(self, node: Node) -> bool:
-        """Count an attempt that was ended on the way, and return whether to ask the same address again.
+        """Count a broken connection or gateway error, and return whether to ask the same address again.
 
-        If it is the only one, it may be a load balancer's, which ends the connections of a node that it removes.
+        The only known address gets one more attempt: it may be a load balancer, which ends the connections of a
+        node that it removes.
         """
         self._cuts += 1
         return self._cuts == 1 and self._nodes.known == [node]
 
     def _same_address(self, node: Node, error: NodeUnresponsive) -> Node:
-        """Return the only address for another attempt, if other nodes answer there."""
+        """Return the only known address after a stall, since it may be a load balancer. Raise if that is futile."""
         assert self.stalled_at is not None
         is_late = self._stalls > 1 and time.monotonic() - self.stalled_at > _SWALLOWED_SECONDS
         if is_late or self._nodes.has_timed_out(node):
@@ -323,7 +341,7 @@ class _Failover:
             return None
         leader = self._nodes.leader
         if leader is not None and self._kind.led and leader not in self._tried:
-            return leader  # another thread, or the watch, has found it meanwhile
+            return leader  # another thread, or a watchdog, has found it meanwhile
         return next(iter(self._nodes.others(self._tried)), None)
 
     def _has_to_search(self) -> bool:
@@ -334,7 +352,7 @@ class _Failover:
         if not self._kind.led or self._nodes.lost_at is None:
             return False
         if self._probe is not None and not self._probe.statuses:
-            return False  # the nodes do not tell their status
+            return False  # no node has reported its status
         return any(node not in self._tried for node in self._nodes.known)
 
     def next_round(self) -> Flow[Node]:
@@ -354,7 +372,7 @@ class _Failover:
             self._probe = probe = yield from find_leader(self._cluster, has_own_sockets=is_repeated)
             if probe.leader is not None:
                 if probe.leader in self._timed_out:
-                    raise self._timeout_error()  # it is well, and only this takes longer than it may
+                    raise self._timeout_error()  # the leader is well: this request is too slow
                 if self._broken.count(probe.leader) > 1 and not self._may_wait:
                     raise self._error()  # it is well, but breaks each connection with this request
                 nodes.end_proxy()
@@ -387,7 +405,7 @@ class _Failover:
         if self.proxy is not None:
             return None  # it redirects though it was not asked to
         if self._probe is not None and not self._probe.alive and self._nodes.known == [node]:
-            # At a load balancer it has met a frozen node; the next may learn more.
+            # Behind a load balancer the last search has met a frozen node. Another search may learn more.
             self._probe = None
         leader = self._redirect_target(node, response)
         if leader is None:
@@ -471,6 +489,7 @@ class _Failover:
         return self._probe is not None and node in self._probe.followers
 
     def _forward_by(self, node: Node) -> Node:
+        """Return `node`, and have the next attempts ask for forwarding to the leader in place of a redirect."""
         self.proxy = node
         return node
 

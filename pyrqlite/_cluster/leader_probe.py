@@ -73,8 +73,8 @@ class NodeStatus(NamedTuple):
 class Probe:
     """The answers of several nodes that were asked for their status.
 
-    `statuses` has those that told it, `denied` those that want a permission, `alive` all that answered; `failed`
-    says why others did not.
+    `alive` has all nodes that answered, `statuses` those that reported a status, and `denied` those that
+    answered 401 or 403. `failed` has the error of each request that failed.
     """
 
     def __init__(
@@ -89,12 +89,12 @@ class Probe:
         self.failed: dict[Node, str] = {}
 
     def is_complete(self, results: Sequence[SendResult]) -> bool:
-        """Take the last result, and return whether all nodes that are waited for have answered."""
+        """Record the newest result, and return whether all awaited nodes have answered. For `SendAll.enough`."""
         self._add(results[-1])
         return not self._missing
 
     def has_leader(self, results: Sequence[SendResult]) -> bool:
-        """Take the last result, and return whether it is known who leads, or that nobody does.
+        """Record the newest result, and return whether it is known who leads, or that nobody does.
 
         A leader counts if a majority has answered, and none of them knows a later term or is of another cluster.
         """
@@ -102,7 +102,7 @@ class Probe:
         if self.leader is not None:
             agreed = len(self._cluster) * 2 > len(self.statuses)
             return complete or (agreed and len(results) * 2 > self._asked)
-        # A leader that they have heard from is still missing.
+        # If followers have heard from a leader, its answer may still come.
         return complete and not self.followers
 
     def peers_of(self, node: Node) -> dict[Node, NodeStatus]:
@@ -126,7 +126,7 @@ class Probe:
 
     @property
     def _cluster(self) -> list[NodeStatus]:
-        """The largest group of nodes that count each other to their cluster.
+        """The largest set of nodes that list each other as members.
 
         A node that has lost its data leads itself, and an address may lead to another cluster by now.
         """

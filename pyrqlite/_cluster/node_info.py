@@ -1,4 +1,8 @@
-"""What a server says about its nodes, as Python objects."""
+"""Parse what a server reports about its nodes into `NodeInfo`; `Readiness` is the result of /readyz.
+
+Discovery and `pyrqlite.admin` share this. A response of another program raises InternalError with advice, where
+plain parsing would raise KeyError or ValueError.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""The nodes that are known, and which of them to ask."""
+"""Remember the nodes of a cluster, their health and the leader, and choose which node to ask first.
+
+Without this memory each request would pay for a redirect, or wait for a dead node again. The *seeds* are the
+nodes that the user has named; the *members* come from the leader's list. A node that fails is asked last for a
+time that doubles (exponential backoff). This module sends nothing: others report to it what they have seen.
+"""
 
 from __future__ import annotations
 
@@ -74,7 +79,7 @@ class NodePool:
         self._removed: Collection[Node] = ()
         self._backoffs: dict[Node, Backoff] = {}
         self._latency: dict[Node, float] = {}
-        # It counts what was learnt. As part of the key, it also drops candidates that a thread is still finding.
+        # Part of the cache key of `_candidates`: raising it invalidates entries, even one being computed.
         self._revision = 0
         self._candidates = lru_cache(4)(lambda kind, revision: self._find_candidates(kind))
         with_lock(self)

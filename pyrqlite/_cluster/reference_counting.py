@@ -1,4 +1,9 @@
-"""Objects that several connections share, and that may be kept for the next one."""
+"""Share objects between connections by key, and close them or keep them when the last user leaves.
+
+The state of a database and the transports of an event loop are shared this way. Without it, a program that opens
+a connection for each web request would reconnect and load the schema each time. A forked child forgets all
+objects without closing them, since they are the parent's.
+"""
 
 from __future__ import annotations
 

@@ -1,15 +1,20 @@
-"""The table of retries: what the driver does after each kind of failure.
+"""The table of retries: classify each failure of a request, and say what the driver does after it.
 
-Clusters of three nodes were killed, stopped, cut off and restarted, and the writes that failed in each way were
-counted: how many of them had been applied? The rules of the table:
+A write that is resent after it was applied is applied twice. A write that is reported as failed although it was
+applied misleads the program. So each `Failure` has one row in `_ACTIONS`, and `failover.py` carries that out.
+The rows come from measurements: clusters of three nodes were killed, stopped, cut off and restarted, and the
+failed writes that had been applied were counted.
 
-1. A write carries `redirect`, so no node forwards it, and an error is that of the node itself. If the leader cannot
-be reached from here, another node forwards the write. Then an error does not prove that nothing was applied, except
-TRANSFER, since the node may have forwarded it more than once. 2. Error texts are compared completely. If a text is
-neither SQLite's nor a known refusal, the outcome of a write is unknown. 3. The `retry` policy decides how long to
-wait. No request asks the server to repeat it. 4. A write with an idempotency key is sent again unchanged, by
-`_database/delivery/exactly_once.py`. Before the driver reports a failure, it makes the key invalid. 5. A repeatable request
-goes to another node at once.
+    rule                                                    without it
+    a write asks for a redirect, not for forwarding         an error would not prove that nothing was applied
+    if it has to be forwarded (the leader is unreachable),  the node may have forwarded it more than once,
+      of rqlite's errors in a 200 only TRANSFER is trusted    and reports only the last attempt
+    a refusal is recognized only by its complete text       a similar text could pass for "not applied"
+    an unknown error leaves a write's outcome unknown       a new error of rqlite could double a write
+
+A repeatable request, such as a read, goes to another node at once. `retry_policies.py` decides how long to wait
+for a leader. After `Action.UNKNOWN`, `_database/delivery/exactly_once.py` resends a write that has an
+idempotency key.
 """
 
 from __future__ import annotations
@@ -46,7 +51,7 @@ class Failure(enum.Enum):
 
 
 class Action(enum.Enum):
-    """What the driver does."""
+    """What the driver does after a failure. Each value completes the sentence "The driver ..."."""
 
     FOLLOW = "asks the leader that is named"
     WAIT = "asks another node; when none is left, waits for a leader and asks again"

@@ -1,6 +1,12 @@
-"""How often to try again, with which pauses, and when to stop: tenacity's policies, and the deadline of a call.
+"""How often to try again, with which pauses, and when to stop: the default policies, and the deadline of a call.
 
-Most programs never need a policy, so tenacity is imported with the first.
+    policy              retries                        by default         the user replaces it with
+    leader_retry        a request without a leader     up to 10 seconds   the option `retry`
+    exactly_once_retry  a write with a lost response   for 10 seconds     the option `exactly_once_retry`
+    conflict_retry      a transaction with a conflict  20 attempts        the argument `retry`
+
+The policies are tenacity's. Its own loop sleeps, which would block an event loop, so `Retries` turns the pauses
+into steps of a flow. Most programs never retry, so tenacity is imported only when a policy is needed.
 """
 
 from __future__ import annotations
@@ -112,10 +118,10 @@ class Retries:
 def with_deadline(
     flow: Flow[T], seconds: float, clock: Callable[[], float] = time.monotonic
 ) -> Flow[T]:
-    """Run `flow` for at most so many seconds.
+    """Run `flow` for at most so many seconds, by shortening the time-out of each step.
 
-    After that, each request has DeadlineExceeded thrown into the flow, which raises the error of its last attempt.
-    A pause gets OperationalError, which a program may see as it is.
+    Once the time is over, a `Send` has DeadlineExceeded thrown into the flow, and a `SendAll` gets no results. A
+    `Sleep` that would last until the deadline has OperationalError thrown in, which may reach the program.
     """
     end = clock() + seconds
     try:

@@ -43,7 +43,9 @@ class SingleFlight(Generic[T]):
         return began is not None and time.monotonic() - began <= self._longest
 
     def run(self, make: Callable[[], Flow[T]]) -> Flow[T | None]:
-        """Return the result of `make()`, or of the flow that runs already; None if the call has no time to wait."""
+        """Return the result of `make()`, or of the flow that is already running; None if the deadline ends the
+        wait.
+        """
         finished, now = self._finished, time.monotonic()
         if self._kept and now < self._kept_until:
             return self._result

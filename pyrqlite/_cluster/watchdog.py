@@ -7,6 +7,9 @@ whatever it is doing and whatever the user may do. `/status` would not serve: it
     none answered  the node is frozen, or cut off from here          after 4 s, or when another node leads
     some answered  a load balancer has a node that swallows requests at once; a write when it is 2 s old
     all answered   the node is well, but may wait for an old leader  if the leader that served it is gone
+
+Without a watchdog, a request to a frozen node would wait for its whole `timeout`, or for ever. A short time-out is
+no substitute: it would also end slow statements on a healthy node.
 """
 
 from __future__ import annotations
@@ -133,11 +136,13 @@ class Watchdog:
         return self.health.lossy_at > self.sent_at - GRACE_SECONDS
 
     def _may_give_up(self, grace: float = GRACE_SECONDS) -> bool:
-        """Return whether a suspicion is enough. A read is only sent again; a write's outcome is lost."""
+        """Return whether a suspicion is enough to give up. A write gets `grace` seconds, as its outcome is then
+        lost.
+        """
         return self._kind.repeatable or time.monotonic() - self.sent_at >= grace
 
     def _is_replaced(self, others: Sequence[Node], beats: Heartbeats) -> Flow[bool]:
-        """Return whether the other nodes go on without this one."""
+        """Return whether to give up because another node has taken over, as the leader if the request needs one."""
         cluster = self._cluster
         if beats.is_alive and (not self._kind.led or (yield from self._still_leads())):
             return False
@@ -162,7 +167,7 @@ class Watchdog:
     def _is_leader_gone(self) -> Flow[bool]:
         """Return whether the request may be with a leader that is gone, behind an address that answers."""
         health, began = self.health, time.monotonic()
-        # A slow read begins again once for a lost leader, and is then left alone.
+        # A retry counts only leaders seen since it was sent, so one lost leader restarts a slow read only once.
         since = self.sent_at if self._is_retry else self._served_at - _BALANCER_SECONDS
         if not (yield from health.leader_check.run(lambda: self._check_leader(2, _FAN_OUT))):
             return False

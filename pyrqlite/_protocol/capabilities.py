@@ -1,4 +1,9 @@
-"""What the servers of a cluster can do, by their versions."""
+"""Track what the servers of a cluster can do, by their versions of rqlite and SQLite.
+
+Old servers do not refuse what they lack: they store blobs as texts, round REALs in JSON, or run a linearizable
+read at the level weak. So the driver has to know the versions, to choose a form that works or to raise an error.
+Every node applies each write and any may become the leader, so the oldest node counts.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +21,7 @@ Version = tuple[int, ...]
 
 # The SQLite of the oldest server that is supported. A program may rely on its features with every server.
 OLDEST_SQLITE = (3, 46, 1)
-# It needs no request of its own: it travels with the schema, or with a read that comes before that.
+# This query needs no request of its own: it is added to the one that loads the schema, or to an earlier read.
 # A function that an extension has replaced is listed twice. Only its effect shows a replaced collation.
 CAPABILITIES_QUERY = (
     "SELECT sqlite_version(), encoding, (SELECT group_concat(name, ' ') FROM ("
@@ -33,10 +38,10 @@ _LISTING_SECONDS, _UPGRADE_SECONDS = 60.0, 5.0
 
 @dataclass(eq=False)
 class Capabilities:
-    """What the answers so far have told. A version is None until one has told it.
+    """What the responses so far have revealed about the servers. A version is None until one has reported it.
 
-    During an upgrade the nodes differ, so the versions are the oldest. An answer can only lower them. A list of
-    all nodes can also raise them.
+    During an upgrade the nodes differ, so the versions are the oldest. A single response can only lower them. A
+    list of all nodes can also raise them.
     """
 
     # Such as (10, 2, 7). A proxy may hide it, and a build from the source may not know it.
@@ -49,7 +54,7 @@ class Capabilities:
     overridden: frozenset[str] = frozenset()
     # The values of the header X-Rqlite-Version that were noted.
     headers: set[str] = field(default_factory=set)
-    # The leaders that have told their SQLite through a node that forwards, by the header X-Rqlite-Served-By.
+    # The leaders whose SQLite version came through a forwarding node, by the header X-Rqlite-Served-By.
     leaders: set[str] = field(default_factory=set)
     # The ids of the nodes that were down at each listing. They may be old.
     unknown_nodes: frozenset[str] = frozenset()

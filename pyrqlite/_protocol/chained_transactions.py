@@ -1,11 +1,12 @@
 """Chains: transactions in a request without `?transaction`, each of which is applied completely or not at all.
 
-rqlite's own transaction is the whole request, and ends at the first error. That serves neither a group of writes,
-whose members must not fail each other, nor a write with foreign keys off or with recursive triggers, after which
+rqlite's own transaction is the whole request, and ends at the first error. That serves neither a group commit,
+whose writes must not fail each other, nor a write with foreign keys off or with recursive triggers, after which
 that setting has to be undone.
 
-The server tries every item of a chain. But an item may have several statements, and ends at the first that fails.
-So each item first takes a mark away, which the one before has set as its last step:
+Without `?transaction` the server tries every item (element of the request's list), even after an error, and would
+commit half a transaction. But an item may have several statements, and ends at the first that fails. So each item
+first removes a mark, here a savepoint, which the one before has set as its last step:
 
     BEGIN IMMEDIATE; INSERT ...; SAVEPOINT s
     RELEASE s; UPDATE ...; SAVEPOINT s
@@ -30,7 +31,11 @@ from pyrqlite._protocol.messages import Item, Result
 
 
 class Chain(NamedTuple):
-    """A form of chains: the statements that set and take the mark, and the items around all transactions."""
+    """One form of chained transactions.
+
+    `begin` starts a transaction. `set_mark` ends each item, and `take_mark` begins the next and fails if the
+    mark is missing. `before` and `after` are items around all transactions.
+    """
 
     begin: str
     set_mark: str
@@ -63,7 +68,7 @@ class Chain(NamedTuple):
         return parts if start + len(self.after) == len(results) else None
 
     def around(self, results: list[Any]) -> list[Any]:
-        """Return the results, as JSON has them, of a chain whose one transaction has these."""
+        """Pad the JSON results of one transaction with empty ones for the chain's own items."""
         return [*[{}] * len(self.before), *results, *[{}] * (1 + len(self.after))]
 
     def results(self, results: list[Result]) -> list[Result]:

@@ -1,4 +1,9 @@
-"""The endpoints of rqlite that take SQL, with their parameters."""
+"""The endpoints of rqlite that take SQL, with their URL parameters.
+
+An `Endpoint` is a hashable description of how the server has to run statements. Its defaults differ from
+rqlite's on purpose: otherwise the server would parse and rewrite each statement, which damages some, and would
+return blobs as base64, which looks like text.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +33,7 @@ class Endpoint(NamedTuple):
     is_strict: bool = False
     # The server answers at once, without results, and applies the statements later.
     is_queued: bool = False
-    # It answers a queued write only when that is applied.
+    # The server answers a queued write only when that is applied.
     waits: bool = False
     # These are no parameters of the URL: see `chained_transactions.py`.
     pragmas: Pragmas = NO_PRAGMAS

@@ -1,4 +1,9 @@
-"""Errors: which of PEP 249's classes fits a text. The server sends SQLite's messages without their codes."""
+"""Map the server's error texts and HTTP statuses to PEP 249's exceptions.
+
+rqlite sends SQLite's messages without their result codes. Without these patterns, a program could not catch a
+violated constraint as IntegrityError, or read `sqlite_errorcode`. To classify another message, add to `_RULES`.
+That also affects retries: `is_sqlite_error` tells `_cluster/retry_decision.py` that nothing was applied.
+"""
 
 from __future__ import annotations
 

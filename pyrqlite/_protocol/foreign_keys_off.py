@@ -1,8 +1,11 @@
-"""How foreign keys are turned off for a transaction, on a server that enforces them.
+"""The SQL that turns foreign keys off for one transaction, on a server that enforces them.
 
-SQLite changes that setting only between transactions, and all clients write through one connection of each node. So
-the same entry of the Raft log has to turn it on again, also after an error. rqlite's own transactions end at an
-error. These requests have their own BEGIN instead (`_protocol/chained_transactions.py`), and the server tries every item of them.
+Migrations need this: with foreign keys on, dropping a table to rebuild it would cascade to its children.
+
+SQLite changes the setting only between transactions, and all clients write through one connection of each node.
+So the same entry of the Raft log has to turn it on again, also after an error: else it would stay off for
+everyone. rqlite's own transactions end at an error. These requests have their own BEGIN instead
+(`chained_transactions.py`), and the server tries every item of them.
 """
 
 from __future__ import annotations
@@ -18,8 +21,9 @@ from pyrqlite.errors import InternalError
 _FAILURE = "PRAGMA foreign_keys has failed"
 FAIL = f"SELECT json_extract('{{}}', '{_FAILURE}')"
 ASSERT_OFF = f"{FAIL} FROM pragma_foreign_keys WHERE foreign_keys"
-# It does nothing. rqlite runs all statements of an item only if the first is a write; and it compiles the first on
-# a connection for reads, where a PRAGMA would take effect. Its rewriter gives up at the empty statement.
+# A write without effect, to begin an item with. rqlite runs all statements of an item only if the first is a
+# write; and it compiles the first on a connection for reads, where a PRAGMA would take effect. Its rewriter gives
+# up at the empty statement.
 AS_WRITE = ";DROP VIEW IF EXISTS _pyrqlite_nothing"
 # A node may replay the entry after a start without -fk. There this view notes that they have to stay off.
 _WERE_OFF = "_pyrqlite_keys_were_off"

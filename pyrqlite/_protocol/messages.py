@@ -2,6 +2,10 @@
 
 JSON is written and read by orjson if it is installed, otherwise by the standard library. Both give the same values.
 `dumps` raises UnicodeEncodeError for texts with lone surrogates.
+
+JSON has no blobs, and the server writes a REAL without a fraction like an integer. Without `item` and
+`decode_rows`, such values could not be sent, or would come back with the wrong type. An *item* is one element of a
+request's list: an SQL text, or a list of the text and its values.
 """
 
 from __future__ import annotations
@@ -76,7 +80,7 @@ class Result:
     without one the server guesses from the first row, or leaves them empty.
     """
 
-    # They have the server's names, which leaves out what is empty.
+    # The fields are named as in the server's JSON. It omits empty ones, so each needs a default.
     columns: list[str] | None = None
     types: list[str] = cast("Any", _NewList())
     values: list[list[Any]] = cast("Any", _NewList())

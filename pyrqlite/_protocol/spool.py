@@ -1,6 +1,8 @@
-"""Answers that are too large for memory: their long texts go to a temporary file while they arrive.
+"""Keep the long texts of a large response in a temporary file while it arrives.
 
-A packed read has one text for each column. Streaming JSON parsers keep each text in memory, so they do not help.
+Without this, a large result would have to fit into memory, as bytes and again as parsed JSON. A packed query
+(`_plan/packing/packed_query.py`) returns each column as one text. Streaming JSON parsers keep each text in
+memory, so they do not help. `Spool` leaves an *outline*: the same JSON, with a file position for each long text.
 """
 
 from __future__ import annotations

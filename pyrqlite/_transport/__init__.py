@@ -1,4 +1,20 @@
-"""One HTTP request to one node: what all transports share."""
+"""Send one HTTP request to one node. Choosing nodes and retrying is the job of `_cluster`.
+
+A transport reports a failure as NotSent only if the complete request provably never left, and otherwise as
+AnswerLost. Retries rely on that: a wrong NotSent would apply a write twice.
+
+    sans_io           requests, responses, errors, and the steps that flows yield
+    blocking          the default transport, for threads
+    event_loop        the transport for asyncio
+    embedded          the transport to the embedded server
+    requests_session  the transport through a `requests.Session`
+    file_transfer     streams backups and loads
+    http1             parses responses
+    sockets           opens blocking sockets, and waits on them
+    dns               looks up host names without blocking the caller
+
+This file has what they share: the `Transport` protocol, TLS and header options, keepalive, and error texts.
+"""
 
 from __future__ import annotations
 
@@ -76,7 +92,7 @@ class TransportOptions:
     def message(self, request: Request, host: str) -> bytes:
         """Return the bytes of a request to the node of this `host_line`.
 
-        They have the credentials. Reports of errors show variables, so keep them only as a memoryview.
+        They contain the credentials. Error reporters print local variables, so store them only as a memoryview.
         """
         body = request.body or b""
         head = f"{request.method} {request.target}{host}{len(body)}"
@@ -179,7 +195,7 @@ def keep_alive(sock: socket.socket) -> None:
 
 
 def is_timeout(error: BaseException) -> bool:
-    """Return whether the driver's own time is over. If the kernel gives up a connection, the error has a number."""
+    """Return whether this is a time-out of Python's, not of the kernel's (which has an errno)."""
     return isinstance(error, TimeoutError) and error.errno is None
 
 

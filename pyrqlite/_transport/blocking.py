@@ -3,6 +3,9 @@
 urllib3 makes the sockets and checks TLS. Its pool and response objects are not used: on one machine they take more
 time than all the rest of a request, and the driver does not need what they add. The head and the body of a request
 are sent in one piece: http.client sends two, which costs a system call on either side.
+
+An idle connection is checked before it is reused: a write sent on one that the node has closed would have an
+unknown outcome. A connection whose request fails is reset, so that the kernel does not deliver the request later.
 """
 
 from __future__ import annotations
@@ -61,7 +64,7 @@ class _Connection:
         keep_alive(self.sock)
         self.idle_since = 0.0
         self._identity = identity_of(self.sock)
-        # The finalizer keeps the socket, which would close its descriptor without a look.
+        # The finalizer keeps the socket, which would close its descriptor without checking its identity.
         self._finalizer = weakref.finalize(self, close_if_own, self.sock, self._identity)
         self._finalizer.atexit = False  # other threads, and functions of `atexit`, may still use it
         self._peer: tuple[object, ...] = ()
@@ -161,7 +164,9 @@ class _Connection:
         self._began, self._expected = time.perf_counter(), seconds
 
     def is_foreign(self, error: BaseException) -> bool:
-        """Return whether a TimeoutError has come too early to be the driver's. A signal handler has raised it."""
+        """Return whether a TimeoutError came too early to be the socket's, so that a signal handler must have
+        raised it.
+        """
         # Coarse timers may end a wait a little early.
         due = math.inf if self._expected is None else self._began + self._expected * 0.9 - 0.02
         # If the tests of a program have frozen the clock, it tells nothing.

@@ -1,4 +1,8 @@
-"""Look up the addresses of a host. The system's resolver has no time-out, so a thread asks it."""
+"""Look up the addresses of a host in a background thread.
+
+`socket.getaddrinfo` has no time-out. Called directly, a slow resolver would hold a request beyond its deadline,
+or block an event loop. Callers wait for `Lookup.done` only as long as they can afford.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""The transport to the embedded server, which runs in this process, or in another one that has the file open."""
+"""The transport to the embedded server (`rqlite_embedded`), which answers rqlite's API from an SQLite database.
+
+With it the rest of the driver runs unchanged without rqlited. Only one process can have the file open: it calls
+the server directly, and other processes send it HTTP requests on a local socket. When it ends, one of them takes
+over. Without that, the workers of a web server could not share a file.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +28,7 @@ from pyrqlite._transport.sans_io import (
 from pyrqlite.errors import InterfaceError, NotSupportedError, OperationalError
 from pyrqlite.node import Node, node_from_url
 
-# Seconds for another process to open the file, and between two looks.
+# Seconds for another process to open the file, and between two attempts.
 _PATIENCE, _PAUSE = 30.0, 0.002
 
 

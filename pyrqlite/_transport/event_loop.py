@@ -3,6 +3,10 @@
 On one machine an HTTP client library takes more time than all the rest of a request, and the driver does not need
 what it adds (redirects, cookies, decoding). If a body comes from a file or goes to one, requests
 streams it in a thread.
+
+The blocking transport would stop the loop while it waits. Here a task can also be cancelled at any `await`: if
+nothing was sent yet, the CancelledError is raised from a NotSent. Without that mark, every cancelled write would
+have an unknown outcome.
 """
 
 from __future__ import annotations
@@ -237,7 +241,7 @@ class AsyncioTransport:
             await connection.gone
 
     def begin_closing(self) -> None:
-        """Do the same without waiting: the loop closes the sockets in its next round."""
+        """Start to close all sockets and interrupt transfers, without waiting. The loop finishes that later."""
         self._closed = True
         self._idle.clear()
         for transport in self._transfers:

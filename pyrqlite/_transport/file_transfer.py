@@ -1,7 +1,8 @@
-"""Backups and loads: requests streams their bodies. It is slow to import, so this module is imported late.
+"""Stream the bodies of backups and loads, which may not fit into memory, with the library `requests`.
 
-The driver opens the connection and hands it to requests. So TLS is the same as for all other requests, and the
-driver can end a transfer if the task is cancelled or the node is gone.
+The driver opens the connection and hands it to `requests`. So TLS is the same as for all other requests, and the
+driver can end a transfer if the task is cancelled or the node is gone. `requests` is slow to import, so this
+module is imported with the first transfer.
 """
 
 from __future__ import annotations

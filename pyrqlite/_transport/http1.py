@@ -1,4 +1,9 @@
-"""HTTP/1 responses from the bytes of a connection. httptools parses them; this module collects the parts."""
+"""Turn the bytes of a connection into HTTP/1 responses, for the blocking and the asyncio transport.
+
+httptools parses; this module collects the parts, and decides whether the connection can be reused. Without its
+checks, a truncated body could pass for a result, or surplus bytes for the response to the next request. A
+response that arrives in one piece with a head that was seen before skips the parser, for speed.
+"""
 
 from __future__ import annotations
 
@@ -41,7 +46,8 @@ class ResponseParser:
         self.download: Download | None = None
         self._overhead = 0
         self._is_between_responses = True
-        # The last head of a success, up to the length at its end, and its headers. For a second, a node repeats it.
+        # The head of the last 200 up to its final Content-Length value, and its parsed headers. A node sends
+        # the same head until its Date header changes.
         self._start = b"HTTP/1.1 200 OK\r\nContent-Length: "
         self._last_headers: Headers = {}
         self._reset()

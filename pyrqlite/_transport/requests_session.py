@@ -1,4 +1,9 @@
-"""Requests by a `requests.Session`: the user's own, with its adapters and proxies, or that of a transfer."""
+"""The transport through a `requests.Session`: the user's own (the option `session`), or that of a file transfer.
+
+The other transports open their sockets themselves, so this is the only way to use a session's proxies and
+adapters. An error of `requests` does not say whether the request was sent. So an error becomes NotSent only if it
+proves that the node cannot have the complete request: otherwise a write could be applied twice.
+"""
 
 from __future__ import annotations
 

@@ -1,7 +1,11 @@
-"""The steps that flows yield, and what the runners send back.
+"""The vocabulary of I/O: requests, responses, transport errors, and the steps that flows yield.
 
-A flow is a generator that decides what to do, and never waits itself. A runner does each step that the flow yields,
-and sends or throws the outcome into the flow, as the step's class says.
+A *flow* is a generator that decides what to do, and never waits itself. It yields steps: `Send`, `SendAll` or
+`Sleep`. A *runner* (`_runner.py`, `aio/_runner.py`) performs each step, and sends or throws the outcome into the
+flow, as the step's class says.
+
+Without this separation ("sans I/O") the driver's logic would exist twice, blocking and for asyncio, and could
+not be tested without sockets and clocks.
 """
 
 from __future__ import annotations
@@ -75,7 +79,7 @@ class Download(Protocol):
 
 
 class Part(Protocol):
-    """What a request adds to a group (`_database/group_commit.py`). Only parts of one `kind` are merged.
+    """A request's share of a merged request (`_database/group_commit.py`). Only parts of one `kind` are merged.
 
     The kind has to tell clusters and users apart. The node and the target of the requests are compared anyway.
     """
@@ -88,7 +92,7 @@ class Part(Protocol):
 
 # Returns the response that each part would have got alone; None for one that was not run, and has to go alone.
 Split = Callable[["Response"], Sequence["Response | None"]]
-# Those of a URL. True is a flag without a value; False and None are left out.
+# The query parameters of a URL. True is a flag without a value; False and None are left out.
 Parameters = Mapping[str, str | bool | None]
 # Where a socket connects to, as `socket.getaddrinfo` gives it.
 Address = tuple[Any, ...]
@@ -96,7 +100,7 @@ Watch = Callable[[], Any]  # returns a bool, or an awaitable of one
 
 
 class _Record:
-    """The base of what each request makes. A named tuple takes twice as long to make and to read."""
+    """Gives `_replace` to slotted dataclasses. Named tuples would take twice as long to make and to read."""
 
     __slots__ = ()
     __match_args__: ClassVar[tuple[str, ...]]
@@ -129,9 +133,9 @@ class Request(_Record):
     wants_redirect: bool = False
     # The path and the query, for the first line of the request. It follows from the fields above.
     target: str = ""
-    # It replaces `body`.
+    # A streamed body, sent in place of `body`.
     upload: Upload | None = None
-    # It takes the body of the response.
+    # Receives the body of a response with status 200 while it arrives.
     download: Download | None = None
     # The deadline of the call, by time.monotonic().
     until: float | None = None
@@ -143,7 +147,7 @@ class Request(_Record):
     is_cancelled: Callable[[], bool] | None = None
     # It goes to one of these addresses of the node. If this is None, the transport looks the host up.
     addresses: tuple[Address, ...] | None = None
-    # It may share a request with others.
+    # Set if the request may be merged with concurrent ones.
     part: Part | None = None
     # Runners set it. While the node does not answer, a transport calls it from time to time (event loops await it),
     # and raises NodeUnresponsive if it returns False.

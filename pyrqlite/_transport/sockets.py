@@ -1,4 +1,11 @@
-"""Blocking sockets: how one is opened, and how a thread waits for a response on it."""
+"""Open blocking sockets, wait for a response on them, and close them safely.
+
+rule                                               without it
+connect to the request's addresses, if it has any  a new DNS answer could lead to another cluster
+call the request's watchdog while waiting          a frozen node would hold the thread until the time-out
+close a descriptor only if it is still our socket  after a program has closed all descriptors, as daemons
+                                                   do, we could close a file that has reused the number
+"""
 
 from __future__ import annotations
 
