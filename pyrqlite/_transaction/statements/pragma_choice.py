@@ -8,7 +8,7 @@ A request with them off is larger. So if a connection has them off, only the wri
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Sequence, Set
 
 from pyrqlite._database.schema_loader import current_schema
 from pyrqlite._database.state.session import Session
@@ -74,24 +74,41 @@ def needs_keys_off(
         wanted is None and session.mode.rules.assumes_keys_off
     )
     dropped = {*map(dropped_table, statements)} - {None} if keeps_children else set()
-    is_off = wanted is None and bool(filled_before_parents(statements))
-    if not (is_off or dropped):
+    is_dump = wanted is None and bool(filled_before_parents(statements))
+    if not (is_dump or dropped):
         return False
+    return (yield from _would_meet_keys(session, transaction, statements, dropped, is_dump=is_dump))
+
+
+def _would_meet_keys(
+    session: Session,
+    transaction: Transaction | None,
+    statements: Sequence[Statement],
+    dropped: Set[str | None],
+    *,
+    is_dump: bool,
+) -> Flow[bool]:
+    """Return whether the server enforces foreign keys on a dump, or on the children of a dropped table."""
     if dropped and transaction is None:
         session.database.expire_schema()  # another client may have added a table
     schema = yield from current_schema(session)
     if schema is None:
         return True  # without -fk it changes nothing
-    if is_off or not schema.enforces_foreign_keys:
+    if is_dump or not schema.enforces_foreign_keys:
         return schema.enforces_foreign_keys
     if transaction is not None and transaction.log.changes_schema:
         schema = yield from transaction.own_schema()
+    return not dropped.isdisjoint(_parent_tables(schema, statements))
+
+
+def _parent_tables(schema: Schema, statements: Sequence[Statement]) -> set[str]:
+    """Return the tables that a foreign key may refer to, before or after these statements."""
     parents = {key.parent for table in schema.tables.values() for key in table.foreign_keys}
     for node in (each.tree for each in statements):
         parents.update(key.parent.folded for key in node.walk(tree.ForeignKey))
         if isinstance(node, tree.AlterTable) and isinstance(node.new, tree.Name):
             parents.add(node.new.folded)  # references follow a table that is renamed
-    return not dropped.isdisjoint(parents)
+    return parents
 
 
 def _may_change_rows(statement: Statement) -> bool:

@@ -43,6 +43,9 @@ _BYTES_OF_REQUEST, _BYTES_OF_TEXT = 2 << 20, 500
 # The answer for a predicate is not spooled, and to parse it takes many times its size.
 _WEIGHT_OF_PREDICATE = 4
 
+# The steps of a request, each with the place of its results.
+_Places = Sequence[tuple[Step | SavepointStep, slice]]
+
 
 def too_busy() -> SerializationError:
     """Return the error for a transaction that never finds a moment at which all its results hold."""
@@ -81,27 +84,52 @@ def validate(
     for number in range(_MOST_ROUNDS):
         log.schema.check()
         if number >= _ROUND_OF_ALL:
-            everything = read_set.steps(Reliance.WATCHED if predicates else reliance)
-            due += (step for step in everything if step.is_repeatable)
+            due += _repeatable(log, Reliance.WATCHED if predicates else reliance)
         elif replays:
-            due += (s for s in read_set.steps(reliance) if s.is_repeatable and not s.is_local)
+            due += (step for step in _repeatable(log, reliance) if not step.is_local)
         # The sandbox must not run on rows of different times, even if no result has shown them yet.
         if workspace is not None and any(step.is_local for step in due):
             predicates = workspace.predicates
         due += predicates.doubted() if predicates else ()
-        *parts, last = [due] if number else _parts(due, replays)
-        for part in parts:
-            yield from _run_again(session, log, workspace, dict.fromkeys(part), False)
-        time = yield from _run_again(session, log, workspace, dict.fromkeys(last), replays)
-        yield from follow_schema(session, log)
-        log.schema.check()
-        due = [*read_set.doubted(reliance), *(predicates.doubted() if predicates else ())]
-        if not due and workspace is not None:
-            yield from workspace.compare()  # it may fetch, and so find more doubts
-            due = read_set.doubted(reliance)
+        time = yield from _run_round(session, log, workspace, due, replays, may_divide=not number)
+        due = yield from _remaining_doubts(log, workspace, predicates, reliance)
         if not due and read_set.has_one_time:
             return time
     raise too_busy()
+
+
+def _repeatable(log: Log, reliance: Reliance) -> list[Step]:
+    return [step for step in log.read_set.steps(reliance) if step.is_repeatable]
+
+
+def _run_round(
+    session: Session,
+    log: Log,
+    workspace: Workspace | None,
+    due: list[Step],
+    replays: bool,
+    *,
+    may_divide: bool,
+) -> Flow[int]:
+    """Run steps again, check the schema, and return the time of the last request."""
+    *parts, last = _parts(due, replays) if may_divide else [due]
+    for part in parts:
+        yield from _run_again(session, log, workspace, dict.fromkeys(part), False)
+    time = yield from _run_again(session, log, workspace, dict.fromkeys(last), replays)
+    yield from follow_schema(session, log)
+    log.schema.check()
+    return time
+
+
+def _remaining_doubts(
+    log: Log, workspace: Workspace | None, predicates: FetchedPredicates | None, reliance: Reliance
+) -> Flow[list[Step]]:
+    """Return the steps in doubt after a round. If there are none, let the sandbox compare its results first."""
+    due = [*log.read_set.doubted(reliance), *(predicates.doubted() if predicates else ())]
+    if due or workspace is None:
+        return due
+    yield from workspace.compare()  # it may fetch, and so find more doubts
+    return log.read_set.doubted(reliance)
 
 
 def _parts(steps: Iterable[Step], replays: bool) -> Iterator[list[Step]]:
@@ -129,8 +157,7 @@ def _run_again(
             "other clients have changed tables that this transaction has read, and it has read too much to "
             "compare: run the transaction again"
         )
-    predicates = [step for step in due if type(step) is PredicateStep and not step.is_void]
-    asked = {step: None for step in due if not (step.is_local or step.is_void)}
+    predicates, asked = _fetches_and_statements(due)
     before, ordered = _arrange(log, asked, replays)
     request, probe = SqlRequest(), log.read_set.probe()
     probed = request.add(probe.item)
@@ -142,10 +169,7 @@ def _run_again(
     if ordered:
         has_errors = any(step.is_error for step in asked)
         clock, results = yield from dry_run(
-            session,
-            request.items,
-            pragmas=log.pragmas,
-            ends_at_error=not has_errors,
+            session, request.items, pragmas=log.pragmas, ends_at_error=not has_errors
         )
     else:
         # A new leader may not have applied its log. If it only said that nothing is newer, no error would tell.
@@ -153,13 +177,7 @@ def _run_again(
         clock, *results = (
             yield from send_query(session, [version_table.CLOCK, *request.items], level)
         ).results
-    for step, place in places:
-        if isinstance(step, Write):
-            step.check(results[place], is_doubted=step in asked)
-        elif isinstance(step, Step):
-            step.compare(results[place])
-        else:
-            results[place][0].check()
+    _compare(places, results, asked)
     changes = (
         (yield from workspace.predicates.find_changes(predicates, batches, results[fetched]))
         if workspace
@@ -169,10 +187,32 @@ def _run_again(
     if workspace is not None:
         workspace.replace_rows(changes, time)
     log.read_set.settle(due, time)
+    _add_met_keys(log, places, results)
+    return time
+
+
+def _fetches_and_statements(due: Collection[Step]) -> tuple[list[PredicateStep], dict[Step, None]]:
+    """Return the predicates to fetch again, and the steps that the server has to run again."""
+    predicates = [step for step in due if type(step) is PredicateStep and not step.is_void]
+    return predicates, {step: None for step in due if not (step.is_local or step.is_void)}
+
+
+def _compare(places: _Places, results: Sequence[Result], asked: Collection[Step]) -> None:
+    """Raise an error if a step has failed, or its result differs from the observed one."""
+    for step, place in places:
+        if isinstance(step, Write):
+            step.check(results[place], is_doubted=step in asked)
+        elif isinstance(step, Step):
+            step.compare(results[place])
+        else:
+            results[place][0].check()
+
+
+def _add_met_keys(log: Log, places: _Places, results: Sequence[Result]) -> None:
+    """Add the keys that queries meet now to the read set: the same result may come from other rows."""
     for step, place in places:
         if isinstance(step, Step) and step.rw_sets.keys is not None and not isinstance(step, Write):
             log.add_keys(step, results[place][0].check().values)
-    return time
 
 
 def _arrange(
