@@ -1,4 +1,9 @@
-"""What the dry runs of a transaction have cost. Each repeats all earlier writes, so many take quadratic time."""
+"""Estimate what the dry runs of a transaction have cost.
+
+In a dry run the server repeats all earlier writes and rolls them back, so many dry runs take quadratic time. As the
+cost grows, the workspace may fetch more rows instead. If that does not help, the program gets a warning that names
+the cause; otherwise it would only see its transaction slow down.
+"""
 
 from __future__ import annotations
 

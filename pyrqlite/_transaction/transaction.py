@@ -1,10 +1,29 @@
-"""A transaction from its beginning to its end. The server knows nothing of it before the commit.
+"""A transaction from its beginning to its end. Its writes are applied only at the commit.
 
     IDLE -> ACTIVE -> COMMITTING -> ENDED
               |           |
               +-> FAILED <+-> REFUSED
 
-A rollback leads from any status to ENDED.
+A rollback leads from any status to ENDED. A transaction is *explicit* if the program has asked for it, as with
+BEGIN; an *implicit* one is begun by the driver for a statement.
+
+The `Transaction` owns the status, the log, the workspace and the lock. The code in `statements/` and `validation/`
+uses those, but assigns none of its fields.
+
+rule                                                      without it
+
+After a failed commit, a second commit fails too.         It would succeed and store nothing.
+
+A conflict or an interrupted write fails the whole        The program could commit the remaining part.
+transaction.
+
+`rollback` sends nothing.                                 A cancelled task could not end its transaction.
+
+A forked process cannot commit the writes that it has     Parent and child would both apply them.
+inherited.
+
+A conflict is remembered in the session: the next         A retry could meet the same conflict for ever.
+transaction reads at the leader, and may lock first.
 """
 
 from __future__ import annotations
@@ -60,7 +79,7 @@ _OF_STATEMENT = "_pyrqlite_statement"
 class Status(enum.Enum):
     """Where a transaction is in its life."""
 
-    IDLE = enum.auto()  # it began by itself, and has nothing to apply or to validate
+    IDLE = enum.auto()  # it is implicit, and has nothing to apply or to validate
     ACTIVE = enum.auto()
     FAILED = enum.auto()  # statements raise until it is rolled back
     COMMITTING = enum.auto()
@@ -107,7 +126,7 @@ class Transaction:
         self.is_explicit = is_explicit
         # Why it has failed.
         self.error: Exception | None = None
-        # How often its commit has met something newer.
+        # How often its commit was refused because a region was newer.
         self.conflicts = 0
         self.log = Log(isolation, (replica := session.database.replica) and replica.begin())
         # What gives results without the server, from the first write on.
@@ -115,13 +134,13 @@ class Transaction:
         self.lock = Lock(session)
         # The schema after its own DDL, if that is known.
         self.schema: Schema | None = None
-        # An earlier one, if DDL has only added to it since, and the names in that DDL.
+        # An earlier schema, if DDL has only added to it since, and the names in that DDL.
         self._earlier_schema: Schema | None = None
         self._added_names: set[str] = set()
         self.dry_runs = DryRunCost()
         # The query of a split write is running.
         self.is_splitting = False
-        # From its first `migration` block on.
+        # Set by its first `migration` block; decides when to lock the database.
         self.migration: Migration | None = None
         # SAVEPOINT has begun it, so the release of that savepoint commits it.
         self._ends_with_release = ends_with_release
@@ -150,7 +169,7 @@ class Transaction:
 
     @property
     def has_only_read(self) -> bool:
-        """Whether it began by itself, and has neither written nor failed."""
+        """Whether it is implicit, has no savepoint, and has neither written nor failed."""
         log = self.log
         return not (self.is_explicit or log.writes or log.savepoints or self.error)
 
@@ -297,7 +316,7 @@ class Transaction:
             workspace.close()
 
     def begin_again(self) -> None:
-        """Forget the first statement, of which the program has not been told. Locks and savepoints stay."""
+        """Forget the first statement, whose result the program has not seen. Locks and savepoints stay."""
         self._close_workspace()
         replica = self._session.database.replica
         self.log = self.log.without_statements(replica and replica.begin())
@@ -425,13 +444,13 @@ class Transaction:
     def shows_one_state(self) -> bool:
         """Return whether each result is validated against the earlier ones before the program sees it.
 
-        A transaction that began by itself may only read and never commit. It must not fail for that, unless it
-        is inside a block, which is a savepoint there.
+        An implicit transaction may only read and never commit. It must not fail for that, unless it is inside a
+        `transaction()` block, which is a savepoint there.
         """
         return (self.is_explicit or bool(self.log.savepoints)) and self.log.is_serializable
 
     def accepts_file(self) -> bool:
-        """Return whether a local file may answer reads. The commit validates them, and may conflict."""
+        """Return whether a replica may answer reads. The commit validates them, and may conflict."""
         return (
             self.log.is_serializable
             and not self.lock.tickets  # else it must see the last holder's writes
@@ -439,7 +458,7 @@ class Transaction:
         )
 
     def lets_reads_wait(self) -> bool:
-        """Return whether nothing looks at the reads of a local file before another statement, or the commit."""
+        """Return whether reads from a replica may be logged later: before another statement, or the commit."""
         session = self._session
         return (
             self.takes_statements
@@ -450,7 +469,7 @@ class Transaction:
         )
 
     def accepts_follower(self) -> bool:
-        """Return whether writes may run on the rows of a follower or of a local file, in the same way."""
+        """Return whether the sandbox may use rows from a follower or a replica. The commit validates them."""
         return (
             self.log.is_serializable
             and not self.lock.tickets
@@ -562,9 +581,9 @@ class Transaction:
             raise
 
     def schema_for(self, statement: Statement) -> Flow[Schema]:
-        """Return `own_schema`, or an earlier one by which a write means the same.
+        """Return the schema to plan a statement with: `own_schema`, or an earlier one if that makes no difference.
 
-        Migrations note their version after each step. To read a large schema each time would be slow.
+        Migrations record their version after each step. Reading a large schema each time would be slow.
         """
         earlier = self._earlier_schema
         if self.schema is None and earlier is not None and statement.kind is StatementKind.WRITE:

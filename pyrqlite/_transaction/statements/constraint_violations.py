@@ -1,4 +1,9 @@
-"""Give the error of a write the class that it has in `sqlite3`, and its effect on the transaction."""
+"""Give the error of a write the class that it has in `sqlite3`, and its effect on the transaction.
+
+rqlite reports only the text of an error. Whether it came from RAISE in a trigger, and whether ON CONFLICT ROLLBACK
+or FAIL applies, has to be found in the schema. Otherwise a program would catch the wrong class, or commit writes
+that SQLite would have rolled back.
+"""
 
 from __future__ import annotations
 

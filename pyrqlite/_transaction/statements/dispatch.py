@@ -1,4 +1,16 @@
-"""Run a statement inside a transaction: wait for its lock, find its schema, then read or write."""
+"""Run a statement inside a transaction: wait for its lock, find its schema, then read or write.
+
+rule                                                      without it
+
+If an answer shows that the cached schema was stale, a    DDL that ended before the transaction began would be a
+query or a first statement runs again.                    conflict.
+
+In an explicit serializable transaction, earlier results  The program could see a state that the database never had.
+are validated before a new one is returned.
+
+An error after a write has entered the log fails the      The program could commit a statement that has raised.
+transaction.
+"""
 
 from __future__ import annotations
 
@@ -34,7 +46,7 @@ from pyrqlite.errors import (
     SerializationError,
 )
 
-# They come while the driver waits, or before it has changed anything: for a value that it cannot bind, say.
+# These errors leave the log consistent. They come while the driver waits, or before it has changed anything.
 _HARMLESS = (Error, Warning, Interrupted, GeneratorExit, OverflowError, UnicodeError)
 # A statement runs again if an answer shows that its schema is old, but not for ever.
 _MAY_REPEAT = (True, True, True, False)
@@ -106,12 +118,12 @@ def _after_error(
         if statement.kind is not StatementKind.READ:
             transaction.fail(OperationalError("a write was interrupted: roll back"))
     elif len(transaction.log.writes) > earlier_writes and transaction.status is Status.ACTIVE:
-        # The write is in the log, but a look after it has failed. The program must not commit what has raised.
+        # The write is in the log, but a later check has failed. The program must not commit what has raised.
         transaction.fail(OperationalError(f"a write has not ended ({error!r}): roll back"))
 
 
 class _Before(NamedTuple):
-    """A transaction before a statement."""
+    """The state of a transaction before a statement, to decide whether that can run again."""
 
     schema: Schema | None
     steps: int
@@ -136,10 +148,10 @@ def _raise_unless_schema_is_stale(
 def _must_run_again(
     session: Session, transaction: Transaction, planned: Plan, before: _Before
 ) -> Flow[bool]:
-    """Return whether a statement has to run again, since an answer has shown that its schema was old.
+    """Return whether a statement has to run again, since an answer has shown that its schema was stale.
 
-    It is then out of the log. That is possible for the first statement and any query. Another write raises
-    SerializationError, if it is concerned.
+    If so, its step no longer counts. That is possible for the first statement and for queries. A later write raises
+    SerializationError if a used definition has changed.
     """
     log, is_query = transaction.log, _is_query(planned.statement)
     if len(log.steps) == before.steps:

@@ -1,4 +1,10 @@
-"""Choose the keys of a transaction's new rows: reserved ones, SQLite's next ones, or none before the commit."""
+"""Choose the keys of a transaction's new rows: reserved ones, SQLite's next ones, or none before the commit.
+
+A program needs `lastrowid` at once, but the server inserts the row only at the commit. If each transaction took the
+largest key plus one, any two that insert into a table would conflict. So keys are usually reserved on the server,
+which may leave gaps. Writers that hold the database lock take SQLite's next key. Where neither is safe, the
+statement stays as it is, and SQLite makes the key.
+"""
 
 from __future__ import annotations
 
@@ -45,7 +51,7 @@ def choose_keys(
         session.is_pipelined or not (table.autoincrement and _is_intact(transaction, table))
     ):
         return KeyedRows(plan, rows)
-    if session.is_pipelined:  # nobody is told the keys
+    if session.is_pipelined:  # the program does not see the keys
         keyed = with_next_key(plan, rows)
         if keyed.unkeyed is not None:
             transaction.log.keys.add_after_reserved(fold(table.name))
@@ -66,7 +72,7 @@ def assume_free(session: Session, transaction: Transaction, plan: WritePlan, key
     assert plan.keys is not None
     log = transaction.log
     predicate, regions = predicate_of_keys(plan.keys.table, keys)
-    # Later keys are counted up without a new look.
+    # Later keys are counted up without a new request.
     time = log.keys.first_read_time(predicate.table, session.database.clock.latest)
     step = Step(plan.statement.text, EMPTY_RW_SETS, time=time)
     if predicate.table in log.keys.taken:
@@ -133,9 +139,10 @@ def _reserved_key(
 
 
 def _piggyback(session: Session, transaction: Transaction) -> Piggyback:
-    """Have earlier results hold when the key is found. It may be that of a row which was read, and is gone now.
+    """Return the checks to add to a request for keys: the schema version and, if needed, a probe of the read set.
 
-    And compare the schema: the workspace shows the new row without another request.
+    The new key may be that of a row which the transaction has read, and which is gone now. And the workspace shows
+    the new row without another request that could reveal a stale schema.
     """
     log = transaction.log
     probe = transaction.probe() if transaction.shows_one_state() and log.read_set.began else None

@@ -1,9 +1,11 @@
-"""Decide what runs with foreign keys off, on a server that enforces them.
+"""Decide whether writes run with foreign keys off, or with recursive triggers on.
 
-With them on, DROP TABLE first deletes the rows, and ON DELETE then changes those of other tables. So a table can
-only be rebuilt with them off. As in SQLite, that holds for a whole transaction.
+The commit is one request, so either setting holds for all writes of a transaction. If turning it on or off would
+change what an earlier write does, the statement is refused.
 
-A request with them off is larger. So if a connection has them off, only the writes that they may touch get one.
+With foreign keys on, DROP TABLE first deletes the rows, and ON DELETE then changes those of other tables. So a
+table can only be rebuilt with them off. A request that turns them off is larger, so even on a connection that has
+them off, only writes that they may affect do so.
 """
 
 from __future__ import annotations
@@ -33,7 +35,7 @@ from pyrqlite._transaction.transaction import Transaction
 from pyrqlite._transport.sans_io import Flow
 from pyrqlite.errors import NotSupportedError
 
-# Decide whether a transaction runs with `PRAGMA recursive_triggers`. That holds for all of its writes.
+# Recursive triggers
 
 
 def follow_recursion(

@@ -1,4 +1,9 @@
-"""Run a prepared statement in the workspace, and turn its result into an outcome."""
+"""Run a prepared statement in the workspace, and turn its result into an outcome.
+
+The workspace is a local SQLite with the rows that the transaction needs, and its writes so far. A result from there
+is speculative: the commit validates the rows that it depends on. What cannot run there exactly as on the server
+(NeedsServer) is left to a dry run, which sends all earlier writes again.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +35,7 @@ from pyrqlite.errors import DatabaseError
 if TYPE_CHECKING:
     from pyrqlite._sandbox.run_result import Attempt
 
-# For more rows of `executemany`, one dry run is faster than a look at each.
+# For more rows of `executemany`, one dry run is faster than running each in the sandbox.
 _MOST_RUNS = 2000
 _NO_KEYS, _ROWS = range(0), Shows.ROWS
 
@@ -209,7 +214,10 @@ def _plan_in(workspace: Workspace, log: Log, prepared: Prepared) -> SandboxPlan 
 def _plan_on_own_tables(
     workspace: Workspace, log: Log, prepared: Prepared, reason: str
 ) -> Flow[SandboxPlan]:
-    """Return the plan of such a statement if the transaction has made all its tables. Raises NeedsServer."""
+    """Plan a statement that `_plan_in` has refused, if the transaction has created all of its tables.
+
+    Otherwise raise NeedsServer with `reason`.
+    """
     if log.changes_schema and not log.has_pragma:  # ANALYZE would change the server's plans
         schema = prepared.schema or workspace.schema
         whole = yield from workspace.whole_tables()

@@ -1,4 +1,9 @@
-"""Run the two halves of a split write. The query is a read like any other, so the commit validates it."""
+"""Run a write as two statements: a query that computes its rows, and a write of those rows as constants.
+
+The query is logged like any read, so the commit validates it. Random values are thus drawn once; otherwise the
+commit would store other values than the program has seen. A split also lets the sandbox run some writes that would
+need a dry run.
+"""
 
 from __future__ import annotations
 
@@ -147,7 +152,7 @@ def _saves_dry_runs(
 
 
 def add_outcome(total: Outcome, outcome: Outcome) -> None:
-    """Add the outcome of one more run."""
+    """Add the counts and the last rowid of one run of a write to `total`."""
     total.rowcount = -1 if outcome.rowcount < 0 else total.rowcount + outcome.rowcount
     total.changes = outcome.changes
     if total.total_changes is None or outcome.total_changes is None:

@@ -1,8 +1,10 @@
-"""Read inside a transaction.
+"""Run a query inside a transaction, and log its result with the regions that it depends on.
 
-A read is an ordinary one. If the transaction has written to the same rows before, the read follows these writes in
-the workspace, or else in a dry run. The log records each result with the regions that it depends on.
-The commit validates them.
+If the transaction has not written to those regions, a replica or a node answers. Otherwise that answer would lack
+the transaction's own writes, so the query runs in the workspace or, failing that, in a dry run after the writes.
+
+At SERIALIZABLE the commit validates every query. At READ COMMITTED it validates only locking reads, the queries of
+split writes, and some reads of what the transaction has written.
 """
 
 from __future__ import annotations
@@ -116,7 +118,7 @@ class _Read:
         self._is_for_update = prepared.original.locks or transaction.is_splitting
         # The commit validates it.
         self._is_logged = log.is_serializable or self._is_for_update
-        # What it gives to the workspace. If it shows a part of one row, its request also fetches all of that.
+        # How its rows enter the row cache. If it selects part of one row, its request also fetches the whole row.
         self._cached_read = plan.cached_read if log.is_serializable else None
         self._predicate: Predicate | None = None
         self._fetched: Sequence[Row] = ()
@@ -348,7 +350,7 @@ class _Read:
         return step
 
     def _is_whole(self) -> bool:
-        """Return whether all of its result is validated, even at READ COMMITTED."""
+        """Return whether the whole result is validated, even at READ COMMITTED."""
         prepared, rw_sets = self._prepared, self._rw_sets
         is_by_key = self._keys is None and rw_sets.read_set != rw_sets.wide
         return self._is_for_update or is_by_key or prepared.completed.shows_implicit_rowid
@@ -364,7 +366,7 @@ class _Read:
 def _before_server_read(
     session: Session, transaction: Transaction, options: CallOptions, snapshot: Snapshot
 ) -> tuple[CallOptions, VersionProbe | None]:
-    """Prepare a query without the writes of the transaction. Return its options, and the probe in its snapshot."""
+    """Prepare a query that needs none of the transaction's writes. Return its options and the added probe."""
     if session.has_conflicted:
         is_local = options.allows_replica and session.database.replica is not None
         if is_local or options.read_kind is not _AT_LEADER:
@@ -380,7 +382,7 @@ def _before_server_read(
 def _after_server_read(
     session: Session, log: Log, options: CallOptions, snapshot: Snapshot, probe: VersionProbe | None
 ) -> None:
-    """Take what the answer to such a query has told in passing."""
+    """Record the clock and the probe that came with a node's answer, and whether a follower may have given it."""
     results, is_answered = snapshot.results, bool(snapshot.answered)
     if is_answered and not options.read_kind.led:
         log.mark_follower_read()

@@ -1,4 +1,9 @@
-"""Add writes to a transaction. Their results come from the workspace or a dry run; the commit applies them."""
+"""Add a write to a transaction. Nothing is applied before the commit.
+
+The program still expects its rowcount, its new key, its RETURNING rows and its constraint errors at once. These
+come from the workspace or, if that cannot run the statement, from a dry run on the server. In a pipeline the
+program gets no result, and the write is only logged.
+"""
 
 from __future__ import annotations
 
@@ -194,7 +199,7 @@ def _run(
     keyed: KeyedRows,
     is_certain: bool,
 ) -> Flow[Outcome]:
-    """Run a write after the earlier ones, note its result in it, and return its outcome.
+    """Run a write after the earlier ones, store its result in the step, and return its outcome.
 
     If it `is_certain`, each successful run has the same result. In a pipeline it is not run. After DDL the same
     request also asks for the new schema.
