@@ -142,11 +142,11 @@ _MODULES = (
     "row",
     "cursor",
     "connection",
-    "feed",
     "_cluster.retry_policies",
     "_database.delivery.retry_guard",
     "_sql.identifiers",
     "_sql.schema",
+    "feed",  # last, since looking for a name imports each module before it, and this one is a leaf
 )
 
 if not TYPE_CHECKING:  # else type checkers would accept every name

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import ast
-import graphlib
 import re
 import subprocess
 import sys
@@ -272,28 +271,6 @@ ROOMS = {
 }
 ROOMS["_transaction"] = ROOMS["_database"] | {"_database", "_sandbox"}
 ROOMS["_engine"] = ROOMS["_database"] | {"_database", "_sandbox", "_transaction"}
-CORE = ("_plan", "_sandbox", "_database", "_transaction", "_engine")
-
-
-def modules_used_by(file: Path) -> set[Path]:
-    """The driver's modules that a file imports anywhere: also in functions, and only for types."""
-    names: list[str] = []
-    for node in ast.walk(ast.parse(file.read_text())):
-        if isinstance(node, ast.Import):
-            names += (alias.name for alias in node.names)
-        elif isinstance(node, ast.ImportFrom):
-            names += [str(node.module), *(f"{node.module}.{alias.name}" for alias in node.names)]
-    paths = (ROOT.joinpath(*name.split(".")).with_suffix(".py") for name in names)
-    return {path for path in paths if path.is_file()}
-
-
-def test_the_core_has_no_circles() -> None:
-    core = {file for room in CORE for file in files(f"pyrqlite/{room}")}
-    graph = {named(file): [*map(named, modules_used_by(file) & core)] for file in core}
-    assert (
-        "pyrqlite/_sandbox/run_result.py" in graph["pyrqlite/_transaction/workspace/workspace.py"]
-    )  # for types
-    graphlib.TopologicalSorter(graph).prepare()  # its error names the circle
 
 
 @pytest.mark.parametrize("file", files("pyrqlite"), ids=named)

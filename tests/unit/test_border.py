@@ -1,0 +1,115 @@
+"""The core has a border: imports go down, leaves are loaded only when they are used, and nothing is a circle."""
+
+from __future__ import annotations
+
+import graphlib
+import subprocess
+import sys
+from collections import defaultdict
+from pathlib import Path
+
+import pytest
+
+from docs.draw_architecture import CORE, DRIVER, LEAVES, imports_of, layer_of, modules_of
+
+RANK = {layer: rank for rank, layer in enumerate(CORE | LEAVES)}
+PACKAGES = [DRIVER, DRIVER.with_name("django_rqlite"), DRIVER.with_name("sqlalchemy_rqlite")]
+# The only imports of a leaf by the core. Each is inside a function, or only for types.
+LAZY_IMPORTS_OF_LEAVES = {
+    ("__init__", "feed"),
+    ("aio/__init__", "aio/feed"),
+    ("connection", "feed"),
+    ("aio/connection", "aio/feed"),
+    ("connection", "admin/__init__"),
+    ("aio/connection", "aio/admin"),
+    ("_connection_base", "_replica/__init__"),
+    ("_connection_base", "_client_objects/__init__"),
+}
+# A connection makes these objects, and each has it as a public attribute, whose type it names.
+BACK_REFERENCES = {
+    ("_cursor_base", "_connection_base"),
+    ("cursor", "connection"),
+    ("aio/cursor", "aio/connection"),
+}
+
+
+def test_imports_go_down_but_for_the_lazy_ones_of_leaves() -> None:
+    upward = [
+        each
+        for each in imports_of(DRIVER)
+        if RANK[layer_of(each.source)] < RANK[layer_of(each.target)]
+    ]
+    assert {(each.source, each.target) for each in upward} == LAZY_IMPORTS_OF_LEAVES
+    assert [each for each in upward if each.when == "at import"] == []
+
+
+@pytest.mark.parametrize("package", PACKAGES, ids=lambda package: package.name)
+def test_modules_form_no_circle(package: Path) -> None:
+    graph = defaultdict(set)
+    for source, target, when in imports_of(package):
+        is_back_reference = when == "for types" and (source, target) in BACK_REFERENCES
+        if not is_back_reference and (source, target) not in LAZY_IMPORTS_OF_LEAVES:
+            graph[source].add(target)
+    assert graph
+    graphlib.TopologicalSorter(graph).prepare()  # its error names the circle
+
+
+def test_the_children_of_a_folder_form_no_circle() -> None:
+    graphs: dict[str, dict[str, set[str]]] = defaultdict(lambda: defaultdict(set))
+    for source, target, when in imports_of(DRIVER):
+        if when == "at import":
+            one, other = source.split("/"), target.split("/")
+            depth = next(i for i, part in enumerate(one) if part != other[i])
+            graphs["/".join(one[:depth])][one[depth]].add(other[depth])
+    assert "_transaction" in graphs
+    for graph in graphs.values():
+        graphlib.TopologicalSorter(graph).prepare()
+
+
+def test_no_two_modules_share_a_name_but_the_twins_for_asyncio() -> None:
+    by_name = defaultdict(list)
+    for module in modules_of(DRIVER):
+        if not module.startswith("aio/") and not module.endswith("__init__"):
+            by_name[module.rpartition("/")[2].strip("_")].append(module)
+    assert [same for same in by_name.values() if len(same) > 1] == []
+
+
+BLOCKING = """
+import pyrqlite
+connection = pyrqlite.connect(sys.argv[1], row_factory=pyrqlite.dict_row)
+connection.execute("CREATE TABLE t (id INTEGER PRIMARY KEY, n INTEGER)")
+connection.execute("INSERT INTO t VALUES (1, 0)")
+connection.commit()
+connection.execute("UPDATE t SET n = n + 1 WHERE id = ?", (1,))
+assert connection.execute("SELECT n FROM t").fetchall() == [{"n": 1}]
+connection.commit()
+connection.close()
+assert pyrqlite.quote_name("t") == '"t"'
+"""
+ASYNCIO = """
+import asyncio, pyrqlite.aio
+async def main():
+    connection = await pyrqlite.aio.connect(sys.argv[1])
+    await connection.execute("CREATE TABLE t (n INTEGER)")
+    await connection.execute("INSERT INTO t VALUES (1)")
+    assert (await connection.execute("SELECT n FROM t")).fetchall() == [(1,)]
+    await connection.commit()
+    await connection.close()
+asyncio.run(main())
+"""
+LIST_FILES = """
+print(*(module.__file__ for name, module in sys.modules.items() if name.startswith("pyrqlite.")), sep="\\n")
+"""
+
+
+@pytest.mark.parametrize("program", [BLOCKING, ASYNCIO], ids=["sync", "asyncio"])
+def test_a_program_that_connects_reads_and_commits_imports_no_leaf(program: str) -> None:
+    from rqlite_embedded import EmbeddedServer
+
+    with EmbeddedServer(None) as server:
+        command = [sys.executable, "-c", f"import sys{program}{LIST_FILES}", server.url]
+        printed = subprocess.check_output(command, cwd=DRIVER.parent, text=True, timeout=120)
+    names = {file: name for name, file in modules_of(DRIVER).items()}
+    loaded = [names[Path(line)] for line in printed.splitlines()]
+    assert "_transaction/validation/commit" in loaded
+    assert [name for name in loaded if layer_of(name) in LEAVES] == []
