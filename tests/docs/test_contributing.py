@@ -8,7 +8,10 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).parents[2]
-FOLDERS = sorted({f"tests/{file.parent.name}" for file in ROOT.glob("tests/*/test_*.py")})
+FILES = [*ROOT.glob("tests/*/test_*.py"), *ROOT.glob("tests/conformance/*/test_*.py")]
+FOLDERS = sorted(
+    {"tests/transactions", *(file.parent.relative_to(ROOT).as_posix() for file in FILES)}
+)
 # They bring a pytest plugin, or tests of others: a call of their own.
 SUITES = {"tests/conformance/sqlalchemy_suite", "tests/conformance/sqlite3_suite"}
 

@@ -1,5 +1,6 @@
-"""`python -m tests.conformance.sqlalchemy_suite.upstream sqlalchemy|alembic [arguments of pytest]`: the whole tests of those
-projects, of the versions that are installed, against the dialect.
+"""Run all tests of SQLAlchemy or Alembic, of the versions that are installed, against the dialect.
+
+    python -m tests.conformance.sqlalchemy_suite.upstream sqlalchemy|alembic [arguments of pytest]
 
 Their source distributions are downloaded into `.cache`, which nothing else needs.
 """
