@@ -1,4 +1,9 @@
-"""Prepare a statement for sending, so that it means the same on every node and at every replay."""
+"""Prepare a statement for sending, so that it means the same on every node and at every replay.
+
+rqlite replicates SQL, and each node runs it by itself. A call of the clock or of `random()`, also in a column's
+DEFAULT, could store another value on each node. So such DEFAULTs are written into the INSERT, and the calls are
+replaced by constants ("frozen"). Parameters are adapted to SQLite's types first, and only once.
+"""
 
 from __future__ import annotations
 
@@ -37,7 +42,7 @@ _MIXED_REALS = (
 
 
 class PlainRow(tuple[Value, ...]):
-    """Values that are small, and travel as they are. No later step has to look at them again."""
+    """Parameters that need no encoding: 64-bit integers, short ASCII texts without `'`, and None."""
 
     __slots__ = ()
 
@@ -61,7 +66,7 @@ def adapt_row(statement: Statement, parameters: Parameters | None) -> Sequence[V
 def adapt_rows(statement: Statement, rows: Iterable[Parameters]) -> Rows:
     """Adapt each row before the next one is made: a generator may reuse its dict, or a buffer in it."""
     placeholders = statement.placeholders
-    if type(rows) is list:  # it is complete, and one look at all rows is faster
+    if type(rows) is list:  # no row can change any more, and one pass over all values is faster
         arranged: Sequence[Any] = placeholders.arrange_all(rows)
         if AS_THEY_ARE.issuperset(map(type, chain.from_iterable(arranged))):
             return list(map(tuple, arranged))
@@ -85,7 +90,10 @@ def _adapt(values: Sequence[Any]) -> Sequence[Value]:
 
 
 def drop_returning(statement: Statement, rows: Rows) -> tuple[Statement, Rows]:
-    """Remove a RETURNING that nobody reads. With it, the server would report the count of the write before."""
+    """Remove a RETURNING clause whose rows nobody reads, and its parameters.
+
+    With the clause, the server would report the row count of the previous write.
+    """
     if not ends_with_returning(statement):
         return statement, rows
     statement = parse(statement.without_returning)
@@ -97,7 +105,7 @@ class Prepared:
     """A statement and its values after each step of the preparation."""
 
     original: Statement
-    schema: Schema | None  # that it was prepared for
+    schema: Schema | None  # the schema that the statement was prepared for
     completed: Plan  # with DEFAULTs; its text is the same every time
     given: Rows  # the values for `completed`
     frozen: Statement  # with constants in place of clocks and random numbers
@@ -181,7 +189,10 @@ def _refuse_changing_state(plan: WritePlan, runs: int) -> None:
 
 
 def _check(session: Session, constants: Constants, options: CallOptions) -> None:
-    """Warn of what would differ between nodes in spite of constants, once for each cause and database."""
+    """Issue a DeterminismWarning for what freezing cannot fix, once for each cause and database.
+
+    Raises NotSupportedError for a queued write that needs the server to check its number of rows.
+    """
     if constants.counts_rows and options.queue:  # nobody would hear that the server has refused it
         raise NotSupportedError(f"a queued write cannot count its rows, and {MANY_ROWS}")
     warned = session.database.warned

@@ -1,4 +1,8 @@
-"""Load the schema: once for all connections of a process, and again when it may be old."""
+"""Load the schema into the cache that the connections of a process share, and reload it when it may be stale.
+
+Plans depend on the schema, and a load usually costs a Raft entry, so it cannot precede each statement. A load
+also renews the triggers of tracked tables: without them, writes of other programs would go unnoticed.
+"""
 
 from __future__ import annotations
 
@@ -31,7 +35,7 @@ from pyrqlite._sql.schema_queries import SCHEMA_QUERIES, Changes, describes
 from pyrqlite._transport.sans_io import Flow
 from pyrqlite.errors import AccessDeniedError, DatabaseError, OperationalError
 
-# A connection of the server with an old schema would tell old columns. Any read makes it load the new one.
+# A connection of the server with an old schema would report old columns. Any read reloads its schema.
 _RELOAD_SCHEMA = "SELECT count(*) FROM main.sqlite_schema"
 # Other clients may change the schema between a load and the renewal of triggers.
 _MOST_RENEWALS = 10
@@ -41,7 +45,7 @@ def current_schema(session: Session) -> Flow[Schema | None]:
     """Return the schema as it was at most a minute ago; None if the user may not read it.
 
     It is read at the level strong: at any other level, a node that has just started may show an older one.
-    After DDL of this process the level weak is enough for once, since that shows all its writes.
+    The first load after DDL of this process uses the level weak, which shows all writes of the process.
     """
     cache = session.database.schema_cache
     if cache.is_fresh():
@@ -70,9 +74,10 @@ def renewed_schema(session: Session) -> Flow[Schema]:
 
 
 def _confirm(session: Session) -> Flow[bool]:
-    """Return whether the schema was only in doubt, and is that of the leader. This takes no Raft entry.
+    """Compare a cached schema that is in doubt with the leader's. Return whether the cache is fresh afterwards.
 
-    Some programs do it for each statement. The server sends all definitions faster than it computes checksums.
+    Unlike a load, this takes no Raft entry, which matters because some programs cause it for each statement. It
+    fetches all definitions: the server sends them faster than it computes checksums.
     """
     cache = session.database.schema_cache
     if monotonic() >= cache.doubted_until or (schema := cache.schema) is None:
@@ -148,7 +153,11 @@ def expire_after_ddl(session: Session) -> Flow[None]:
 
 
 def check_version(session: Session, version: int, *, is_of_leader: bool) -> None:
-    """Let the cached schema expire if a node has another version of it."""
+    """Compare the schema version that a node has reported with the cached one.
+
+    If the leader's differs, the cache expires. Another node may lag, so its version only puts the cache in
+    doubt.
+    """
     cache = session.database.schema_cache
     if cache.schema is None or version == cache.schema.version:
         return
@@ -165,7 +174,7 @@ def expected_definitions(schema: Schema | None, names: frozenset[str]) -> Finger
 
 
 def has_changed(session: Session, expected: Fingerprint | None) -> Flow[bool]:
-    """Return whether the leader has other definitions than these, by a plain read."""
+    """Return whether the leader's definitions differ from the `expected` ones. False if none are expected."""
     if expected is None:
         return False
     answer = yield from send_query(session, [[f"SELECT {expected.differs}", *expected.values]])
@@ -173,7 +182,7 @@ def has_changed(session: Session, expected: Fingerprint | None) -> Flow[bool]:
 
 
 def schema_in(changes: Changes, result: Result) -> Schema:
-    """Return the schema from the result of this query. Raises the query's error."""
+    """Return the schema from the `result` of the query `changes.item`. Raises the query's error."""
     return changes.schema(result.check().values[0])
 
 

@@ -31,7 +31,7 @@ _RECORD = one_line(f"""
 """)
 _OTHER = re.compile(rf"'{_PREFIX}([\w-]+)'")
 FORGET = f"DELETE FROM {VERSIONS} WHERE {_IS_NAME}"
-# Reads and queued writes cannot assert the name. They trust it for so long.
+# Reads and queued writes cannot assert the name. They rely on a check that is at most this old.
 TRUSTED_SECONDS = 60.0
 _CUT_OFF_SECONDS = 1.0
 

@@ -1,4 +1,8 @@
-"""Dry runs: run statements on the leader for their results, and roll them back in the same request."""
+"""Dry runs: run statements on the leader for their results, and roll them back in the same request.
+
+rqlite keeps no transaction open between requests, so this is how the server can show the effect of uncommitted
+writes. The request ends with a statement that always fails, or with a ROLLBACK. Each dry run takes a Raft entry.
+"""
 
 from __future__ import annotations
 
@@ -52,7 +56,11 @@ def dry_run(
     pragmas: Pragmas = NO_PRAGMAS,
     ends_at_error: bool = True,
 ) -> Flow[DryRun]:
-    """Run `items` on the leader, with these PRAGMAs, and roll them back."""
+    """Run `items` on the leader, with these PRAGMAs, and roll them back.
+
+    With `ends_at_error`, the results stop at the first statement that fails; its error is in its result. Raises
+    InternalError if the answer does not show that the request was aborted.
+    """
     endpoint = REQUEST._replace(pragmas=pragmas)
     return retry_missing_table(
         session, VERSIONS, lambda: _dry_run(session, items, endpoint, ends_at_error)

@@ -78,11 +78,11 @@ T = TypeVar("T")
 # Of one attempt: the results of its statements, or what has ended it.
 _Outcome = list[Result] | Error | Interrupted | UnicodeEncodeError
 
-# To prepare a write again. SQLite does that as often if the schema keeps changing.
+# How often a write is prepared at most. SQLite has the same limit for a schema that keeps changing.
 MOST_PREPARATIONS = 50
-# It takes so long to notice a frozen node. If an attempt has waited longer, it was slow before the fault.
+# The time to notice a frozen node. If an attempt has waited longer, it was slow before the fault.
 _NOTICE_SECONDS = 5.0
-# An attempt gets so long even if the time is over: a cluster that has just answered can tell the outcome.
+# The least time for an attempt, even after the deadline: a cluster that has just answered can tell the outcome.
 _LAST_ATTEMPT_SECONDS = 1.0
 _SEQUENCES = Region.whole_table("sqlite_sequence")
 
@@ -96,12 +96,13 @@ def send_write(
     form: WriteForm,
     turn: int | None = None,
 ) -> Flow[Answer]:
-    """Send a write with its `notes` (of `checked_notes`), and return one result for each of `items`.
+    """Send a write with its version records (`notes`, of `checked_notes`). Return a result for each of `items`.
 
     If the answer was lost and the write was applied, the results have only the counts of a single statement (the
     rowid only if it made one row), and -1 for several statements. They have rows only by the form's `row_query`.
 
-    `turn` is the ticket with which it passes the gate; then the notes must not check that. It ends the ticket.
+    `turn` is the ticket by which the caller holds the database lock. The write releases it, and the notes must
+    not assert that the database is unlocked.
 
     Raises OutcomeUnknownError if the write may have been applied; with `exactly_once` only after the last retry.
     Raises NewerError if the notes find that something else was written, OldSchemaError if the definitions are not
@@ -189,7 +190,10 @@ def _conclude(
 def _final_answer(
     session: Session, request: WriteRequest, outcome: _Outcome, sent_at: float
 ) -> Flow[Answer]:
-    """Return or raise the outcome of an attempt; with a key, that of the last one. Record what stays unknown."""
+    """Return the answer to a write, or raise its error. A write with an idempotency key is retried if needed.
+
+    If the write may have been applied although it raises, no retry helper may repeat it.
+    """
     write = IdempotentWrite(session, request.timeout)
     try:
         if request.key is not None and isinstance(outcome, list | Error):
@@ -229,7 +233,10 @@ def _may_be_applied_elsewhere(error: DatabaseError) -> bool:
 
 
 def _move_clock(session: Session) -> Flow[None]:
-    """Record the time, so that later reads are newer than a refused write is on a node that has applied it."""
+    """Advance the clock of the version table after a write that the leader has refused.
+
+    Another node may have applied the write. Later reads must get a newer time than it has there.
+    """
     pending_writes.set(())
     with suppress(OperationalError):  # the error of the write matters more
         yield from send_repeatable(
@@ -238,7 +245,7 @@ def _move_clock(session: Session) -> Flow[None]:
 
 
 class NewerError(Exception):
-    """Something is newer than the note of a write says: nothing was applied."""
+    """The version table shows a conflicting write that is newer than this one allows: nothing was applied."""
 
 
 class OldSchemaError(NewerError):
@@ -293,7 +300,7 @@ def _own_results(session: Session, request: WriteRequest, results: list[Result])
             raise _MissingTableError(error)
         if error is not None:
             raise _NodeFailedError(error)
-    if session.database.replica is not None:  # then the last statement is versions.is_latest
+    if session.database.replica is not None:  # then the last statement is version_table.is_latest
         time = int(request.notes[-1][1])
         session.database.record_write(time if results[-1].rows_affected else None)
     return Answer(results[start:stop])
@@ -302,7 +309,11 @@ def _own_results(session: Session, request: WriteRequest, results: list[Result])
 def checked_notes(
     session: Session, writes: frozenset[Region], assertion: str, inserted: str | None = None
 ) -> list[Item]:
-    """Return the statements that record a write. They fail unless the `versions.assertion` holds."""
+    """Return the statements that record a write. They fail unless the SQL `assertion` holds.
+
+    They store a new time for each region of `writes` in the version table, where other transactions look for
+    conflicts. The "notes" of a write are these statements.
+    """
     database = session.database
     if _SEQUENCES in writes:
         database.row_keys.clear()  # keys may begin anew
@@ -349,7 +360,7 @@ def _create_tables(
 def _create_write_tables(
     session: Session, *, changes_schema: bool = True, with_queue: bool = False
 ) -> Flow[None]:
-    """Create the tables that every write notes something in, and learn the generation of idempotency keys."""
+    """Create the tables that every write is recorded in, and learn the generation of idempotency keys."""
     database = session.database
     tables = [ROW_KEYS] if database.has_table(ROW_KEYS) else []
     if with_queue:
@@ -435,7 +446,11 @@ class IdempotentWrite:
         outcome: list[Result] | Error,
         sent_at: float,
     ) -> Flow[Answer]:
-        """Return the answer to a write from any attempt. The first has failed: it has this outcome."""
+        """Find the final answer to a write whose first attempt, sent at `sent_at`, has failed with `outcome`.
+
+        If the answer was lost, send the request again with the same key. After a lost answer, a failure is
+        reported only once the key is invalidated. Raises OutcomeUnknownError if the outcome cannot be found out.
+        """
         count = len(request.items)
         try:
             if isinstance(outcome, Error):
@@ -490,7 +505,7 @@ class IdempotentWrite:
             yield from self._pause_after(failure, sent_at)
 
     def _pause_after(self, error: Error, sent_at: float) -> Flow[None]:
-        """Wait for the next attempt. Raises the error if none has to follow, or may."""
+        """Wait before the next attempt. Raise `error` unless an answer was lost and the error is operational."""
         is_lost = self.is_lost or isinstance(error, OutcomeUnknownError)
         if not (is_lost and isinstance(error, OperationalError)):
             raise error

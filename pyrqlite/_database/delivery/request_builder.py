@@ -1,4 +1,7 @@
-"""The statements of one request, each with the place of its result."""
+"""Build a request of several statements, and remember the index of each result.
+
+Many statements are optional, so indexes that were counted by hand would easily pick the wrong result.
+"""
 
 from __future__ import annotations
 
@@ -21,12 +24,12 @@ class SqlRequest:
         self.items: list[Item] = []
 
     def add(self, item: Item) -> int:
-        """Append a statement, and return where the results have its one."""
+        """Append a statement, and return the index of its result."""
         self.items.append(item)
         return len(self.items) - 1
 
     def extend(self, items: Iterable[Item]) -> slice:
-        """Append statements, and return where the results have theirs. A request may end before these."""
+        """Append statements, and return the slice of their results. After an error it may be short or empty."""
         start = len(self.items)
         self.items += items
         return slice(start, len(self.items))

@@ -1,4 +1,8 @@
-"""What the attempts of a retry helper have written for good. After such a write, no attempt may follow."""
+"""Keep a retry helper from running a function again after it has committed a write.
+
+A helper repeats the whole function after a conflict. If the function has already committed something, or written
+to another database, that write would be applied twice.
+"""
 
 from __future__ import annotations
 
@@ -34,7 +38,7 @@ class Attempts:
 
     @staticmethod
     def running() -> tuple[Attempts, ...]:
-        """Return those that have an attempt in this thread or task now."""
+        """Return the `Attempts` of each retry helper that is running in this thread or task, outermost first."""
         return _running.get()
 
     @staticmethod
@@ -44,7 +48,7 @@ class Attempts:
 
     @contextmanager
     def attempt(self) -> Iterator[None]:
-        """Return the block for one attempt, with its commit."""
+        """Return a context manager for one attempt. The attempt's commit has to be inside the block."""
         token = _running.set((*_running.get(), self))
         try:
             yield
@@ -52,11 +56,11 @@ class Attempts:
             _running.reset(token)
 
     def stop(self, reason: str = _COMMITTED) -> None:
-        """Let no attempt follow. A conflict gets `reason` as a note."""
+        """Forbid further attempts. The error that would have been retried gets the first `reason` as a note."""
         self._obstacle = self._obstacle or reason
 
     def limit(self, policy: tenacity.Retrying) -> tenacity.Retrying:
-        """Return a policy that repeats as `policy` does, until a write stays."""
+        """Return a copy of `policy` that does not retry after `stop`, or while there are `writers`."""
 
         def should_retry(state: tenacity.RetryCallState) -> bool:
             if not policy.retry(state):

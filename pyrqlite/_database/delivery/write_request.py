@@ -1,15 +1,17 @@
-"""The request of a write: alone, or as one member of a group (`_database/group_commit.py`).
+"""The request of a write: alone, or as one member of a group commit (`_database/group_commit.py`).
 
     alone, in rqlite's transaction          in a group, as a chain (`_protocol/chained_transactions.py`)
     watermark, name; COMMIT; BEGIN          BEGIN; watermark, name, the checks of all, a token; COMMIT
     key, definitions, statements, note      BEGIN; is the token there? key, statements, note; COMMIT
                                             ... and so for each other member
 
+The "note" records the write in the version table. The "key" is its idempotency key.
+
 Each member has a transaction of its own, so no failure reaches another one, and no reader sees its note without its
-rows. What no member can change is checked once: definitions, the gate, the generation of keys. If that fails, no
+rows. What no member can change is checked once: definitions, the lock, the generation of keys. If that fails, no
 member runs, and each goes alone to get its own error.
 
-If no other write is under way, a write does not even enter a lane. So two writers never wait for each other.
+If no other write is under way, a write bypasses the group commit. So two writers never wait for each other.
 """
 
 from __future__ import annotations
@@ -43,7 +45,7 @@ _REFUSED_BODY = (400, 413)
 
 
 def may_join(schema: Schema | None, writes: frozenset[Region]) -> bool:
-    """Return whether INSERT, UPDATE and DELETE statements with this write set may be a member of a group."""
+    """Return whether INSERT, UPDATE and DELETE statements with this write set may join a group commit."""
     return schema is not None and writes.isdisjoint(schema.keep(_written_alone, schema))
 
 
@@ -104,7 +106,7 @@ class WriteRequest:
     form: WriteForm
     turn: int | None
     key: IdempotencyKey | None
-    # `send` sets the others. Where `items` are among the results of `results_in`.
+    # `send` sets the fields below. `start` is the index of the first of `items` in the list of `results_in`.
     start: int = 0
     kind: Hashable = None
     _head: Sequence[Any] = ()
@@ -112,7 +114,7 @@ class WriteRequest:
     _chain: Chain | None = None
 
     def send(self) -> Flow[Answer]:
-        """Send it once. The answer is for `results_in`."""
+        """Send the request once. Pass the answer to `results_in`."""
         session, endpoint, form, key = self.session, self.endpoint, self.form, self.key
         self._head = head = _head_of(session, endpoint, self.turn)
         sent, closing, share = [*head], form.closing, None
@@ -121,7 +123,7 @@ class WriteRequest:
             if len(self.items) == 1:
                 closing = [key.store_counts(form.makes_rowid, form.row_query), *closing]
         if self.turn is not None:
-            # An error of `tickets.leave` is shown as that of the first statement, so that must be the driver's.
+            # An error of `lock_tickets.leave` is reported for the first statement, which must be the driver's.
             sent.append(version_table.TAKE_LOCK)
             closing = [*closing, lock_tickets.release([self.turn])]
         elif len(session.database.writes) > 1 and self._may_join():
@@ -144,7 +146,7 @@ class WriteRequest:
         )
 
     def results_in(self, answer: Answer) -> list[Result]:
-        """Return the results from that of the key to the first error. If an earlier one has failed, only that."""
+        """Return the results without those of the head (see `_head_of`). If the head has failed, only its error."""
         results, head = answer.results, self._head
         if self._chain is not None:
             results = self._chain.results(results)
@@ -172,7 +174,7 @@ class WriteRequest:
         return merged, partial(_split, chain, parts, times, [len(head), *map(len, members)])
 
     def _as_member(self, assert_token: str, now: int, checks: list[Item | None]) -> list[Item]:
-        """Return its items in a group, and add what the group has to check for it."""
+        """Return this write's statements for a group commit, and append its preconditions to `checks`."""
         opening: list[Any] = [assert_token, *self.form.opening]
         if self.key is not None:
             key_check, use = self.key.use_in_group()
@@ -186,7 +188,10 @@ class WriteRequest:
         return ["; ".join(opening), *self.items, note, *later]
 
     def answer_of(self, results: list[dict[str, Any]], now: int) -> dict[str, Any] | None:
-        """Return the answer that it would have got alone, from its results in a group; None if it was not run."""
+        """Convert this write's results in a group commit to the answer that it would have got alone.
+
+        `now` is the time that it was recorded with. Return None if it was not run, and has to be sent alone.
+        """
         opening, *own, commit = results
         if "error" in opening:
             return None
@@ -212,7 +217,7 @@ class WriteRequest:
 
 
 def _head_of(session: Session, endpoint: Endpoint, turn: int | None) -> list[Item]:
-    """Return what a lone write begins with: first of all, the look for a restore."""
+    """Return the first statements of a write that is sent alone. The watermark leads: it detects a restore."""
     watermark = version_table.raise_watermark(session.database.clock)
     if endpoint.is_queued:
         return [watermark]
@@ -230,7 +235,10 @@ def _split(
     counts: Sequence[int],
     response: Response,
 ) -> Sequence[Response | None]:
-    """Return the response of each member. What is not a complete answer to the chain holds for all."""
+    """Split the response to a group commit into one for each member; None for one that has to be sent alone.
+
+    Unless the body was refused, a failure of the whole request is passed to every member.
+    """
     if response.status != 200:
         return [None if response.status in _REFUSED_BODY else response] * len(parts)
     answer = loads(response.body)

@@ -1,4 +1,10 @@
-"""Reads: packed by SQLite, or in the server's own form."""
+"""Run a query on a node, and return exactly the values that SQLite has.
+
+rqlite's JSON does not preserve every value and type. So a SELECT is "packed": wrapped in SQL that makes SQLite
+encode its rows (`_plan/packing/packed_query.py`). If the wrapper does not fit the columns or the server's
+version, the query is sent again with another. A PRAGMA or EXPLAIN cannot be wrapped, and comes in rqlite's own
+encoding.
+"""
 
 from __future__ import annotations
 
@@ -42,7 +48,7 @@ MOST_ALONE = 4
 
 
 class SharedRead:
-    """The part of a request whose last statement is a query by key. `sender` tells who may share it."""
+    """A lookup by key that can be merged with concurrent ones of the same `sender` and `form`."""
 
     __slots__ = ("_before", "_form", "_values", "kind")
 
@@ -80,7 +86,10 @@ def _split(count: int, response: Response) -> Sequence[Response | None]:
 def read(
     session: Session, query: Query, options: CallOptions, snapshot: Snapshot | None = None
 ) -> Flow[Outcome]:
-    """Return the rows of a SELECT or VALUES, exact."""
+    """Return the exact rows of a SELECT or VALUES, from the local replica or from a node.
+
+    The queries of `snapshot` run in the same snapshot, and it receives their results.
+    """
     if options.at_least is None and session.database.replica is None:
         return _read_at_node(session, query, options, snapshot)
     return _read_recent(session, query, options, snapshot)
@@ -192,7 +201,7 @@ def _read_at_node(
 def _packed(
     database: Database, query: Query, schema: Schema | None, asks: bool = False
 ) -> PackedRead:
-    """Return the form of a query. If it `asks`, the server has to tell its columns."""
+    """Return the packed form of a query. With `asks`, the request also asks the server for the columns."""
     width = database.width(hash(query.statement.text)).columns
     capabilities = database.capabilities
     # The first read expects a new server. `read_rows` repeats it if that was wrong.
@@ -297,7 +306,7 @@ def _read_plain_at_node(
 
 
 def decode(result: Result) -> Outcome:
-    """Return what a result in the server's own form says; raises the statement's error."""
+    """Convert a result in rqlite's own encoding to rows. Raises the statement's error."""
     result.check()
     if result.columns is None:
         return Outcome()

@@ -1,4 +1,8 @@
-"""What is read together with a query, at the same moment."""
+"""Read the clock of the version table, and other queries, in the same snapshot as a query.
+
+A transaction validates a read by the time at which it was made. A time from another request could be wrong,
+since a write may come between the two.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +30,7 @@ class Snapshot:
     answered: Sequence[tuple[Item, Result]] = ()
 
     def send(self, send: ItemSender, items: Sequence[Item]) -> Flow[Sequence[Result]]:
-        """Send the statements of a read after its own, and return their results."""
+        """Send `self.items` and then `items` in one request. Keep the results of the former, return the others."""
         self.answered = ()
         results = (yield from send([*self.items, *items])).results
         self.results, results = results[: len(self.items)], results[len(self.items) :]
@@ -34,9 +38,10 @@ class Snapshot:
         return results
 
     def send_by_key(self, send: ItemSender, query: Item) -> Flow[Sequence[Result]]:
-        """Do the same for the clock and a query in the form `ByKey`, as one statement.
+        """Send the clock query and a lookup in the form `ByKey` as one statement. Return the lookup's result.
 
-        The server takes a quarter less time for it than for two in a transaction.
+        The server takes a quarter less time for it than for two statements in a transaction. `self.items` must
+        be the clock query alone.
         """
         text, *values = [query] if isinstance(query, str) else query
         self.answered = ()

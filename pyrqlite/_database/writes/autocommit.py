@@ -1,4 +1,9 @@
-"""Apply a write outside of transactions: choose keys, prepare, make a batch, send it, read its results."""
+"""Apply a write outside of transactions: choose keys, prepare, make a batch, send it, read its results.
+
+A write is planned with the cached schema, and its request asserts the definitions that it relies on. If they
+have changed, nothing is applied, and the write is planned again. The request also records the write set in the
+version table: otherwise open transactions would miss the conflict.
+"""
 
 from __future__ import annotations
 
@@ -72,7 +77,7 @@ from pyrqlite._sql.statement import Statement, StatementKind
 from pyrqlite._transport.sans_io import Flow
 from pyrqlite.errors import DatabaseError, NotSupportedError, OutcomeUnknownError, ProgrammingError
 
-# Find out whether DDL has anything to do, without a write.
+# DDL that has nothing to do need not wait for the database lock. A query can find that out.
 
 
 def no_effect_query(statement: Statement) -> str | None:
@@ -162,7 +167,7 @@ def _show_rowid(outcome: Outcome, plan: WritePlan) -> None:
 def _attempt(
     session: Session, plan: WritePlan, schema: Schema | None, rows: Rows, options: CallOptions
 ) -> Flow[Outcome]:
-    """Apply a write as the cached `schema` demands."""
+    """Make one attempt at a write that was planned with the cached `schema`. `write` handles the retries."""
     if session.state.settings:  # this may be a newer schema than the one that was checked
         refuse_other_effect(plan.statement, plan.schema, session.state.settings)
     is_queued = options.queue
@@ -225,7 +230,7 @@ def _returning_form(session: Session, plan: WritePlan, rows: Rows) -> WriteForm:
 
 
 def _finish_form(plan: WritePlan) -> WriteForm:
-    """Return the form of a write that is answered by its counts, and keep it in its plan."""
+    """Build the `WriteForm` of a write that returns no rows, and cache it in the plan."""
     counts = plan.counts
     plan.form = form = WriteForm(
         plan.schema,
@@ -268,7 +273,10 @@ def change_database(session: Session, prepared: Prepared, options: CallOptions) 
 
 
 def _vacuum(session: Session, lock: Lock, text: str) -> Flow[None]:
-    """Send a VACUUM, which may give rows another rowid. It cannot be in a transaction, so no gate would stop it."""
+    """Send a VACUUM while holding the database lock, since it may give rows another rowid.
+
+    VACUUM cannot run in a transaction, so a failed assertion that the database is unlocked would not stop it.
+    """
     yield from lock.wait_for_turn()
     notes = version_table.watermark_and_record(session.database.clock, UNKNOWN.write_set)
     answer = yield from send_repeatable(session, [text, *notes])
@@ -347,7 +355,7 @@ def _with_options(endpoint: Endpoint, options: CallOptions) -> Endpoint:
 
 
 def _queued_notes(session: Session, rw_sets: ReadWriteSets, schema_time: int) -> list[Item]:
-    """Return the notes of a queued write. They assert nothing, since it is applied even if they fail."""
+    """Return the version records of a queued write. They assert nothing: it is applied even if they fail."""
     write_set = rw_sets.write_set
     if rw_sets.inserted is not None:
         # The note also follows an INSERT that has failed. The last rowid then differs between nodes.

@@ -1,4 +1,8 @@
-"""Give keys to new rows before they are inserted. `_plan/keys/key_injection.py` explains why."""
+"""Choose the primary keys of new rows before they are inserted. `_plan/keys/key_injection.py` explains why.
+
+A process reserves a range of keys on the server, and hands them out locally. An INSERT without reserved keys
+gets SQL that picks a key above all reservations: SQLite's own choice could be a key that another client holds.
+"""
 
 from __future__ import annotations
 
@@ -37,7 +41,7 @@ _PAUSES = (0.001, 0.002, 0.002, 0.005, 0.01, 0.02, 0.04, 0.08, 0.16)
 
 
 class Piggyback(NamedTuple):
-    """Queries that share the snapshot in which keys are found to be free, and who takes their results."""
+    """Queries to send along with a check or reservation of keys, and the callback for their results."""
 
     items: Sequence[Item] = ()
     take: Callable[[Sequence[Result]], None] = lambda _: None
@@ -126,7 +130,7 @@ def _wait_for_range(session: Session, table: str) -> Flow[None]:
 def _reserve(
     session: Session, table: Table, size: int, after: int, piggyback: Piggyback
 ) -> Flow[int | None]:
-    """Reserve so many keys on the server, and return the one that follows them."""
+    """Reserve `size` keys on the server. Return the key after the last one; None if there is no room."""
     request = SqlRequest()
     reserving = request.extend(reservation(table, size, after))
     request.extend(_notes(session, table))
@@ -140,7 +144,10 @@ def _reserve(
 
 
 def _notes(session: Session, table: Table) -> list[Item]:
-    """Record the reservation: a dry run may have told another transaction the key after all reserved ones."""
+    """Return the statements that record a reservation in the version table.
+
+    A dry run may have shown one of these keys to another transaction, which has to notice the conflict.
+    """
     return watermark_and_record(session.database.clock, [Region.sequence(fold(table.name))])
 
 
@@ -196,7 +203,10 @@ def with_next_key(plan: WritePlan, rows: Rows) -> KeyedRows:
 
 
 def with_next_key_in_text(plan: WritePlan) -> WritePlan:
-    """Do the same for a statement of a script, which has no values."""
+    """Return the plan of a script's INSERT, with SQL in its text that picks a key above all reserved ones.
+
+    A statement that needs no such key is returned unchanged.
+    """
     keyed = with_next_key(plan, [()])
     insert = keyed.unkeyed
     return plan if insert is None else keyed.plan.with_key(insert.place, insert.next_key)

@@ -1,4 +1,8 @@
-"""Writes with RETURNING: the text to send, and the rows in its result."""
+"""Writes with RETURNING: the text to send, and the rows in its result.
+
+rqlite's JSON does not preserve every value, and a write cannot be repeated to read its rows in another way. So
+the clause is rewritten beforehand to make SQLite encode them (`_plan/packing/packed_returning.py`).
+"""
 
 from __future__ import annotations
 
@@ -52,9 +56,10 @@ def _packing(session: Session) -> str:
 
 
 def row_query(session: Session, plan: WritePlan, values: Sequence[Value]) -> Item | None:
-    """Return a query to follow the write, for the row of its RETURNING: one text, with a line for each array.
+    """Return a query for the single row of a RETURNING clause, as one text with a line for each packed array.
 
-    Return None if there is none, or no idempotency key to keep it with.
+    The text is stored with the idempotency key, so that the row survives a lost answer. Return None without
+    `exactly_once`, or if the plan cannot identify the row.
     """
     if not session.options.exactly_once or (row := plan.returned_row) is None:
         return None

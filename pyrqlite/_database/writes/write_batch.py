@@ -1,4 +1,8 @@
-"""What is sent for a prepared write, and how its results are read; inside and outside of transactions."""
+"""Build the statements for one `execute` or `executemany` of a write, and read their results.
+
+Writes inside and outside of transactions share this, so that both report the same `rowcount` and `lastrowid`.
+The rows of `executemany` are packed into a few statements if that means the same; else each gets its own.
+"""
 
 from __future__ import annotations
 
