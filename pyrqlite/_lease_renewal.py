@@ -1,7 +1,9 @@
-"""The thread that keeps the locks of a process while its program sleeps, computes or waits.
+"""The thread that renews the leases of a process's locks while its program sleeps, computes or waits.
+
+Waiters evict a lock whose heartbeats stop, so without this thread a long transaction would lose its locks.
 
 It is a thread for asyncio too: an event loop may be busy, or stopped between two calls. All transactions on one
-database share it, and it looks only at those that it has seen before. So a short transaction costs nothing.
+database share it. It renews only tickets that it saw in its previous round, so a short transaction costs nothing.
 """
 
 from __future__ import annotations
@@ -37,7 +39,7 @@ from pyrqlite.errors import InternalError
 from pyrqlite.options import Options
 
 _IDLE_SECONDS = 30.0
-# For so long a request that the keeper has stopped to wait for may still reach the leader.
+# How long a heartbeat may still reach the leader, although the thread no longer waits for its response.
 _TIMEOUT_SECONDS = 5.0
 
 
@@ -75,9 +77,9 @@ def _renew_leases(database: Database, options: Options) -> None:
 
 
 def beat(session: Session, known: Set[Ticket]) -> Flow[None]:
-    """Raise the counters of those of these tickets that are kept, and delete all that the process has forgotten.
+    """Send a heartbeat for the `known` tickets that are still renewed, and delete the released ones on the server.
 
-    A restore may have brought some back.
+    All released tickets of the process are deleted each time, since a restore may have brought some back.
     """
     queue = session.database.locks
     for ticket in known:
@@ -93,9 +95,10 @@ def beat(session: Session, known: Set[Ticket]) -> Flow[None]:
 
 
 def _send(session: Session, items: Sequence[Item]) -> Flow[bool]:
-    """Send to the leader, and after a beat's time to all other nodes, which pass it on. Return whether it arrived.
+    """Send statements, and return whether they arrived.
 
-    To find out that a leader is frozen takes longer than waiters need to evict a ticket at the new one. And a
+    They go to the leader, and after BEAT_SECONDS to all other nodes, which forward them. The usual failover would
+    not do: it takes longer to detect a frozen leader than waiters need to evict a ticket at the new one. And a
     leader that is only slow must not count as failed for the other requests of the process.
     """
     kind, nodes = RequestKind.REPEATABLE_WRITE, session.cluster.nodes

@@ -11,7 +11,7 @@ Requests of one kind to one node form a *queue*, and whoever has the queue's tur
 
     who waits when the turn is free  what happens
     nobody                           the next request is sent at once, by its own thread or task
-    one request                      the same
+    one request                      it is sent by its own thread or task
     several                          a *flusher* sends them as one request, and then those that wait by then
 
 A flusher is a thread or a task of its own, so a cancellation or a deadline ends only the member that has it.
@@ -35,7 +35,8 @@ from pyrqlite._transport import reason
 from pyrqlite._transport.sans_io import AnswerLost, NotSent, Request, Response, Split
 from pyrqlite.node import Node
 
-# For so many seconds a request keeps the turn. After that, the next group goes while it is still under way.
+# A request keeps the turn for at most this many seconds. After that, the next group goes while it is still under
+# way.
 PATIENCE = 0.1
 # A request with less time than this cannot afford to wait.
 _SHORTEST_TIMEOUT = 1.0
@@ -65,13 +66,13 @@ class Member:
         self.queue_key = (request.part.kind, node, request.target, request.addresses)
 
     def finish(self, outcome: Response | Exception | None) -> None:
-        """End its wait, unless that is over."""
+        """Store the outcome and wake the member, unless its wait is over. With None it sends its request itself."""
         if not self.is_done:
             self.outcome, self.is_done = outcome, True
             self.wake()
 
     def alone(self) -> Request:
-        """Return its request with the time that is left."""
+        """Return the member's own request, with its timeout cut to what is left before its deadline."""
         request = self.request
         if request.until is None or request.timeout is None:
             return request
@@ -80,7 +81,7 @@ class Member:
 
 
 def may_wait(request: Request) -> bool:
-    """Return whether a request with a part is fit for a queue."""
+    """Return whether a request may wait for a group: it is small, has time, and has no cancellation callback."""
     return (
         (request.timeout is None or request.timeout >= _SHORTEST_TIMEOUT)
         and len(request.body or b"") <= _LARGEST_MEMBER
@@ -95,7 +96,7 @@ class Coalesced:
         self.kind: Hashable = kind
 
     def merge(self, parts: Sequence[Coalesced], request: Request) -> tuple[Request, Split]:
-        """Return the request of the first, whose response all get."""
+        """Return the first member's request, and a function that gives its response to every member."""
         return request, lambda response: [response] * len(parts)
 
 
@@ -116,7 +117,7 @@ class Group:
                 member.end = min(now + timeout, until)
 
     def request(self, watch: Callable[[], Any]) -> Request:
-        """Return the request for all members. It lasts as long as that of the most patient one."""
+        """Return the merged request for all members, with the longest of their timeouts and deadlines."""
         request = self.members[0].request
         if len(self.members) > 1:
             parts: list[Any] = [each.request.part for each in self.members]
@@ -242,7 +243,7 @@ class GroupQueues:
         self._start_flusher(flusher)
 
     def _pass_turn(self, key: Hashable, queue: _Queue) -> NextGroup | None:
-        """Give the turn to those who wait. Return what `_start_flusher` has to get."""
+        """Give the turn to the waiting members. Return the argument for `_start_flusher`."""
         if not queue.waiting:
             del self._queues[key]
             return None
@@ -301,7 +302,7 @@ _thread = _Thread()
 def send_in_group(
     node: Node, request: Request, send: Callable[[Node, Request], Response]
 ) -> Response:
-    """Do what `send` does, perhaps in one request with other threads."""
+    """Send a request with `send` and return its response. It may be merged with requests of other threads."""
     if _thread.is_in_queue or not may_wait(request) or sys.is_finalizing():
         return send(node, request)
     member = Member(node, request, send)

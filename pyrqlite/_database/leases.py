@@ -41,10 +41,10 @@ T = TypeVar("T")
 # Each ticket costs an entry of the Raft log, which a loop must not pay for each row.
 MOST_TICKETS = 10
 BEAT_SECONDS = 0.5
-# A waiter evicts a ticket whose counter has stood still during so many beats of its own. Seconds would count
+# A waiter evicts a ticket whose counter has stood still during this many heartbeats of its own. Seconds would count
 # against a living process while the cluster has no leader.
 _SILENT_BEATS = 4
-# An optional lock is had for so long, and waited for a little longer.
+# How long an optional lock may be held, and how long one is waited for.
 _OPTIONAL_SECONDS, _OPTIONAL_WAIT_SECONDS = 2.0, 3.0
 _DEADLOCK_SECONDS = 2.0
 _RELEASE_SECONDS = 2.0
@@ -61,17 +61,17 @@ class Lock:
 
     @property
     def tickets(self) -> list[Ticket]:
-        """The tickets that it has. Others may have ended an optional one, and a fork leaves all to the parent."""
+        """The tickets still in the queue. A waiter may have ended an optional one; a forked child has none."""
         return self._tickets and [each for each in self._tickets if each in self._queue]
 
     @property
     def is_taken(self) -> bool:
-        """Whether it has any lock."""
+        """Whether any lock is held."""
         return bool(self.tickets)
 
     @property
     def turn(self) -> Ticket | None:
-        """The ticket with which its write passes the gate."""
+        """The ticket that lets a write pass the gate (the check that nobody has locked the database), if any."""
         for each in self.tickets:
             if each.names in (WHOLE_DATABASE, ONE_WRITE):
                 return each
@@ -79,7 +79,7 @@ class Lock:
 
     @property
     def turn_id(self) -> int | None:
-        """The id of that ticket."""
+        """The id of the ticket `turn`; None if there is none."""
         turn = self.turn
         return None if turn is None else turn.id
 
@@ -97,7 +97,7 @@ class Lock:
         """
         for each in self.tickets:
             if each.is_optional and names <= each.names and _age(each) < BEAT_SECONDS:
-                each.is_optional = False  # the keeper beats for it before anybody can evict it
+                each.is_optional = False  # its lease is renewed before anybody can evict it
             elif each.is_optional and names <= each.names:
                 each.is_optional = False
                 self._tickets.remove(each)
@@ -115,8 +115,11 @@ class Lock:
                 raise
 
     def acquire_rows(self, regions: frozenset[str]) -> Flow[None]:
-        """Like `acquire`, for FOR UPDATE. A transaction that locks row after row gets the whole database."""
-        # That includes its rows. Their lock may belong to a writer that waits for this transaction.
+        """Lock the regions of a SELECT ... FOR UPDATE. Raises the errors of `acquire`.
+
+        A transaction that already has MOST_TICKETS tickets locks the whole database instead.
+        """
+        # The database lock includes all rows. A row lock may belong to a writer that waits for this transaction.
         if regions and not self.has_database:
             own = self.tickets
             missing = regions.difference(*(each.names for each in own))
@@ -136,7 +139,7 @@ class Lock:
         yield from self.acquire(names)
 
     def come_back(self) -> Flow[None]:
-        """Take the turn again that a refused commit has given up."""
+        """Put the ticket `turn` back at the head of the server's queue, after a refused commit gave it up."""
         if (turn := self.turn) is not None:
             yield from _change_queue(self._session, [tickets.come_back(turn.id, turn.names)])
 
@@ -144,7 +147,10 @@ class Lock:
         return self._queue.join(names, self._session.is_alive, is_optional=is_optional)
 
     def _wait(self, ticket: Ticket) -> Flow[bool]:
-        """Return whether the ticket has its lock. One for the database leaves if others have locked rows."""
+        """Wait for the lock of a ticket, and return whether it was granted. Raises the errors of `acquire`.
+
+        False means that an optional ticket gave up, or that a ticket for the whole database found row locks.
+        """
         session, earlier = self._session, self.tickets
         try:
             self._tickets = [*earlier, ticket]
@@ -190,7 +196,7 @@ class Lock:
 
 
 def _names_of(regions: frozenset[str]) -> frozenset[str]:
-    """Return the names of the ticket for these regions. That of everything is the name of the database."""
+    """Return the lock names for these regions. The region of everything becomes the lock of the database."""
     return WHOLE_DATABASE if regions >= WHOLE_DATABASE else regions | SOME_ROWS
 
 
@@ -236,7 +242,7 @@ class _Wait:
 
     def run(self) -> Flow[bool]:
         """Wait for the lock, and return True; False if it has to wait for all rows first. Raises _GaveUpError."""
-        # Only the server knows whom it passes.
+        # A ticket that overtakes others skips the local queue: only the server knows its place.
         while not self._passes and (before := self._queue.before(self._ticket)):
             if ended := [each for each in before if self._has_ended(each)]:
                 for each in ended:
@@ -332,14 +338,17 @@ class _Wait:
         return not other.is_alive() or (is_spare and _age(other) > _OPTIONAL_SECONDS)
 
     def _see_first(self, first: int) -> bool:
-        """Return whether this ticket was the first at the last look too."""
+        """Record the id of the first ticket ahead, and return whether it is unchanged since the last call."""
         is_same = first == self._first
         if not is_same:
             self._first, self._first_since = first, monotonic()
         return is_same
 
     def _consider_giving_up(self, of_process: Iterable[Ticket]) -> Flow[None]:
-        """Raise _GaveUpError if it is no use to wait longer. These tickets ahead are of this process."""
+        """Raise _GaveUpError after a timeout or a likely deadlock.
+
+        `of_process` are the tickets ahead that belong to this process.
+        """
         ticket, now = self._ticket, monotonic()
         # Programs for `sqlite3`, and those that ask for a lock, may pass a connection on to another thread.
         is_unasked = ticket.names == ONE_WRITE and not self._session.mode.rules.waits_for_own_thread
@@ -400,7 +409,7 @@ def release_locks(session: Session) -> Flow[None]:
         return
     is_sent = False
     try:
-        # If it fails, the keeper tries again, and waiters evict them. Without the table there are no tickets.
+        # If it fails, the renewal thread retries, and waiters evict them. Without the table there are no tickets.
         with suppress(OperationalError, ProgrammingError):
             flow = send_repeatable(session, [queue.forget(), tickets.SET_GATE])
             yield from with_deadline(flow, _RELEASE_SECONDS)

@@ -1,4 +1,9 @@
-"""What all connections of a process to one database share."""
+"""The state that all connections of a process to one database share: the cluster, the schema cache, the locks.
+
+Many programs open a connection for each request. Without shared state, each would have to find the leader and load
+the schema again. So a `Database` outlives its connections, and its caches are dropped or checked again when the
+address may lead to another cluster.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +35,7 @@ _LISTING_SECONDS = 3.0
 
 @dataclass(slots=True)
 class Width:
-    """The number of columns of a query that does not tell it by its text, once the server has."""
+    """The number of result columns of a query, as learned from the server if the SQL text does not show it."""
 
     columns: int | None = None
     # A fetch of its whole row could not answer it, as that is too large.
@@ -48,16 +53,17 @@ class SchemaCache:
         self.time = 0
         self.expires_at = 0.0
         self.tracked_names = TrackedNames()
-        # A hash of the answer that has confirmed it last. Until `doubted_until` it is enough to compare it.
+        # A hash of the answer that last confirmed the schema. Until `doubted_until`, an equal hash saves a full
+        # load.
         self.digest = 0
         self.doubted_until = 0.0
         # A hash of the last load, with its answer, and the schema from that.
         self.loaded: tuple[int, Schema] | None = None
-        # Until then the next load needs no Raft entry, since this process has just changed the schema.
+        # Until this time a load needs no Raft entry, since this process has just changed the schema.
         self.own_ddl_until = 0.0
         # The versions that other nodes than the leader have shown since it was loaded.
         self.other_versions: set[int] = set()
-        # The same, or one that any node has shown since. It is only for reads at the level none.
+        # The schema for reads at the level none: `schema`, or one that any node has returned since.
         self.at_node: Schema | None = None
         self.at_node_until = 0.0
 
@@ -79,7 +85,7 @@ class SchemaCache:
         self.at_node, self.at_node_until = schema, time.monotonic() + _SCHEMA_SECONDS
 
     def time_of(self, schema: Schema | None) -> int:
-        """Return the time of this schema; 0 if another thread or task has replaced it."""
+        """Return the version table's clock when `schema` was loaded; 0 if it is no longer the cached one."""
         loaded = self.time  # first, since `put` sets it last
         return loaded if schema is self.schema else 0
 
@@ -115,7 +121,7 @@ class Database:
         self.warned: set[tuple[str, ...]] = set()
         # The `id` of each read by key that is under way.
         self.reads_by_key: set[int] = set()
-        # The writes that are under way, or wait for a group.
+        # The writes that are under way, or wait for a group commit.
         self.writes: set[object] = set()
         with_lock(self, Database._forget_requests)
         # A `Replica`. Its methods take a session, which this module does not know.
@@ -213,13 +219,14 @@ def acquire(
 
 
 def check_same_server(options: Options, database: Database, transport: object) -> None:
-    """Doubt what was kept for a new connection, unless a socket has stayed open.
+    """Have a new connection verify the cached schema and drop reserved keys, if the server may have changed.
 
-    Another server may have the address now, and count the same version for other tables.
+    Another server may have the address now, with the same schema version for other tables. Another open connection,
+    or a socket that has stayed open, counts as evidence that it is still the same server.
     """
     if options.is_embedded or _databases.users(options.shared_by()) > 1:
         return
-    if not getattr(transport, "has_idle_socket", False):  # a session of the user does not tell
+    if not getattr(transport, "has_idle_socket", False):  # a user's HTTP session lacks it
         database.schema_cache.doubt()
         database.row_keys.clear()
 

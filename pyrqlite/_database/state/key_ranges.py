@@ -1,7 +1,10 @@
-"""The keys for new rows that this process has reserved.
+"""The ranges of integer primary keys that this process has reserved for new rows.
 
-A process reserves a range of keys: first as many as it needs, then twice as many each time it has used them up. The
-range ends when another client has reserved or inserted above it.
+A transaction needs the key of a new row before its commit reaches the server. Without reserved ranges, each key
+would cost a request, or concurrent transactions would choose the same one and conflict.
+
+A process first reserves as many keys as it needs, then twice as many each time it has used them up. A range ends
+when another client has reserved or inserted above it.
 
 For a client that is far from the leader, each reservation is slow. So it begins with some spare keys, unless other
 clients have ended a range of the table before: then they would only be gaps.
@@ -65,7 +68,7 @@ class KeyRanges:
             self._ranges[table] = _Range(next, stop, size)
 
     def drop(self, table: str) -> None:
-        """End the range of a table."""
+        """Discard the range of a table, and remember that other clients insert into it too."""
         with self._lock:
             self._ranges.pop(table, None)
             self._shared.add(table)

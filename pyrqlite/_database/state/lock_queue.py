@@ -1,4 +1,9 @@
-"""The tickets of this process. Only the first for each name goes to the server; the others wait to be woken."""
+"""The queue of locks within one process. A *ticket* is a request for a lock, whether granted or still waiting.
+
+A ticket enters the queue on the server (`system_tables/lock_tickets.py`) once no earlier ticket of the process
+blocks it. Until then its thread or task sleeps, and is woken directly. Without this queue, each waiting thread
+would poll the server and send heartbeats through the Raft log.
+"""
 
 from __future__ import annotations
 
@@ -28,28 +33,28 @@ def _caller() -> object:
 
 @dataclass(eq=False)
 class Ticket:
-    """A place in the queue for some names."""
+    """A place in the queue for a set of lock names."""
 
     id: int
     names: frozenset[str]
     # Whether its connection can still end the transaction.
     is_alive: Callable[[], bool]
-    # The program has not asked for it, so it causes no long wait on either side.
+    # The driver took it after a conflict, unasked. Such a lock is neither held nor waited for long.
     is_optional: bool
     # Since when it has the lock, by monotonic().
     first_since: float | None = None
-    # It is done when the tickets of this process before it have left.
+    # Resolved when no earlier ticket of this process blocks this one.
     wakeup: Future[None] = field(default_factory=Future)
     _taker: weakref.ref[object] = field(default_factory=lambda: weakref.ref(_caller()))
 
     @property
     def is_of_caller(self) -> bool:
-        """Whether the running thread or task has taken it. That cannot end it while it waits."""
+        """Whether the running thread or task took this ticket, and so cannot release it while waiting."""
         return self._taker() is _caller()
 
     @property
     def is_renewed(self) -> bool:
-        """Whether its process beats for it."""
+        """Whether the process sends heartbeats for this ticket. An optional lock gets none once it is granted."""
         return not (self.is_optional and self.first_since is not None) and self.is_alive()
 
 
@@ -106,7 +111,7 @@ class LocalQueue:
         return ticket.id in self._tickets
 
     def tickets(self) -> list[Ticket]:
-        """Return all that have a lock or wait for one."""
+        """Return the tickets that hold a lock or wait for one, oldest first."""
         with self._lock:
             return [*self._tickets.values()]
 
@@ -140,13 +145,16 @@ class LocalQueue:
             return tickets.forget(self._issued, self._tickets)
 
     def claim_renewal(self) -> bool:
-        """Return whether the caller has to start the keeper. Only one caller gets True until it retires."""
+        """Return whether the caller has to start the lease renewal thread. While it runs, this returns False."""
         with self._lock:
             was_renewing, self._is_renewing = self._is_renewing, True
             return not was_renewing
 
     def retire_renewal(self, idle_seconds: float | None) -> bool:
-        """Return whether the keeper has to end: nobody has had a lock for so long. With None it ends anyway."""
+        """Return whether the lease renewal thread has to end, since the queue was empty for `idle_seconds`.
+
+        With None it ends in any case. After True, `claim_renewal` succeeds again.
+        """
         with self._lock:
             if idle_seconds is None or (
                 not self._tickets and monotonic() - self._left_at > idle_seconds

@@ -1,4 +1,9 @@
-"""The outcome of a statement, and what a connection remembers of it."""
+"""The result of a statement, and the values of changes(), total_changes() and last_insert_rowid().
+
+SQLite keeps these values for each connection, but all clients of rqlite share the server's connection. So the
+driver keeps them itself. A value that it cannot derive is marked as unknown: a stale rowid would attach a child row
+to the wrong parent.
+"""
 
 from __future__ import annotations
 
@@ -42,7 +47,7 @@ class Outcome:
     # Names and declared types; None if it returns no rows.
     columns: list[tuple[str, str]] | None = None
     rows: Sequence[tuple[Any, ...]] = ()
-    # Of all runs; -1 if it is not known, or no rows are counted.
+    # The rows changed by all parameter sets; -1 if it is not known, or no rows are counted.
     rowcount: int = -1
     # The new rowid, if it is known.
     lastrowid: int | None = None
@@ -52,7 +57,7 @@ class Outcome:
     changes: int | None = None
     # The count with the rows of triggers and foreign keys; None if it is not known.
     total_changes: int | None = None
-    # A local SQLite has told all of these, so nothing has to be inferred.
+    # The counts and the rowid come from a local SQLite, so nothing has to be inferred.
     is_complete: bool = False
 
     def infer_changes(self, counts: Counts, runs: int) -> None:
@@ -69,7 +74,7 @@ class Outcome:
             self.changes = 1
 
     def infer_rowid(self, counts: Counts) -> None:
-        """Mark the rowid as unknown if the write has told none, but may have made one."""
+        """Mark the rowid as unknown if the write may have inserted a row, but its result has no rowid."""
         if counts.may_insert and self.rowcount and self.lastrowid is None:
             self.pending_rowid = PendingRowid(counts.is_ambiguous)
 
@@ -80,7 +85,7 @@ class ConnectionState:
 
     changes: int | None = 0
     total_changes: int | None = 0
-    # Of the last INSERT, if its outcome had no rowid.
+    # The rowid of the last INSERT, if its outcome had none.
     pending_rowid: PendingRowid | None = None
     _rowid: int | PendingRowid | None = 0  # before that INSERT
     settings: frozenset[str] = frozenset()
@@ -118,7 +123,10 @@ class ConnectionState:
         self._rowid, self.pending_rowid = rowid, None
 
     def defer_rowid(self, pending: PendingRowid) -> None:
-        """Hide the last rowid: else a child would get the parent that was inserted before its own."""
+        """Make the last rowid unknown until `pending` is resolved.
+
+        With the rowid of an earlier INSERT, a program would attach a child row to the wrong parent.
+        """
         earlier = self.pending_rowid
         is_open = earlier is not None and not earlier.is_known and not earlier.is_ambiguous
         self._rowid = earlier if is_open else self.last_insert_rowid
@@ -146,6 +154,6 @@ class ConnectionState:
             self.record_rowid(None)
 
     def forget(self) -> None:
-        """Make all three values unknown."""
+        """Make `changes`, `total_changes` and `last_insert_rowid` unknown."""
         self.changes = self.total_changes = None
         self.record_rowid(None)

@@ -1,10 +1,10 @@
-"""Whether the answer to a read at the level weak has all that this process has written.
+"""Read-your-writes consistency: decide whether a read at the level weak has seen all writes of this process.
 
 At this level, any node answers that takes itself for the leader. Three such nodes may lack a write:
 
     the node                                     how the driver notices
     a new leader that has not applied it yet     another server has acknowledged the write
-    an old leader that does not know of the new  the same
+    an old leader that does not know of the new  another server has acknowledged the write
     a leader that replays its log after a start  a request has failed, or its clock is behind
 
 The driver then reads at the level linearizable, which confirms the server for later reads. The clock of the
@@ -27,7 +27,7 @@ from pyrqlite._fork_safety import with_lock
 # No node restarts and becomes the leader in this time. So of many reads, only a few ask for the clock.
 _RESTART_SECONDS = 0.1
 
-# What tells a server from the others. None behind a proxy, where each request may reach another one.
+# The identity of a server. None behind a proxy, where each request may reach another one.
 Server = Hashable | None
 
 
@@ -93,7 +93,11 @@ class OwnWrites:
         return confirmed if confirmed.at > elsewhere_at else None
 
     def trusted(self, failed_at: float, now: float) -> Confirmation | None:
-        """Return the confirmation if a read needs no check but that of its server. A request last `failed_at`."""
+        """Return the confirmation if a read can skip the clock check, else None.
+
+        The caller must still check that the confirmed server has answered. `failed_at` is when a request last
+        failed.
+        """
         confirmed = self._confirmed
         if (
             now - self._checked_at < _RESTART_SECONDS

@@ -1,7 +1,7 @@
 """Find out which versions of rqlite the nodes of a cluster run.
 
-An answer shows only its own node. But all nodes run each write, so a process lists them before its first one, and
-then from time to time. Any node lists all others, also those that cannot be reached from here.
+Every node applies each write, so its SQL must suit the oldest node. But a response has only the version of the
+node that sent it. So a process lists all nodes before its first write, and then from time to time.
 """
 
 from __future__ import annotations

@@ -1,4 +1,9 @@
-"""The state of a connection, the options of a call, and how statements are sent."""
+"""The state of a connection, the options of a call, and the functions that send statements.
+
+`send_statements` turns SQL into a request to the cluster, and the response into an `Answer`. It also adapts the
+request to the server's version, and repeats a read that may have missed a write of this process. Without that, a
+program could fail to see its own commit after a change of leader.
+"""
 
 from __future__ import annotations
 
@@ -53,7 +58,7 @@ if TYPE_CHECKING:
     from pyrqlite._cluster.dns_pinning import Names
 
 DEFAULT: Any = object()
-# Returns what the statements of a request add to a group.
+# Returns what the statements of a request add to a request that several threads or tasks share.
 Share = Callable[[Sequence[Item]], Part]
 _READ = RequestKind.READ
 _WRITES = (RequestKind.WRITE, RequestKind.REPEATABLE_WRITE)
@@ -210,13 +215,14 @@ class Session:
     has_text_factory: bool = False
     # How many pipeline blocks are open.
     pipelines: int = 0
-    # One of them is a `migration` block.
+    # One of the open pipeline blocks is a `migration` block.
     is_migrating: bool = False
     # The last transaction had a conflict. The next one reads at the leader.
     has_conflicted: bool = False
-    # One of its writes failed at the commit. The next one asks the server, so that it gets the real error.
+    # A write of the last transaction failed at the commit. The next transaction asks the server, so that it gets
+    # the real error.
     has_failed_write: bool = False
-    # What other clients compete for. The next transaction locks it first.
+    # The lock names that other clients compete for. The next transaction locks them first.
     contended_names: frozenset[str] = frozenset()
     # The writes of interrupted calls, whose outcome has not been reported yet.
     interrupted_writes: list[PendingWrite] = field(default_factory=list)
@@ -226,9 +232,9 @@ class Session:
     polled_after: float = 0.0
 
     def see_writes(self, *, of_machine: bool) -> None:
-        """Have a replica show all writes so far: of anybody, or of the processes of this machine.
+        """Make later reads from the replica see all writes so far; with `of_machine`, those of this machine.
 
-        It is for the start of a unit of work. Before each read it would leave nothing of the gain.
+        Call it at the start of a unit of work. It may cost a poll, so before each read it would defeat the replica.
         """
         replica: Replica | None = self.database.replica
         if replica is not None and replica.may_lack_writes(of_machine=of_machine):
@@ -257,10 +263,12 @@ def send_statements(
     share: Share | None = None,
     needs_own_writes: bool = True,
 ) -> Flow[Answer]:
-    """Send statements and return the answer. That of the leader has all that this process has written.
+    """Send statements and return the answer. A read at the level weak sees all writes of this process.
 
-    With `share`, they may go in one request with those of other threads or tasks.
-    Raises the error of the request as a whole; those of statements are in their results.
+    `needs_own_writes=False` waives that check. With `share`, the statements may go in one request with those of
+    other threads or tasks. `timeout` is in seconds.
+
+    Raises the error of the request as a whole; the errors of statements are in their results.
     """
     cluster, database = session.cluster, session.database
     own, capabilities = database.own_writes, database.capabilities
@@ -326,7 +334,10 @@ def _endpoint_after(error: OperationalError, endpoint: Endpoint) -> Endpoint:
 def _check_leader(
     session: Session, request: Request, response: Response, items: Sequence[Item]
 ) -> Flow[None]:
-    """Ask a new leader for its SQLite. A forwarded answer has the version of the node that has forwarded it."""
+    """Ask a new leader behind a proxy what its SQLite supports.
+
+    The version header of a forwarded response is that of the forwarding node, not of the leader.
+    """
     capabilities = session.database.capabilities
     leader = response.headers.get("x-rqlite-served-by", "")
     is_read = request.kind.led and request.kind.repeatable and request.path != EXECUTE.path
@@ -447,7 +458,10 @@ def _read_with_clock(
 
 
 def coalesce_identical(session: Session, *kind: Hashable) -> Share | None:
-    """Return how one request serves all with this kind and time-out; None for a server in this process."""
+    """Return a `Share` by which concurrent reads of the same `kind` and timeout use one request.
+
+    Return None for an embedded server.
+    """
     if session.options.is_embedded:
         return None
     return lambda _: Coalesced(session.database.clock, session.options.timeout, *kind)

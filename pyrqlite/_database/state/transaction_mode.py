@@ -1,4 +1,8 @@
-"""The transaction mode of a connection: which statement begins a transaction, and how that is isolated."""
+"""The transaction mode of a connection: which statement begins a transaction, and how that is isolated.
+
+The driver has two interfaces, PEP 249 and that of `sqlite3`, in which `autocommit` and `isolation_level` mean
+different things. Each difference is a named flag here, so other modules need not interpret these options.
+"""
 
 from __future__ import annotations
 
@@ -36,7 +40,7 @@ class Rules:
 
 
 OPTIMISTIC = Rules()
-# Those of `sqlite3.LEGACY_TRANSACTION_CONTROL`.
+# The rules of `sqlite3.LEGACY_TRANSACTION_CONTROL`.
 LEGACY = Rules(True, True, True, True, True, True)
 
 
@@ -57,7 +61,7 @@ class Conventions:
     allows_attach: bool = False
     # The client computes the mathematical functions that the server lacks.
     emulates_math: bool = False
-    # As in `Rules`.
+    # After a conflict in the commit, statements fail until a rollback, whatever the `Rules` say.
     conflict_needs_rollback: bool = False
 
 

@@ -1,7 +1,11 @@
-"""The triggers that fill the change log, and which tables have them.
+"""The triggers that fill the change log, and the check of which tables have them.
 
-They only append: the OR IGNORE or OR ABORT of a statement also holds inside of its triggers. A key too many does no
-harm, so they run BEFORE wherever the key is known. A cascade may delete the row, and then no AFTER trigger runs.
+The change log holds the primary key of each changed row of a tracked table, whichever program wrote it. A replica
+fetches these rows to catch up, so a missing key would leave it stale.
+
+The triggers only append, since the OR IGNORE or OR ABORT of a statement also holds inside of its triggers. An extra
+key does no harm, so they run BEFORE wherever the key is known: a cascade may delete the row, and then no AFTER
+trigger runs.
 """
 
 from __future__ import annotations
@@ -22,7 +26,7 @@ from pyrqlite._sql.statement import Statement
 KEPT_ROWS = 1_000_000
 # The time of the driver's last write request: the same on all nodes, and another one after a restore.
 STAMP = f"(SELECT n FROM {VERSIONS} WHERE name = 'watermark')"
-# A write of the driver notes more exactly what it changes. Between these statements the log notes nothing.
+# The driver records a more exact write set itself. Between these statements the log's trigger sets no versions.
 BEGIN = f"REPLACE INTO {VERSIONS} VALUES ('driver', 1)"
 END = f"DELETE FROM {VERSIONS} WHERE name = 'driver'"
 

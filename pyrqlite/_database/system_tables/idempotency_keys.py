@@ -1,4 +1,4 @@
-"""Idempotency keys, which take one row for each writer and not for each write.
+"""Idempotency keys, which keep a retried write from being applied twice. They take one row for each writer.
 
 A key is a slot and a sequence number. A process has a slot for each write that it runs at the same time, and uses
 it again when it knows the outcome. The row of a slot has its last key. A write fails unless its number is larger.
@@ -51,7 +51,7 @@ REFUSED = f"NOT NULL constraint failed: {IDEMPOTENCY_KEYS}.sequence"
 _INVALIDATE = (
     f"REPLACE INTO {IDEMPOTENCY_KEYS} SELECT ?1, ?3, ?2, NULL WHERE {_IS_OF_EPOCH} AND {_IS_UNUSED}"
 )
-# A group asks once what holds for all keys of a generation.
+# A group commit checks the generation once for all keys that have it.
 _ASSERT_GENERATION = one_line(f"""
     SELECT json_extract('{{}}', 'old key') WHERE ({_IS_OF_EPOCH} AND ?3 > {_LAST_EXPIRED}) IS NOT 1
 """)
@@ -114,7 +114,11 @@ class IdempotencyKey:
         ], f"REPLACE INTO {IDEMPOTENCY_KEYS} VALUES ({row})"
 
     def store_counts(self, makes_rowid: bool, row_query: Item | None = None) -> Item:
-        """Return the statement that stores the counts of the one before it; in a new line, the text of a query."""
+        """Return the statement that stores changes() and the rowid of the preceding statement with this key.
+
+        A client whose response was lost reads them from there. The text that `row_query` returns is appended after
+        a newline.
+        """
         # Of several rows the last rowid depends on the order in which a node has made them.
         rowid = "iif(changes() = 1, last_insert_rowid(), NULL)" if makes_rowid else "NULL"
         update = f"UPDATE {IDEMPOTENCY_KEYS} SET counts = json_array(changes(), {rowid})"

@@ -1,6 +1,6 @@
 """The statements for the queue of locks. A lock only says who goes first; a commit is validated all the same.
 
-A ticket has a number, names, and a counter of beats. It has its lock when no ticket with a lower number is in its
+A *ticket* has a number, lock names and a heartbeat counter. It has its lock when no earlier ticket is in its
 way. Its process raises the counter while it lives, and waiters delete a ticket whose counter stands still.
 
 The lock of the whole database also stops writers that have asked for no lock. The *gate*, a row of the version
@@ -21,7 +21,7 @@ from pyrqlite._protocol.messages import Item, dumps
 from pyrqlite._sql.identifiers import fold
 
 WHOLE_DATABASE = frozenset("*")
-# Of a write that the gate has refused. Such tickets wait only for the whole database, and do not close the gate.
+# For a write that the gate has refused. Such tickets wait only for the whole database, and leave the gate open.
 # Else each writer would make the next one take a ticket, for good.
 ONE_WRITE = frozenset("+")
 # The first ticket of a transaction for rows has this name too. Any number of tickets can have it at once.
@@ -111,12 +111,12 @@ def count_waiting(names: Iterable[str]) -> Item:
 
 
 def beat(tickets: Iterable[int]) -> Item:
-    """Return the statement that shows that the process of these tickets lives."""
+    """Return the heartbeat for these tickets: the statement that raises their counters."""
     return [f"UPDATE {QUEUE} SET beats = beats + 1 WHERE ticket {_IN}", _array(tickets)]
 
 
 def evict(ticket: int, beats: int) -> Item:
-    """Return the statement that deletes a ticket, unless a beat was waiting in the Raft log meanwhile."""
+    """Return the statement that deletes a ticket, unless a heartbeat has raised its counter above `beats`."""
     return [f"DELETE FROM {QUEUE} WHERE ticket = ? AND beats = ?", ticket, beats]
 
 
@@ -133,11 +133,11 @@ def forget(issued: range, living: Iterable[int]) -> Item:
 
 
 def leave(ticket: int) -> list[Item]:
-    """Return what a write with a ticket for the database sends in place of the check of the gate.
+    """Return the statements that a write with a ticket for the database sends in place of the check of the gate.
 
-    It fails if another ticket has the database. Else this one stops to count, and that stays even if the write
-    fails: a node that refuses the write must not keep the gate closed, and drop all later writes. Waiters go on
-    only when the write has deleted the ticket, so that they read what it has written.
+    They fail if another ticket holds the database. Otherwise this ticket no longer closes the gate, even if the
+    write then fails: a node that refuses the write must not keep the gate closed and drop all later writes. Waiters
+    go on only when the write has deleted the ticket, so that they read what it has written.
     """
     own = f"SELECT 1 FROM {QUEUE} WHERE ticket = ? AND NOT is_leaving AND number <= other.number"
     return [

@@ -1,4 +1,4 @@
-"""Which tables are tracked, and the statements that give exactly these their triggers.
+"""Which tables are *tracked* (triggers append their changes to the change log), and the DDL for these triggers.
 
 A migration that rebuilds a table drops its triggers. So the version table has a row for each tracked name. `track`
 and `untrack` change only these rows. Each load of the schema compares them with the triggers, and renews those.
@@ -113,7 +113,7 @@ def _forget(name: str) -> str:
 
 
 def log_resets(tables: Iterable[str]) -> list[Item]:
-    """Return the statements that tell readers to read these tables anew. The names are spelled as in the schema."""
+    """Return the statements that tell change log readers to reload these tables, spelled as in the schema."""
     append = f"INSERT INTO {CHANGES} (stamp, name, reset)"
     return [
         f"{append} VALUES ({STAMP}, {quote_text(fold(name))}, {quote_text(name)})"

@@ -37,9 +37,8 @@ from pyrqlite._sql.minify import one_line
 
 # Two rows that are not parts of the database.
 _CLOCK_NAME = ANYTHING
-GATE = Region(
-    "="
-)  # how many tickets lock the whole database or wait for that: see `_database/system_tables/lock_tickets.py`
+# The gate counts the tickets that lock the whole database or wait for that: see `lock_tickets.py`.
+GATE = Region("=")
 # rqlite begins transactions with a plain BEGIN. If a SELECT comes first, the transaction fails on a node where
 # another process reads the database file at that moment, and this node never applies it. A write takes the lock
 # first.
@@ -90,7 +89,8 @@ _NOTE_INSERTED = _note_template(
 _ASSERT_NOT_NEWER = one_line(f"""
     SELECT json_extract('{{}}', 'newer') FROM temp.json_each(?) CROSS JOIN {VERSIONS} ON name = key WHERE n > value
 """)
-# The note of a write that has read nothing, if a group asserts the rest. It compiles in two thirds of the time.
+# Records a write that has read nothing, in a group commit that makes the checks. It compiles in two thirds of the
+# time.
 # The watermark before it makes sure that there is a clock.
 _SHORT_NOTE = f"REPLACE INTO {VERSIONS} SELECT column1, (SELECT max(?1, n + 1) FROM {VERSIONS} WHERE name = '')"
 _MOST_SHORT_REGIONS = 16
@@ -149,7 +149,7 @@ def _watermark_template(moves: str) -> str:
 # One write may move the clock twice.
 _RAISE_WATERMARK = _watermark_template("2")
 _RAISE_WATERMARK_OF_GROUP = _watermark_template("?3")
-# The row with the token of the last group whose checks have passed.
+# The row with the token of the last group commit whose checks have passed.
 _GROUP = "group"
 # Inside of rqlite's transaction: what came before stays, even if the rest of the request fails. The rest has the
 # lock from its start.
@@ -201,7 +201,7 @@ def check_and_record(
     """Return the statement that gives a write set a new version. It fails if a region in `asserted` is newer.
 
     The time is `now` (of `Clock.next`), or a later one if another client's clock is ahead. `inserted` is a table
-    with a new row whose key SQLite makes: the statement also notes this key, so it has to follow the INSERT. If it
+    with a new row whose key SQLite makes: the statement also records this key, so it must follow the INSERT. If it
     `waits`, it fails while the gate is closed.
     """
     return note(written, assertion(asserted, waits=waits), now, inserted)
@@ -223,7 +223,7 @@ def schema_assertion(time: int | None, waits: bool) -> str:
 
 
 def note(written: Collection[Region], seen: str, now: int, inserted: str | None) -> Item:
-    """Return `check_and_record` for a finished `assertion`."""
+    """Return the statement of `check_and_record`, given `seen`, the JSON that `assertion` has built."""
     write_set = dumps([_CLOCK_NAME, *written]).decode()
     if inserted is None:
         return [_NOTE, now, write_set, seen]
@@ -260,7 +260,7 @@ def is_old_schema(error: str | None) -> bool:
 
 
 def raise_watermark(clock: Clock) -> list[Any]:
-    """Return the statement that notes a change of everything if the database was restored.
+    """Return the statement that records a change of everything if the database was restored.
 
     It belongs in each request that moves the clock, in a transaction that no node can refuse. Else a node that has
     refused a write would look like one that was restored, and drop the next commit.
@@ -270,7 +270,7 @@ def raise_watermark(clock: Clock) -> list[Any]:
 
 
 def times_of_group(clock: Clock, count: int) -> tuple[Item, range]:
-    """Return `raise_watermark` for so many writes in one request, and their times.
+    """Return `raise_watermark` for a group commit of `count` writes, and a time for each of them.
 
     With one time for all, a node that accepts a member which the leader refuses would give later times to the next.
     """
@@ -282,9 +282,11 @@ def times_of_group(clock: Clock, count: int) -> tuple[Item, range]:
 
 
 def note_in_group(statement: Item, now: int) -> tuple[Item | None, list[Any]]:
-    """Return `check_and_record` with another time. No member changes the schema or the gate.
+    """Adapt a statement of `check_and_record` to a group commit, in which its time is `now`.
 
-    So if it asserts only these, it is two statements: one that members can share, and a shorter note.
+    Return a check that members can share, or None, and the statement that records the write set. No member changes
+    the schema or the gate. So a small write that asserts only these can share its check, and be recorded by a
+    statement that compiles faster.
     """
     assert isinstance(statement, list)
     text, _, write_set, seen, *prefix = statement
@@ -312,19 +314,22 @@ def group_token() -> tuple[str, str]:
 
 
 def watermark_and_record(clock: Clock, written: Collection[Region]) -> list[Item]:
-    """Return `raise_watermark` and the note of a write set, to be sent in this order. No lock refuses the note."""
+    """Return `raise_watermark` and the statement that records a write set, to be sent in this order.
+
+    Neither fails when the database is locked.
+    """
     # The watermark must get the later time: behind the clock it would look like a restore.
     record = check_and_record(written, {}, clock.next(), waits=False)
     return [raise_watermark(clock), record]
 
 
 def begin(now: int) -> Item:
-    """Return the first note of a new version table, to everything; it does nothing if there are others."""
+    """Return the statement that fills an empty version table: everything has changed at the time `now`."""
     return item(_BEGIN, [now, _json_array([_CLOCK_NAME, EVERYTHING])])
 
 
 def raise_all_if_newer(schema_time: int) -> Item:
-    """Return the statement that notes a change of everything if the schema is newer than `schema_time`."""
+    """Return the statement that records a change of everything if the schema is newer than `schema_time`."""
     return item(_CHANGED_WITH_SCHEMA, [schema_time])
 
 
@@ -344,7 +349,10 @@ def changed_regions(time: int, regions: Sequence[Region]) -> Item:
 
 
 def changed_partitions(time: int, ranges: Mapping[str, str]) -> Item:
-    """Return the same for all regions in ranges from a first to a last name."""
+    """Return the query for the names and versions of the regions in `ranges` that are newer than `time`.
+
+    `ranges` maps the first name of each range to its last one, inclusive.
+    """
     return [_CHANGED_PARTITIONS, dumps(ranges).decode(), time, time]
 
 
