@@ -133,16 +133,9 @@ def read_file(
         reads.append(replica.reader.read_of(*parts_of(rw_sets.keys)))
     elif not plan.calls.all:
         planned.may_wait = True
-    # A transaction that writes often changes what it reads next, and then needs the whole row.
-    cached_read, predicate = plan.cached_read, None
-    if (
-        log.writes
-        and cached_read
-        and cached_read.row is None
-        and (predicate := cached_read.scan.only_predicate(query.values))
-    ):
-        text = cached_read.scan.layout.row_query(predicate.columns, FOR_ROW_CACHE.bytes)
-        reads.append(replica.reader.read_of(text, predicate.values))
+    whole_row = _whole_row_read(replica, plan, query) if log.writes else None
+    if whole_row:
+        reads.append(whole_row)
     answer = ask_file(session, replica, log, reads, options, needs_one_time=needs_one_time)
     if answer is None:
         return None
@@ -150,11 +143,26 @@ def read_file(
     if keys and log.writes and log.has_changed(rw_sets.with_keys(keys)):
         return None
     step = _add_step(session, log, plan, rw_sets, reads[0], rows, keys, answer.state.time)
-    if cached_read and cached_read.of_fetch and predicate and (whole := answer.results[-1]):
-        log.cache_read(cached_read.of_fetch, query.values, whole, step, size_of(whole))
-    elif cached_read:
-        log.cache_read(cached_read, query.values, rows, step, step.size)
+    if cached_read := plan.cached_read:
+        if whole_row and cached_read.of_fetch and (whole := answer.results[-1]):
+            log.cache_read(cached_read.of_fetch, query.values, whole, step, size_of(whole))
+        else:
+            log.cache_read(cached_read, query.values, rows, step, step.size)
     return Outcome(planned.columns, rows, len(rows))
+
+
+def _whole_row_read(replica: ReplicaFreshness, plan: ReadPlan, query: Query) -> FileRead | None:
+    """Return a query for all columns of the rows that `query` selects; None if the row cache cannot use one.
+
+    A transaction that has written often changes what it reads next, and the sandbox then needs the whole row.
+    """
+    cached_read = plan.cached_read
+    if not cached_read or cached_read.row is not None:
+        return None
+    if not (predicate := cached_read.scan.only_predicate(query.values)):
+        return None
+    text = cached_read.scan.layout.row_query(predicate.columns, FOR_ROW_CACHE.bytes)
+    return replica.reader.read_of(text, predicate.values)
 
 
 def read_waiting(
