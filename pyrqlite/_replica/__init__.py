@@ -1,4 +1,30 @@
-"""The option `replica`: a copy of the database in a file of this machine, which answers reads."""
+"""The option `replica`: a copy of the database in a SQLite file on this machine, which answers reads.
+
+A background thread keeps the file up to date. Whatever the replica cannot answer as the server would goes to a
+node. The core uses this package only through `FileReplica`.
+
+To change what the replica may answer:
+
+    which SQL          `eligibility.text_for_file`; `replica_reads.file_query` for what depends on the server
+    how fresh          `replica_reads._least_time`, `freshness.CLOCK_SECONDS` and `log_applier.POLL_SECONDS`
+    in a transaction   `optimistic_reads.read_file`, and `read_waiting` while the transaction has only read
+
+`fast_path` bypasses the engine, so a new condition in the engine has to be repeated there.
+
+    fast_path          answer a query that has run before, without a flow
+    replica_reads      check freshness, read, and wait for a poll
+    optimistic_reads   reads in a transaction, which the leader validates at the commit
+    eligibility        decide whether the client's SQLite gives the server's result
+    file_reader        the read-only connection to the file
+    freshness          the state that reading threads share with the poller
+    poller             the background thread
+    log_applier        one round of that thread: poll the change log, or download
+    download           fetch the whole database from the leader
+    file_writer        write downloads and changes to the file
+    lock_file          coordinate the processes that share a replica
+    offline_metadata   what a program needs to connect while no node answers
+    path_check         refuse to overwrite a file that is not a replica
+"""
 
 from __future__ import annotations
 
@@ -16,7 +42,7 @@ from pyrqlite.options import Options
 
 
 class FileReplica:
-    """The `Replica` of the core."""
+    """Implement the core's `Replica` protocol with a SQLite file."""
 
     read_now = staticmethod(fast_path.read_at_once)
     options_for_node = staticmethod(replica_reads.options_after)
@@ -32,7 +58,7 @@ class FileReplica:
 
     @classmethod
     def open(cls, options: Options, capabilities: Capabilities) -> FileReplica:
-        """Raises InterfaceError if the path has another file."""
+        """Return the replica at `options.replica`. Raises InterfaceError if another file is there."""
         assert options.replica is not None
         check_path(path := os.path.realpath(options.replica))
         return cls(path, capabilities)

@@ -1,4 +1,8 @@
-"""Decide whether the client's SQLite answers a query from a local file as the server's does."""
+"""Decide whether the replica gives the same result for a query as the server.
+
+The client's SQLite has another version, build and clock than the server's, and the replica lacks virtual and
+internal tables. A query that could show a difference raises NeedsServer, and goes to a node.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Answer a query from a local file without a flow. To start and end one takes as long as the read."""
+"""Answer a query from the replica without a flow, since starting one takes as long as the read.
+
+This bypasses the engine's `execute`. So each reason for which `execute` would do more than read needs a check
+here; otherwise that work is silently skipped. The checks are inline because a call is a noticeable part of a read.
+"""
 
 from __future__ import annotations
 
@@ -14,14 +18,14 @@ from pyrqlite._sql.parameters import Parameters, are_bound
 from pyrqlite._sql.statement import Query
 from pyrqlite.errors import ProgrammingError
 
-# To look at these runs no code of the program, so `execute` can do that again.
+# Reading parameters of these types runs no code of the program, so `execute` can safely read them again.
 _PLAIN = frozenset({tuple, list, dict, type(None)})
 
 
 def read_at_once(
     session: EngineSession, sql: str, parameters: Parameters | None, options: CallOptions
 ) -> Outcome | None:
-    """Return what `execute` would; None if that has anything else to do, or to raise."""
+    """Return the result of a query from the replica; None if the engine has to run it, or to raise."""
     replica, transaction = session.database.replica.freshness, session.transaction
     if not (transaction is None or transaction.lets_reads_wait()):
         return None

@@ -1,21 +1,16 @@
-"""The SQLite file of a node, read by other processes of its machine.
+"""Run queries on the replica's file, which this or another process may be updating.
 
-rqlite allows that, but a careless reader gets wrong rows, or makes the node lose writes. So:
-
-    rule                                           without it
-    the connection may only read, and is not       it might change the file; an immutable file is read
-    `immutable`                                    without locks, and its rows are torn
-    the file is opened only while the node has     SQLite makes missing files as ours, and the node cannot
-    it open, and only by who could not block it    write any more
-    one connection for each file in a process      SQLite keeps one index of the WAL for a process: an old
-                                                   connection spoils it for new ones
-    closed before a fork                           the child would release the locks of its parent
-    after each read the files are still the same   a node that restarts replaces the index of the WAL, and an
-                                                   old connection returns wrong rows without an error
-    a read ends after 50 ms, in an event loop 5    while one runs, the node can make no snapshot
-    only what both SQLites do alike                versions of SQLite differ in what functions return
-
-A replica overrides `_read_state`, `times` and `_files`. Nothing else here uses the driver's tables.
+rule                                           without it
+the connection is read-only, but not           an immutable file is read without locks, so its rows are torn
+`immutable`
+the file is opened only if it has its WAL,     SQLite creates the missing files as ours, and the owner of the
+and never by a user who could block its owner  replica cannot write any more
+one connection for each file in a process      SQLite keeps one index of the WAL for a process: an old
+                                               connection spoils it for new ones
+the connection is closed before a fork         the child inherits SQLite's record of locks that it lacks
+a change of the schema closes the connection   a cached query reports its old columns
+a read ends after 50 ms, in an event loop 5    it blocks the other threads, or the loop
+calls of some functions are checked by value   versions of SQLite differ in what functions return
 """
 
 from __future__ import annotations
@@ -156,7 +151,10 @@ class ReplicaReader:
     def read_together(
         self, reads: Sequence[FileRead], database: int, time: int
     ) -> FileAnswer | None:
-        """Do the same for several queries, and tell the state that they show."""
+        """Return the rows of several queries from one snapshot, and the state of that snapshot.
+
+        Return None unless the file is a copy of `database` and its clock has reached `time`.
+        """
         return self._run(self._read_together, reads, database, time)
 
     def state(self) -> FileState | None:
@@ -402,7 +400,7 @@ _files: dict[str, ReplicaReader] = {}
 
 
 def acquire(path: str) -> ReplicaReader:
-    """Return the file at a path: the same object for all users in this process."""
+    """Return the reader of the replica at a path, which the whole process shares. Pair it with `release`."""
     path = os.path.realpath(path)
     file = _files.setdefault(path, ReplicaReader(path))
     with file._lock:

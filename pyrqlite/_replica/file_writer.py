@@ -1,4 +1,4 @@
-"""Write to a replica. Only the follower does that, while it has the lock.
+"""Write to a replica. Only the log applier does that, while it holds the lock file.
 
 rule                                             without it
 triggers, foreign keys and CHECKs are off        what they have done at the leader happens twice
@@ -199,7 +199,7 @@ def _insert(table: LoggedTable, marks: Sequence[str]) -> str:
 
 
 class ReplicaFile:
-    """The path of a replica, and the follower's connection to the file that it has now."""
+    """The path of a replica, and the log applier's connection to the file that it has now."""
 
     _lock: Any
 

@@ -1,4 +1,8 @@
-"""The option `replica` of one database: what its readers and its follower tell each other."""
+"""Track how fresh the replica is: the state that reading threads share with the poller's thread.
+
+Readers never write to the file. If it may be too old they `ask` for a round of the poller, which ends with a
+`report`. Without this state each read would have to ask the leader whether the file is up to date.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +30,7 @@ _in_use: set[ReplicaFreshness] = set()
 
 
 class ReplicaFreshness:
-    """How fresh a replica is. Readers never write to it: they ask the follower, and wait for its round."""
+    """How fresh a replica is. Readers never write to it: they ask the poller, and wait for its round."""
 
     _lock: Any
 
@@ -43,9 +47,9 @@ class ReplicaFreshness:
         # A read has wanted the file since the poller has last looked.
         self.is_used = False
         self.closed = threading.Event()
-        # The clock of the file at the follower's last look, and the latest one that a reader has asked for.
+        # The clock of the file after the poller's last round, and the latest one that a reader has asked for.
         self.time = self.wanted_time = 0
-        # The same for the start of a poll, by monotonic().
+        # Readers need a poll that began after this time, by monotonic().
         self.wanted_poll = 0.0
         # Why the nodes answer; None if a poll is all that the file may need.
         self.problem: str | None = None
@@ -53,7 +57,7 @@ class ReplicaFreshness:
         self.error: Error | None = None
         # None unless the file is a replica of this cluster.
         self.stored: StoredDatabase | None = None
-        # The follower has looked for that.
+        # The poller has tried to load `stored` from the file.
         self.has_looked = False
         # The latest own writes. The next poll asks for the rows of their tables at once.
         self.write_sets: deque[frozenset[Region]] = deque(maxlen=100)
@@ -86,7 +90,7 @@ class ReplicaFreshness:
         return not had_poller
 
     def retire_poller(self) -> None:
-        """Record that there is no follower. The next read starts one, and waits for its first round."""
+        """Record that there is no poller. The next read starts one, and waits for its first round."""
         with self._lock:
             self.begin_round()
             self.report(None)
@@ -134,7 +138,7 @@ class ReplicaFreshness:
     def ask(self, time: int, polled_after: float = 0.0) -> Future[None]:
         """Ask for a file whose clock has reached this time, by a poll that began after that one by monotonic().
 
-        The future is done when the follower has tried.
+        The future is done when the poller has tried.
         """
         with self._lock:
             self.wanted_poll = max(self.wanted_poll, polled_after)
@@ -146,7 +150,7 @@ class ReplicaFreshness:
             return self._next_round
 
     def give_up(self, awaited: Future[None]) -> None:
-        """Let no reader wait until the follower reports, unless it has done that."""
+        """Let no reader wait until the poller reports, unless it has done that."""
         with self._lock:
             if not awaited.done() and self.problem is None:
                 self.problem = IS_LATE

@@ -1,4 +1,4 @@
-"""Let a local file answer the reads and fetches of a transaction.
+"""Let the replica answer the reads and prefetches of a transaction. The leader validates them at the commit.
 
     rule                                           without it
     the clock of a file proves nothing: all its    a commit passes after a write that the clock does not count,
@@ -168,7 +168,12 @@ def _whole_row_read(replica: ReplicaFreshness, plan: ReadPlan, query: Query) -> 
 def read_waiting(
     session: Session, replica: ReplicaFreshness, log: Log, query: Query, options: CallOptions
 ) -> Outcome | None:
-    """Do the same, but let its step wait for `log_waiting`. The log `has_only_reads`, of any times."""
+    """Answer a query from the replica, and put off adding it to the read set.
+
+    Logging a read costs more than a read by key. So we only keep its rows; `log_waiting` logs them before the next
+    statement that needs the log. The transaction must not have written. Its reads may come from different
+    snapshots: the commit validates them. Return None if the query has to take the normal path.
+    """
     own: Any = log.replica_reads
     planned = file_query(session, replica, query)
     if planned is None or not planned.may_wait:
@@ -194,7 +199,7 @@ def read_waiting(
 
 
 def log_waiting(session: Session, log: Log) -> None:
-    """Make steps of the reads that wait."""
+    """Add the reads that `read_waiting` has deferred to the transaction's log."""
     own: Any = log.replica_reads
     for read, rows, time in own.waiting:
         plan = _plan_of(log, read[0])
@@ -210,7 +215,7 @@ def log_waiting(session: Session, log: Log) -> None:
 
 
 def find_one_time(session: Session, log: Log) -> None:
-    """Try to show without the leader that a transaction which has only read has one time."""
+    """Try to show, without the leader, that all reads of a read-only transaction hold in one snapshot."""
     own: Any = log.replica_reads
     if own.waiting:
         time = own.waiting[0][2]

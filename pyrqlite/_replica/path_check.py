@@ -48,7 +48,7 @@ def check_path(path: str) -> None:
         with fork_barrier():
             found = is_free(path)
     except OSError:
-        return  # the follower reports it, and the nodes answer
+        return  # the poller reports it, and the nodes answer
     # With a lock beside it, it may be a replica that is damaged. That is no reason to stop the program.
     if found is False or (found is None and not os.path.exists(path + lock_file.SUFFIX)):
         raise InterfaceError(

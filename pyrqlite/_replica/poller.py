@@ -1,7 +1,7 @@
-"""The thread that keeps a local file usable while reads want it, so that none of them waits for the leader.
+"""The thread that keeps the replica up to date while it is read, so that reads need not wait for the leader.
 
-It is a thread for asyncio too: an event loop may be busy, or stopped between two calls. For a replica it also does
-all work on the disk, which would block the loop.
+It is a thread for asyncio too: an event loop may be busy, or stopped between two calls. It also does all
+writing to the disk, which would block the loop.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ _FORK_SECONDS = 60.0
 
 
 def start_poller(session: Session) -> None:
-    """Start the thread for the file of this session, unless it runs."""
+    """Start the thread for this session's replica, unless it runs."""
     replica = session.database.replica.freshness
     if not replica.claim_poller():
         return

@@ -1,4 +1,9 @@
-"""Answer reads from a replica, or from the file of a node on this machine, if that is up to date."""
+"""Answer reads from the replica if it is fresh enough, or else wait for one round of the poller.
+
+Fresh enough means that the last poll is recent, and that the file has reached the latest time that this process
+has seen. Without that check a program could miss its own writes, or see time go back. The exception is a read at
+the level none while no leader answers: it takes the file as it is.
+"""
 
 from __future__ import annotations
 
@@ -29,8 +34,6 @@ from pyrqlite._transport.sans_io import (
     Sleep,
 )
 
-# What a read does if the replica is not fresh enough: it waits for one round of the follower.
-
 # A read must not wait for a cluster without a leader, or for a large download.
 WAIT_SECONDS = 1.0
 _MOST_LOOKS = 50
@@ -50,7 +53,7 @@ def wait_for_replica(
     session.database.replica.start_poller(session)
     if awaited is not None:
         yield Sleep(WAIT_SECONDS, awaited)
-        # On a busy machine the follower starts late. Only its first look tells whether the file can stand in.
+        # On a busy machine the poller starts late. Wait until it has checked whether the file is usable offline.
         for _ in range(_MOST_LOOKS):
             if not (replica.has_looked or awaited.done()):
                 yield Sleep(WAIT_SECONDS / 10, awaited)
@@ -68,7 +71,7 @@ def schema_if_cut_off(session: Session) -> Flow[Schema | None]:
 
 
 def result_if_cut_off(session: Session, text: str, options: CallOptions) -> Flow[Result | None]:
-    """Do the same for the result of a query about the server."""
+    """Return the stored result of one of SERVER_QUERIES, if the level is none and no leader answers."""
     if not options.allows_replica or text.lower() not in SERVER_QUERIES:
         return None
     stored = yield from _stored_if_cut_off(session, options.level)
@@ -86,7 +89,7 @@ def _stored_if_cut_off(session: Session, level: str | None) -> Flow[StoredDataba
 def read_replica(
     session: Session, replica: ReplicaFreshness, query: Query, options: CallOptions
 ) -> Outcome | None:
-    """Return the rows of a query from the local file; None if that cannot answer it now."""
+    """Return the rows of a query from the replica; None if a node has to answer, or a poll is needed."""
     planned = file_query(session, replica, query)
     if planned is None or (time := _least_time(session, replica, options)) is None:
         return None
@@ -97,7 +100,7 @@ def read_replica(
 def read_together(
     session: Session, replica: ReplicaFreshness, reads: Sequence[FileRead], options: CallOptions
 ) -> FileAnswer | None:
-    """Do the same for several queries, in one snapshot."""
+    """Return the rows of several queries from one snapshot of the replica; None if it cannot answer now."""
     if (time := _least_time(session, replica, options)) is None:
         return None
     return replica.reader.read_together(reads, replica.database, time)
@@ -137,9 +140,9 @@ def file_query(session: Session, replica: ReplicaFreshness, query: Query) -> Fil
 def refresh_for(
     session: Session, replica: ReplicaFreshness, query: Query | None, options: CallOptions
 ) -> Flow[bool]:
-    """Find the file and ask the leader for its clock, if a query needs that. Return whether it did.
+    """Wait for a round of the poller if the replica is too old for a query. Return whether it waited.
 
-    None stands for a query of the driver.
+    `query` is None for the driver's own queries.
     """
     # A query that only a node can answer need not wait for a poll.
     waits = query is None or not replica.database or replica.reader.query_for(query) is not None
@@ -147,7 +150,7 @@ def refresh_for(
 
 
 def options_after(session: Session, options: CallOptions) -> CallOptions:
-    """Return how to read at a node, so that the rows are not older than what the local file has shown.
+    """Return options for a read at a node, so that its rows are not older than what the replica has shown.
 
     At the level weak a new leader may answer before it has applied all writes.
     """
