@@ -31,7 +31,7 @@ from pyrqlite._transport.sans_io import Flow, Sleep
 from pyrqlite.errors import AccessDeniedError, OperationalError, PositionLostError, ProgrammingError
 from pyrqlite.row import Row
 
-# Who migrates renews the triggers in the next request. A user who may only read waits for that, so many seconds.
+# A client that changes the schema renews the triggers next. A read-only user waits for that, in these seconds.
 _RENEWAL_PAUSES = (0.1, 0.4, 1.5, 3.0)
 
 

@@ -1,4 +1,7 @@
-"""Begin and end to track tables."""
+"""Start and stop tracking tables: install or drop the triggers that write the change log.
+
+Changes of an untracked table reach neither a feed nor a replica.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""What the blocking feed and that of asyncio have in common: all but the waiting."""
+"""The buffering and polling that the blocking feed and the asyncio feed share.
+
+Changes are read in batches and returned one by one. The feed's position moves only past returned changes, so that
+a program which saves it skips none.
+"""
 
 from __future__ import annotations
 

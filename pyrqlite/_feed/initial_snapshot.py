@@ -1,4 +1,8 @@
-"""Read all rows of a table after a reset, in pages. What changes meanwhile is in the log, which is read later."""
+"""Read all rows of a table in pages, for a new feed or after a reset.
+
+The log lacks the rows that existed before. The pages come from different snapshots. That is safe, because a row
+that changes meanwhile is also in the log, which is read afterwards.
+"""
 
 from __future__ import annotations
 

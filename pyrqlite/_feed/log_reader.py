@@ -1,4 +1,8 @@
-"""Read the change log in pages. Each page is one snapshot: the keys, their rows, and the clock."""
+"""Read the change log in pages. Each page is one snapshot: the changed keys, their rows, and the clock.
+
+Each request also checks that the log continues the reader's position. Otherwise a reader would silently miss
+changes after the log was trimmed or the database was restored.
+"""
 
 from __future__ import annotations
 
@@ -44,7 +48,7 @@ _HEAD = one_line(f"""
 class Position(NamedTuple):
     """How far a reader has come.
 
-    Its rows may be as new as `last`, the end of the log at that time. So it is that row which a restore must keep.
+    Its rows may be as new as `last`, the end of the log at that time. A restore that loses that row invalidates it.
     """
 
     seq: int  # the last row of the log that it has read
@@ -142,7 +146,7 @@ class LogReader:
 
 
 class Head(NamedTuple):
-    """What a snapshot says about the log."""
+    """The state of the log in one snapshot: its end, and which tables have changed or were reset."""
 
     end: Position
     database: int
@@ -156,7 +160,7 @@ def read_with_head(
 ) -> Flow[tuple[Head, Sequence[Result]]]:
     """Run queries in a snapshot whose log continues a position. `Head.changed` is about its rows up to `stop`.
 
-    Raises as `read_page` does.
+    Raises PositionLostError if the log does not continue the position, NewSchemaError if the schema has changed.
     """
     items = [[_HEAD, position.seq, stop, position.last], *queries]
     while True:

@@ -1,4 +1,7 @@
-"""The position of a feed, and the text that programs save."""
+"""The position at which a feed resumes, and its text form, which programs save.
+
+It also holds the progress of an initial snapshot, so that a restart need not read whole tables again.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Download the database into a temporary file beside the replica."""
+"""Download the leader's database into a temporary file beside the replica.
+
+That is how a replica starts, and how it recovers when the change log cannot bring it up to date. The temporary
+file keeps readers from seeing a partial download.
+"""
 
 from __future__ import annotations
 
@@ -72,7 +76,7 @@ def _remove(path: str) -> None:
 def download(session: Session, path: str, addresses: Collection[str]) -> Flow[Copy | None]:
     """Track all tables, and return a copy of the leader's database; None if the log has gone meanwhile.
 
-    The format resets `schema_version`. So that is read before, and the first poll has to confirm it.
+    The backup resets `schema_version`. So we read the version first, and the first poll has to confirm it.
     """
     schema = yield from renewed_schema(session)
     if not session.database.schema_cache.tracked_names.has_all:

@@ -23,7 +23,7 @@ from pyrqlite._sql.text_edits import Edit, splice
 
 _PATTERN_FUNCTIONS = words("glob like")
 _NAMES_PATTERN = re.compile(r"\b(glob|like)\W")
-# The file has to look at the values of each call of these.
+# For some arguments these functions differ between versions of SQLite, so the reader checks each call.
 CHECKED_FUNCTIONS = GUARDED_FUNCTIONS - _PATTERN_FUNCTIONS
 # Such tables differ between files that have the same rows.
 _INTERNAL = ("sqlite_", "pragma_", INTERNAL_PREFIX)
@@ -58,7 +58,7 @@ def counts_table(statement: Statement) -> bool:
 
 
 def _with_definitions(query: tree.Query, schema: Schema) -> Iterator[tree.Node]:
-    """Yield a query, its views and its generated columns. Raises NeedsServer for a table that is not ordinary."""
+    """Yield a query, its views and generated columns. Raises NeedsServer if the replica lacks a table."""
     waiting: list[tree.Node] = [query]
     seen: set[str] = set()
     while waiting:

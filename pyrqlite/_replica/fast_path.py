@@ -33,9 +33,11 @@ def read_at_once(
     planned = replica.reader.queries.get(sql.strip(" \t\n;"))
     if planned is None or planned.plan is None or not options.allows_replica or options.queue:
         return None
+    # The engine handles a connection's own settings and objects, open streams and interrupted writes.
     has_own = session.state.settings or (session.client and not session.client.is_empty)
     if has_own or session.streams or session.interrupted_writes:
         return None
+    # A host name may point to another cluster now.
     names = session.cluster.names
     if names is not None and (names is not session.names or names.has_moved or names.is_due()):
         return None

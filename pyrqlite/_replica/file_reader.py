@@ -51,7 +51,7 @@ _SLOW_SECONDS = 10.0
 _MOST_PLANS = 2048
 # apsw compiles a statement again if so many others have run since, even the same one again and again.
 _KEPT_STATEMENTS = 512
-# How many steps of SQLite's machine run between two looks at the time.
+# How many instructions of SQLite's virtual machine run between two checks of the deadline.
 _STEPS = 2000
 
 
@@ -82,7 +82,7 @@ class FileQuery:
     plan: ReadPlan | None = None  # of the program's query, by the schema of the file
     counts_table: bool = False
     paused_until: float = 0.0  # by monotonic()
-    # A transaction can make a step of it later: it needs no keys from the same snapshot.
+    # A transaction may defer logging it, since its read set needs no keys from the same snapshot.
     may_wait: bool = False
 
 
@@ -96,7 +96,7 @@ class FileAnswer:
 
     state: FileState
     results: list[Rows]
-    steps: int  # about so many of SQLite's machine
+    steps: int  # roughly how many instructions SQLite's virtual machine has run
 
 
 class ReplicaReader:
@@ -119,7 +119,7 @@ class ReplicaReader:
         # The last state that was read, and SQLite's count of changes by then.
         self._state, self._data_version = _NO_STATE, -1
         self._retry_at = 0.0
-        # When the running read has to end; 0 before the first look at the time. And how often it has looked.
+        # The deadline of the running read, 0 before its first check; and the calls of the progress handler.
         self._until, self._ticks = 0.0, 0
         with_lock(
             self, ReplicaReader.close

@@ -23,9 +23,9 @@ from pyrqlite.errors import Error
 
 # For so long the file may lack what other clients have written.
 CLOCK_SECONDS = 1.0
-# Problems that follow from others, which tell more.
+# These problems are often symptoms, so they are not logged after another one.
 IS_LATE, NEEDS_DOWNLOAD = "is not up to date yet", "needs a download"
-# Connections that differ in their user or in other options have one each.
+# A process may have several for one path, if its connections differ in their user or other options.
 _in_use: set[ReplicaFreshness] = set()
 
 
@@ -97,7 +97,7 @@ class ReplicaFreshness:
             self._has_poller = False
 
     def knows_clock(self) -> bool:
-        """Return whether the last poll has begun lately enough."""
+        """Return whether the last poll is recent, and followed this process's writes of unknown time."""
         return monotonic() < self._valid_until and self._polled_writes == self.untimed_writes
 
     @property
@@ -136,9 +136,9 @@ class ReplicaFreshness:
         return polled != last
 
     def ask(self, time: int, polled_after: float = 0.0) -> Future[None]:
-        """Ask for a file whose clock has reached this time, by a poll that began after that one by monotonic().
+        """Ask the poller for a round. Return a future that is done when the round has succeeded or failed.
 
-        The future is done when the poller has tried.
+        The file's clock should reach `time`, by a poll that begins after `polled_after` (by monotonic()).
         """
         with self._lock:
             self.wanted_poll = max(self.wanted_poll, polled_after)
@@ -150,7 +150,7 @@ class ReplicaFreshness:
             return self._next_round
 
     def give_up(self, awaited: Future[None]) -> None:
-        """Let no reader wait until the poller reports, unless it has done that."""
+        """Record that a reader's wait has timed out, so that no other waits until the poller reports."""
         with self._lock:
             if not awaited.done() and self.problem is None:
                 self.problem = IS_LATE
@@ -166,7 +166,7 @@ class ReplicaFreshness:
         self.is_cut_off = is_cut_off and self.stored is not None
 
     def begin_round(self) -> int | None:
-        """Return the time that readers wait for; None if none waits."""
+        """Start a round of the poller. Return the time that readers wait for; None if none waits."""
         with self._lock:
             self.wake.clear()
             self._round, self._next_round = self._next_round, None

@@ -1,4 +1,8 @@
-"""The file beside a replica by which processes take turns, and tell each other how fresh the replica is."""
+"""Coordinate the processes that share a replica, through a small file beside it.
+
+Only the holder of its lock updates the replica. The file also records the last poll and the last write on this
+machine. Without it each process would poll and download by itself, and could not tell that another has written.
+"""
 
 from __future__ import annotations
 

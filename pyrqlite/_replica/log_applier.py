@@ -4,8 +4,7 @@ rule                                             without it
 a new schema, a reset or a lost position means   DDL would have to be applied, and the replica would differ
 a download
 a download is caught up before it is copied in   time goes back
-who finds the last poll late enough sends        each process polls
-nothing
+a recent poll of any process serves all          each process polls
 polls and downloads go to the leader             nodes count `schema_version` differently
 the pauses between downloads grow                frequent DDL means downloads without end
 a backlog of a tenth of all rows means a         it costs the leader more than a download
@@ -65,11 +64,11 @@ class LogApplier:
         # The readers' `untimed_writes`, and when that count was first seen. A linearizable poll has to follow.
         self._writes: int | None = None
         self._writes_seen_at = -inf
-        # A clock that a poll has not reached.
+        # The latest time that readers wanted before a finished poll.
         self._missed_time = 0
         # The readers of this round need a poll that has begun after this time.
         self._wanted_poll = 0.0
-        # That of the last write on this machine before the last poll of this process.
+        # The lock file's mark of the last write, as it was when this process last polled.
         self._mark = b""
         self._origin: Origin | None = None
         self._reader: tuple[int, LogReader] | None = None
@@ -140,7 +139,7 @@ class LogApplier:
         reader.is_damaged = False
 
     def _addresses(self) -> set[str]:
-        """Return what tells this cluster from others. Its number does not: a restore brings that of the backup."""
+        """Return the addresses that identify this cluster. The database's number does not: a restore changes it."""
         options, nodes = self._session.options, self._session.cluster.nodes
         if options.is_embedded:
             path = options.embedded_path
@@ -159,7 +158,7 @@ class LogApplier:
     def _is_enough(
         self, progress: Progress, found: CopyState, began: float, wanted: int | None
     ) -> bool:
-        """Return whether the last poll serves this round. `wanted` is the time that readers wait for."""
+        """Return whether the last poll makes a new one needless. `wanted` is the time that readers wait for."""
         if progress.needs_download or progress.polled_at <= began - POLL_SECONDS:
             return False
         # What no reader waits for can wait for the next poll.
@@ -169,7 +168,7 @@ class LogApplier:
         return has_writes and progress.confirmed_at >= self._writes_seen_at
 
     def _update(self, progress: Progress, writes: int, wanted: int) -> Flow[float]:
-        """Poll or download, with the lock."""
+        """Poll or download, and return the seconds until the next round. The caller holds the lock file."""
         # Only at this level does a poll show writes whose time is not known, also to other processes.
         level = "weak" if progress.confirmed_at >= self._writes_seen_at else "linearizable"
         found, copy = self._look(), None
@@ -231,7 +230,7 @@ class LogApplier:
         return None
 
     def _download(self, progress: Progress) -> Flow[float | None]:
-        """Replace the content of the file. Return what `_catch_up` does."""
+        """Replace the file's content by a download. Return when its last poll began; None if it is unusable."""
         began = monotonic()
         try:
             if self._replica.reader.is_damaged:

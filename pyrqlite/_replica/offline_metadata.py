@@ -1,4 +1,8 @@
-"""What a replica keeps about its cluster, so that a program can start while no node answers."""
+"""What a replica stores about its cluster, so that a program can start while no node answers.
+
+The driver and the ORMs ask for the schema and the server's version when they connect. Without stored answers they
+would fail before their first read.
+"""
 
 from __future__ import annotations
 
@@ -39,7 +43,7 @@ def answers_of(results: Sequence[Result]) -> Answers:
 
 @dataclass
 class StoredDatabase:
-    """What the leader has told at the last download."""
+    """The schema and the server's answers, as of the last download."""
 
     number: int
     schema_texts: Sequence[str]  # its answers to SCHEMA_QUERIES

@@ -7,10 +7,11 @@
     the leader confirms an error, and answers      a key that was freed a moment ago is still taken, and a lock
     all reads under a lock                         prevents no conflict
 
-In place of a probe, the file runs its earlier queries again. If they have the same rows, the time moves on.
+A probe asks the leader whether earlier reads still hold. Instead, the replica runs these reads again: if they
+return the same rows, the transaction's snapshot moves forward.
 
-To make a step of a read takes longer than the read. So while a transaction only reads, that waits until another
-statement or the commit needs the log.
+A step is an entry in the transaction's log. Making one takes longer than the read, so a transaction that only
+reads defers it until another statement or the commit needs the log.
 """
 
 from __future__ import annotations
@@ -56,12 +57,12 @@ class FileReads:
 
 
 class TransactionReads:
-    """The `ReplicaReads` of a transaction."""
+    """The reads that the replica has answered in one transaction. Implements the core's `ReplicaReads`."""
 
     def __init__(self) -> None:
-        # All that the steps rest on, as long as the file has given that, and it is little.
+        # The reads to run again; None once a node has answered one, one has changed, or they cost too much.
         self.file_reads: FileReads | None = FileReads()
-        # Reads that are no steps yet, each with its rows and its time; and their bytes.
+        # Deferred reads, not in the log yet, each with its rows and its time; and their bytes.
         self.waiting: list[tuple[FileRead, Rows, int]] = []
         self._waiting_size = 0
 
@@ -101,13 +102,13 @@ class TransactionReads:
         self.file_reads = None
 
     def add_waiting(self, read: FileRead, rows: Rows, time: int) -> int:
-        """Keep a read, and return about how many bytes all that wait have."""
+        """Keep a deferred read. Return the approximate bytes of all deferred reads."""
         self.waiting.append((read, rows, time))
         self._waiting_size += size_of(rows) + _BYTES_OF_ROW * len(rows)
         return self._waiting_size
 
     def forget_waiting(self) -> None:
-        """Record that the reads that have waited are steps now."""
+        """Drop the deferred reads, which the caller has added to the log."""
         self.waiting, self._waiting_size = [], 0
 
 
@@ -228,7 +229,7 @@ def find_one_time(session: Session, log: Log) -> None:
 
 
 def _merge_waiting(log: Log) -> None:
-    """Keep only the tables of very many reads."""
+    """Replace the deferred reads by the tables that they have read, to bound memory."""
     own: Any = log.replica_reads
     queries = {query.text: query for (query, _), _, _ in own.waiting}
     all_rw_sets = [_plan_of(log, query).rw_sets.wide for query in queries.values()]
@@ -241,7 +242,7 @@ def _merge_waiting(log: Log) -> None:
 
 
 def _plan_of(log: Log, query: FileQuery) -> ReadPlan:
-    """Return the plan of a read that has waited, and let the transaction rest on its definitions."""
+    """Return the plan of a deferred read, and record that the transaction depends on its tables' definitions."""
     assert query.plan is not None
     plan = ReadPlan.of(query.plan.statement, log.schema.base)
     log.schema.use(plan.asserted_names, log.schema.base)

@@ -1,4 +1,7 @@
-"""Whether a path is free for a replica. The driver must never overwrite another file."""
+"""Check that a path is free for a replica, so that a mistyped path never overwrites the user's file.
+
+A replica is recognized by the application id in its SQLite header.
+"""
 
 from __future__ import annotations
 
