@@ -27,7 +27,6 @@ _FORK_SECONDS = 0.1
 
 
 @lru_cache(256)
-@lru_cache(256)
 def has_name(node: Node) -> bool:
     """Return whether the host of a node is a name that may get other addresses."""
     with suppress(ValueError):

@@ -171,9 +171,8 @@ def _attempt(
     if session.state.settings:  # this may be a newer schema than the one that was checked
         refuse_other_effect(plan.statement, plan.schema, session.state.settings)
     is_queued = options.queue
-    # Nobody would hear that the assertion of a queued write has failed.
-    if is_queued and (yield from has_changed(session, _expected(plan))):
-        raise OldSchemaError
+    if is_queued:
+        yield from _check_schema_before_queuing(session, plan)
     if plan.schema is None or ROW_KEYS not in plan.schema.tables:
         keyed, unkeyed, prepared = None, None, prepare(session, plan, rows, options)
     else:
@@ -185,7 +184,7 @@ def _attempt(
     batch = yield from make_batch(session, prepared, options, unkeyed)
     counts, returns_rows = plan.counts, batch.packed is not None
     if is_queued or returns_rows:
-        form = WriteForm(plan.schema) if is_queued else _returning_form(session, plan, rows)
+        form = _uncached_form(session, plan, rows, is_queued=is_queued)
     else:
         form = plan.form or _finish_form(plan)
     batch.makes_rowid = form.makes_rowid
@@ -212,6 +211,12 @@ def _attempt(
     return outcome
 
 
+def _check_schema_before_queuing(session: Session, plan: WritePlan) -> Flow[None]:
+    """Raise OldSchemaError if the plan is outdated. Nobody would hear that a queued write's assertion has failed."""
+    if (yield from has_changed(session, _expected(plan))):
+        raise OldSchemaError
+
+
 def _count_last_run(outcome: Outcome, batch: Batch, results: Sequence[Result], runs: int) -> None:
     """Set `changes` after `executemany`. It is known only if each run was a statement of its own."""
     if outcome.rowcount >= 0 and len(batch.items) == runs:
@@ -223,8 +228,10 @@ def _expected(plan: WritePlan) -> Fingerprint | None:
     return expected_definitions(plan.schema, plan.asserted_names | {ROW_KEYS})
 
 
-def _returning_form(session: Session, plan: WritePlan, rows: Rows) -> WriteForm:
-    """Return the form of a write with RETURNING. It depends on the values, so the plan cannot cache it."""
+def _uncached_form(session: Session, plan: WritePlan, rows: Rows, *, is_queued: bool) -> WriteForm:
+    """Return the form of a queued write, or of one with RETURNING. It depends on the call, so no plan caches it."""
+    if is_queued:
+        return WriteForm(plan.schema)
     query = row_query(session, plan, rows[0])
     return WriteForm(plan.schema, _expected(plan), row_query=query)
 

@@ -205,7 +205,7 @@ class _Read:
             if log.has_changed(met):
                 return None
         if self._is_logged:
-            step = self._add_step(outcome, snapshot, options, follows_writes=False)
+            step = self._add_step(outcome, snapshot, follows_writes=False)
             if self._cached_read is not None:
                 self._cache_rows(self._cached_read, outcome, snapshot, step)
         return outcome
@@ -216,7 +216,7 @@ class _Read:
             raise NeedsServer("it locks rows that it does not find by their keys")
         outcome = yield from read_locally(self._transaction, prepared, self._rw_sets, options)
         if self._is_logged and not self._log.is_serializable:
-            self._add_step(outcome, Snapshot(), options, follows_writes=True)
+            self._add_step(outcome, Snapshot(), follows_writes=True)
         return outcome
 
     def _in_dry_run(self, options: CallOptions) -> Flow[Outcome]:
@@ -230,7 +230,7 @@ class _Read:
             self._add_error(error, snapshot, follows_writes=True)
             raise
         if self._is_logged:
-            self._add_step(outcome, snapshot, options, follows_writes=True)
+            self._add_step(outcome, snapshot, follows_writes=True)
         return outcome
 
     def _new_snapshot(self) -> Snapshot:
@@ -315,9 +315,7 @@ class _Read:
                 cached_read, size = cached_read.of_fetch, size_of(rows)
         self._log.cache_read(cached_read, self._prepared.given[0], rows, step, size)
 
-    def _add_step(
-        self, outcome: Outcome, snapshot: Snapshot, options: CallOptions, *, follows_writes: bool
-    ) -> Step:
+    def _add_step(self, outcome: Outcome, snapshot: Snapshot, *, follows_writes: bool) -> Step:
         """Add the result to the log. Without results in the snapshot, the sandbox has given it."""
         database, log, prepared = self._session.database, self._log, self._prepared
         rw_sets, completed, results = self._rw_sets, prepared.completed, snapshot.results

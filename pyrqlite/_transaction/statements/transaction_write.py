@@ -65,7 +65,7 @@ def write_in(
         else:
             keyed = yield from choose_keys(session, transaction, plan, rows)
         prepared = prepare(session, keyed.plan, keyed.rows, options, constant=True)
-        write = _new_write(session, log, plan, keyed, prepared, options)
+        write = _new_write(session, log, plan, keyed, prepared)
         try:
             outcome = yield from write_locally(
                 session, transaction, write, prepared, options, keyed
@@ -133,7 +133,6 @@ def _new_write(
     original: WritePlan,
     keyed: KeyedRows,
     prepared: Prepared,
-    options: CallOptions,
 ) -> Write:
     """Return the step of a write that has not run yet."""
     plan, completed = keyed.plan, prepared.completed

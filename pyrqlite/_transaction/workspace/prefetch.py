@@ -35,7 +35,7 @@ from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import Schema
 from pyrqlite._transaction.log.digest import encode, size_of
 from pyrqlite._transaction.log.read_set import Reliance
-from pyrqlite._transaction.log.statement_log import Log
+from pyrqlite._transaction.log.statement_log import Log, ReplicaReads
 from pyrqlite._transaction.log.steps import PredicateStep
 from pyrqlite._transaction.log.version_probe import take_probe
 from pyrqlite._transaction.workspace.predicate_queries import (
@@ -234,19 +234,15 @@ class FetchedPredicates:
 
     def fetch(self, missing: Sequence[Predicate] = ()) -> Flow[None]:
         """Fetch the rows of these predicates, and probe the read set in the same request."""
-        if len(missing) > _MOST_PREDICATES:
-            raise NeedsServer("it uses too many rows")
         session, log, steps = self._session, self._log, self.steps
-        predicates = log.row_cache.with_siblings(missing)
-        if len(predicates) > 1 or (predicates and predicates[0] in steps):
-            predicates = [each for each in dict.fromkeys(predicates) if each not in steps]
+        predicates = self._predicates_to_fetch(missing)
         database, limits = session.database, limits_for(len(predicates) or 1, self.scale)
         batches, fetches = fetch_items(self._layouts, predicates, limits, database.capabilities)
         was_exact = database.capabilities.has_exact_json_reals
         options = None if self._avoids_follower else self.read_options
         answer = None
-        if log.replica_reads is not None and options is not None and options.allows_replica:
-            answer = yield from log.replica_reads.fetch(session, log, fetches, options)
+        if log.replica_reads is not None:
+            answer = yield from self._ask_replica(log.replica_reads, fetches, options)
         if answer is not None:
             time, found = answer[0], (yield from unpack_predicates(batches, answer[1]))
         else:
@@ -280,6 +276,24 @@ class FetchedPredicates:
                 self._fill(
                     PredicateStep("", EMPTY_RW_SETS, is_local=True, predicate=predicate), rows, time
                 )
+
+    def _predicates_to_fetch(self, missing: Sequence[Predicate]) -> Sequence[Predicate]:
+        """Return these predicates and their siblings, each once, without those that are fetched already."""
+        if len(missing) > _MOST_PREDICATES:
+            raise NeedsServer("it uses too many rows")
+        predicates, steps = self._log.row_cache.with_siblings(missing), self.steps
+        may_have_repeats = len(predicates) > 1 or (predicates and predicates[0] in steps)
+        if may_have_repeats:
+            return [each for each in dict.fromkeys(predicates) if each not in steps]
+        return predicates
+
+    def _ask_replica(
+        self, replica: ReplicaReads, fetches: Sequence[Item], options: CallOptions | None
+    ) -> Flow[tuple[int, list[Result]] | None]:
+        """Return the replica's time and its results for the fetches; None if a node has to answer."""
+        if options is None or not options.allows_replica:
+            return None
+        return (yield from replica.fetch(self._session, self._log, fetches, options))
 
     # Validation
 
