@@ -33,7 +33,7 @@ from pyrqlite._database.state.session import (
 )
 from pyrqlite._database.state.transaction_mode import SQLITE3, Mode
 from pyrqlite._engine.cluster_switch import on_one_cluster
-from pyrqlite._engine.engine_session import ClientObjects, EngineSession
+from pyrqlite._engine.engine_session import ClientObjects, EngineReplica, EngineSession
 from pyrqlite._engine.transaction_control import migrating
 from pyrqlite._fork_safety import fork_barrier, lock_owners, with_lock
 from pyrqlite._instrumentation import observed
@@ -94,7 +94,7 @@ if TYPE_CHECKING:
 _MOST_HELD_RECORDS = 1000
 
 
-def open_replica(options: Options, capabilities: Capabilities) -> Replica:
+def open_replica(options: Options, capabilities: Capabilities) -> EngineReplica:
     """Return the replica that these options ask for. Raises InterfaceError if its path has another file."""
     with fork_barrier():
         from pyrqlite._replica import FileReplica
@@ -195,7 +195,7 @@ class BaseConnection(Generic[R]):
         """Return whether the program can still call this connection."""
         return True
 
-    def _acquire(self) -> Database:
+    def _acquire(self) -> Database[Replica]:
         """Return the database, with a transport to its nodes."""
         raise NotImplementedError
 

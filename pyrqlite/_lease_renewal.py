@@ -17,7 +17,7 @@ from pyrqlite import _monotonic
 from pyrqlite._database.leases import BEAT_SECONDS
 from pyrqlite._database.state.database import Database
 from pyrqlite._database.state.lock_queue import Ticket
-from pyrqlite._database.state.session import ConnectionState, Session
+from pyrqlite._database.state.session import ConnectionState, Replica, Session
 from pyrqlite._database.state.transaction_mode import Mode
 from pyrqlite._database.system_tables import lock_tickets
 from pyrqlite._engine.cluster_switch import on_one_cluster
@@ -59,7 +59,7 @@ def start_lease_renewal(session: Session) -> None:
         queue.retire_renewal(None)
 
 
-def _renew_leases(database: Database, options: Options) -> None:
+def _renew_leases(database: Database[Replica], options: Options) -> None:
     queue = database.locks
     session = EngineSession(database, database.cluster, options, ConnectionState(), Mode())
     known: set[Ticket] = set()

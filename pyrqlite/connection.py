@@ -19,6 +19,7 @@ from pyrqlite._database.reads.query import last_write
 from pyrqlite._database.state.database import Database, acquire, release
 from pyrqlite._database.state.session import CallOptions, Outcome, Replica, pending_writes
 from pyrqlite._engine.cluster_switch import release_own_locks
+from pyrqlite._engine.engine_session import EngineReplica
 from pyrqlite._engine.transaction_control import (
     abandon_block,
     close_block,
@@ -80,7 +81,7 @@ class Connection(BaseConnection[R]):
 
         def cursor(self, *arguments: Any, **options: Any) -> Any: ...
 
-    def _acquire(self) -> Database:
+    def _acquire(self) -> Database[Replica]:
         return acquire(self.options, open_replica=open_replica)
 
     def _set_isolation_level(self, name: str | None) -> None:
@@ -120,7 +121,7 @@ class Connection(BaseConnection[R]):
     ) -> Outcome | None:
         """Answer a query from the replica without the cost of a flow. Return None if it has to go through `run`."""
         session = self._session
-        replica: Replica | None = None if session is None else session.database.replica
+        replica: EngineReplica | None = None if session is None else session.database.replica  # type: ignore[assignment]
         if session is None or replica is None or type(operation) is not str or listeners:
             return None
         if session.is_shared():

@@ -16,7 +16,9 @@ from weakref import ref
 from pyrqlite._database.prepare import Rows
 from pyrqlite._database.state.session import CallOptions, Outcome, Session
 from pyrqlite._plan.conflicts.read_write_sets import ReadWriteSets
+from pyrqlite._sql.parameters import Parameters
 from pyrqlite._sql.statement import Statement
+from pyrqlite._transaction.log.statement_log import TransactionReplica
 from pyrqlite._transaction.transaction import COMMITTING, ENDED, IDLE, REFUSED, Transaction
 from pyrqlite._transport.sans_io import Flow
 from pyrqlite.errors import Error, OperationalError
@@ -60,6 +62,15 @@ class ClientObjects(Protocol):
     def define_scalar(self, name: str, arguments: int, function: Callable[..., Any]) -> None: ...
     def leave_to_parent(self) -> None: ...
     def close(self) -> None: ...
+
+
+class EngineReplica(TransactionReplica, Protocol):
+    """All that the core asks of a replica, a copy of the database in a local file. Each replica is one."""
+
+    def read_now(
+        self, session: EngineSession, sql: str, parameters: Parameters | None, options: CallOptions
+    ) -> Outcome | None:
+        """Return the rows of a query at once, without a flow; None if it has to take the usual way."""
 
 
 @dataclass(slots=True)

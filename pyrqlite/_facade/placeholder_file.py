@@ -144,7 +144,7 @@ def cluster_has_tables(connection: pyrqlite.Connection) -> bool:
     from pyrqlite.admin._import.preflight import existing_tables
 
     replica = connection.session.database.replica
-    stored = replica and connection.run(replica.offline_schema(connection.session))
+    stored = None if replica is None else connection.run(replica.offline_schema(connection.session))
     return bool((stored and of_user(stored.objects)) or existing_tables(connection))
 
 

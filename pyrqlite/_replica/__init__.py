@@ -42,7 +42,7 @@ from pyrqlite.options import Options
 
 
 class FileReplica:
-    """Implement the core's `Replica` protocol with a SQLite file."""
+    """Implement the core's `EngineReplica` protocol with a SQLite file."""
 
     read_now = staticmethod(fast_path.read_at_once)
     options_for_node = staticmethod(replica_reads.options_after)

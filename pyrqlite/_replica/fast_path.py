@@ -12,6 +12,7 @@ from typing import Any
 from pyrqlite._database.delivery import database_name
 from pyrqlite._database.state.session import CallOptions, Outcome
 from pyrqlite._engine.engine_session import EngineSession
+from pyrqlite._replica.freshness import ReplicaFreshness
 from pyrqlite._replica.optimistic_reads import read_waiting
 from pyrqlite._replica.replica_reads import read_replica
 from pyrqlite._sql.parameters import Parameters, are_bound
@@ -26,7 +27,8 @@ def read_at_once(
     session: EngineSession, sql: str, parameters: Parameters | None, options: CallOptions
 ) -> Outcome | None:
     """Return the result of a query from the replica; None if the engine has to run it, or to raise."""
-    replica, transaction = session.database.replica.freshness, session.transaction
+    replica: ReplicaFreshness = session.database.replica.freshness  # type: ignore[union-attr]
+    transaction = session.transaction
     if not (transaction is None or transaction.lets_reads_wait()):
         return None
     # A new query is planned in a flow, since a fork waits for that.

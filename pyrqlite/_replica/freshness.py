@@ -8,10 +8,13 @@ from __future__ import annotations
 
 import threading
 from collections import deque
+from collections.abc import Callable
 from concurrent.futures import Future
+from operator import attrgetter
 from time import monotonic
 from typing import Any
 
+from pyrqlite._database.state.session import Session
 from pyrqlite._fork_safety import with_lock
 from pyrqlite._logging import logger
 from pyrqlite._plan.conflicts.regions import Region
@@ -201,3 +204,7 @@ class ReplicaFreshness:
             self._warned.add(kind)
         others = ", but at the level none they take it as it is" if self.is_cut_off else ""
         logger.warning("the replica %s %s. Reads go to the nodes%s", self.path, problem, others)
+
+
+# For a session with a replica, which the core knows only by its protocol. It costs no call of Python code.
+freshness_of: Callable[[Session], ReplicaFreshness] = attrgetter("database.replica.freshness")

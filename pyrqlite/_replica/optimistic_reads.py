@@ -27,7 +27,7 @@ from pyrqlite._plan.conflicts.regions import ANYTHING, Region
 from pyrqlite._plan.plan import ReadPlan
 from pyrqlite._protocol.messages import Item, Result, Rows, item, parts_of
 from pyrqlite._replica.file_reader import FileAnswer, FileQuery, FileRead
-from pyrqlite._replica.freshness import ReplicaFreshness
+from pyrqlite._replica.freshness import ReplicaFreshness, freshness_of
 from pyrqlite._replica.replica_reads import file_query, read_together, refresh_for
 from pyrqlite._sql.statement import Query
 from pyrqlite._transaction.log.digest import encode, size_of
@@ -80,7 +80,7 @@ class TransactionReads:
         ask = partial(
             read_file, session, log, plan, query, rw_sets, options, needs_one_time=needs_one_time
         )
-        outcome, replica = ask(), session.database.replica.freshness
+        outcome, replica = ask(), freshness_of(session)
         if outcome is None and (yield from refresh_for(session, replica, query, options)):
             return ask()
         return outcome
@@ -88,7 +88,7 @@ class TransactionReads:
     def fetch(
         self, session: Session, log: Log, fetches: Sequence[Item], options: CallOptions
     ) -> Flow[tuple[int, list[Result]] | None]:
-        replica = session.database.replica.freshness
+        replica = freshness_of(session)
         return fetch_from_file(session, replica, log, fetches, options)
 
     def flush(self, session: Session, log: Log) -> None:
@@ -123,7 +123,7 @@ def read_file(
     needs_one_time: bool,
 ) -> Outcome | None:
     """Return the rows of a query, and add it to the log; None if the file cannot answer it."""
-    replica = session.database.replica.freshness
+    replica = freshness_of(session)
     # The commit has to be able to run it again.
     if plan.is_volatile or ANYTHING in rw_sets.read_set:
         return None
@@ -223,7 +223,7 @@ def find_one_time(session: Session, log: Log) -> None:
         if time == own.waiting[-1][2] and log.read_set.holds_at(time):
             return
         log_waiting(session, log)
-    replica = session.database.replica.freshness
+    replica = freshness_of(session)
     if own.file_reads is not None and not log.read_set.has_one_time:
         ask_file(session, replica, log, (), call_options(session.options), needs_one_time=True)
 

@@ -10,13 +10,13 @@ import threading
 from time import monotonic
 
 from pyrqlite._database.state.database import Database
-from pyrqlite._database.state.session import ConnectionState, Session
+from pyrqlite._database.state.session import ConnectionState, Replica, Session
 from pyrqlite._database.state.transaction_mode import Mode
 from pyrqlite._engine.cluster_switch import on_one_cluster
 from pyrqlite._engine.engine_session import EngineSession
 from pyrqlite._fork_safety import fork_barrier
 from pyrqlite._logging import logger
-from pyrqlite._replica.freshness import ReplicaFreshness
+from pyrqlite._replica.freshness import ReplicaFreshness, freshness_of
 from pyrqlite._runner import run
 from pyrqlite.options import Options
 
@@ -28,7 +28,7 @@ _FORK_SECONDS = 60.0
 
 def start_poller(session: Session) -> None:
     """Start the thread for this session's replica, unless it runs."""
-    replica = session.database.replica.freshness
+    replica = freshness_of(session)
     if not replica.claim_poller():
         return
     arguments = (session.database, replica, session.options)
@@ -39,7 +39,7 @@ def start_poller(session: Session) -> None:
         replica.retire_poller()
 
 
-def _follow(database: Database, replica: ReplicaFreshness, options: Options) -> None:
+def _follow(database: Database[Replica], replica: ReplicaFreshness, options: Options) -> None:
     with fork_barrier(_FORK_SECONDS):
         from pyrqlite._replica.log_applier import LogApplier
 

@@ -25,7 +25,7 @@ from pyrqlite._plan.sandboxing.old_sqlite import check_for_old_server
 from pyrqlite._protocol.capabilities import CAPABILITIES_QUERY
 from pyrqlite._protocol.messages import Result
 from pyrqlite._replica.file_reader import FileAnswer, FileQuery, FileRead
-from pyrqlite._replica.freshness import ReplicaFreshness
+from pyrqlite._replica.freshness import ReplicaFreshness, freshness_of
 from pyrqlite._replica.offline_metadata import SERVER_QUERIES, StoredDatabase
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Query
@@ -50,7 +50,7 @@ def wait_for_replica(
     if not replica.needs_refresh(time) and replica.asked_at >= session.polled_after:
         return False
     awaited = replica.ask(time, session.polled_after) if waits and replica.problem is None else None
-    session.database.replica.start_poller(session)
+    session.database.replica.start_poller(session)  # type: ignore[union-attr]
     if awaited is not None:
         yield Sleep(WAIT_SECONDS, awaited)
         # On a busy machine the poller starts late. Wait until it has checked whether the file is usable offline.
@@ -79,7 +79,7 @@ def result_if_cut_off(session: Session, text: str, options: CallOptions) -> Flow
 
 
 def _stored_if_cut_off(session: Session, level: str | None) -> Flow[StoredDatabase | None]:
-    replica = session.database.replica.freshness
+    replica = freshness_of(session)
     if (level or "").lower() != "none":
         return None
     yield from wait_for_replica(session, replica)
@@ -154,7 +154,7 @@ def options_after(session: Session, options: CallOptions) -> CallOptions:
 
     At the level weak a new leader may answer before it has applied all writes.
     """
-    replica, clock = session.database.replica.freshness, session.database.clock
+    replica, clock = freshness_of(session), session.database.clock
     if options.level in (None, "weak"):
         state = replica.reader.state()
         if (

@@ -52,7 +52,7 @@ from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement, StatementKind
 from pyrqlite._transaction.dry_run_cost import DryRunCost
 from pyrqlite._transaction.log.read_set import Reliance, VersionProbe
-from pyrqlite._transaction.log.statement_log import Log
+from pyrqlite._transaction.log.statement_log import Log, TransactionReplica
 from pyrqlite._transaction.log.steps import Step, Write
 from pyrqlite._transaction.log.version_probe import take_probe
 from pyrqlite._transaction.migration_lock import Migration
@@ -128,7 +128,8 @@ class Transaction:
         self.error: Exception | None = None
         # How often its commit was refused because a region was newer.
         self.conflicts = 0
-        self.log = Log(isolation, (replica := session.database.replica) and replica.begin())
+        replica: TransactionReplica | None = session.database.replica  # type: ignore[assignment]
+        self.log = Log(isolation, None if replica is None else replica.begin())
         # What gives results without the server, from the first write on.
         self.workspace: Workspace | None = None
         self.lock = Lock(session)
@@ -318,8 +319,8 @@ class Transaction:
     def begin_again(self) -> None:
         """Forget the first statement, whose result the program has not seen. Locks and savepoints stay."""
         self._close_workspace()
-        replica = self._session.database.replica
-        self.log = self.log.without_statements(replica and replica.begin())
+        replica: TransactionReplica | None = self._session.database.replica  # type: ignore[assignment]
+        self.log = self.log.without_statements(None if replica is None else replica.begin())
         self.schema = self._earlier_schema = None
 
     def abort(self, error: Exception) -> Flow[None]:

@@ -19,7 +19,7 @@ from pyrqlite._database.reads.query import last_write
 from pyrqlite._database.state.database import Database, acquire, check_same_server, release
 from pyrqlite._database.state.session import CallOptions, Outcome, Replica
 from pyrqlite._engine.cluster_switch import release_own_locks
-from pyrqlite._engine.engine_session import EngineSession
+from pyrqlite._engine.engine_session import EngineReplica, EngineSession
 from pyrqlite._engine.transaction_control import (
     abandon_block,
     close_block,
@@ -96,8 +96,10 @@ class AsyncConnection(BaseConnection[R]):
         self._alone: set[Flow[Any]] = set()
         super().__init__(options)
 
-    def _acquire(self) -> Database:
-        database = acquire(self.options, open_replica=open_replica, for_loop=True)
+    def _acquire(self) -> Database[Replica]:
+        database: Database[Replica] = acquire(
+            self.options, open_replica=open_replica, for_loop=True
+        )
         try:
             self._transport = _transports.acquire(self.options, database.cluster)
         except BaseException:
@@ -159,7 +161,7 @@ class AsyncConnection(BaseConnection[R]):
     ) -> Outcome | None:
         """Answer a query from the replica without the cost of a flow. Return None if it has to go through `run`."""
         session = self._session
-        replica: Replica | None = None if session is None else session.database.replica
+        replica: EngineReplica | None = None if session is None else session.database.replica  # type: ignore[assignment]
         if session is None or replica is None or type(operation) is not str or listeners:
             return None
         # `run` knows what to do about another task, and about another loop.

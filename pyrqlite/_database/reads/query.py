@@ -199,7 +199,7 @@ def _read_at_node(
 
 
 def _packed(
-    database: Database, query: Query, schema: Schema | None, asks: bool = False
+    database: Database[Replica], query: Query, schema: Schema | None, asks: bool = False
 ) -> PackedRead:
     """Return the packed form of a query. With `asks`, the request also asks the server for the columns."""
     width = database.width(hash(query.statement.text)).columns
@@ -213,7 +213,7 @@ def _packed(
 
 
 def _other_form(
-    database: Database, query: Query, tried: PackedRead, wrong: WrongForm
+    database: Database[Replica], query: Query, tried: PackedRead, wrong: WrongForm
 ) -> PackedRead:
     """Return the form that a query needs, and remember its width."""
     database.width(hash(query.statement.text)).columns = wrong.width

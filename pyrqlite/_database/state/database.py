@@ -12,7 +12,7 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import lru_cache
-from typing import Any
+from typing import Any, Generic, Protocol, Self, TypeVar
 
 from pyrqlite._cluster.cluster import Cluster
 from pyrqlite._cluster.reference_counting import Shared
@@ -24,6 +24,7 @@ from pyrqlite._database.system_tables.idempotency_keys import IdempotencyKeys
 from pyrqlite._database.system_tables.tracked_tables import TrackedNames
 from pyrqlite._database.system_tables.version_table import Clock
 from pyrqlite._fork_safety import with_lock
+from pyrqlite._plan.conflicts.regions import Region
 from pyrqlite._protocol.capabilities import Capabilities
 from pyrqlite._sql.schema import Schema
 from pyrqlite.options import Options
@@ -108,7 +109,33 @@ class SchemaCache:
             self.expires_at, self.doubted_until = 0.0, self.expires_at
 
 
-class Database:
+class SharedReplica(Protocol):
+    """A replica, a copy of the database in a local file, as far as it concerns no single connection.
+
+    Each higher layer extends this protocol by the methods that take its own types: see `Replica` for the next.
+    """
+
+    def may_lack_writes(self, *, of_machine: bool) -> bool:
+        """Return whether the file may lack a write; with `of_machine`, one that was made on this machine."""
+
+    def expect(self, writes: frozenset[Region]) -> None:
+        """Record that this process is about to send a write to these regions."""
+
+    def record_write(self, *, knows_time: bool) -> None:
+        """Record a write of this process. With `knows_time`, the version table's clock has recorded its time."""
+
+    def reopened(self, capabilities: Capabilities) -> Self:
+        """Return a new replica at the same path, since the address now leads to another cluster."""
+
+    def close(self) -> None:
+        """Stop using the file."""
+
+
+# The replica as a higher layer knows it. This module cannot name that type, whose methods take a session.
+ReplicaT = TypeVar("ReplicaT", bound=SharedReplica)
+
+
+class Database(Generic[ReplicaT]):
     """A cluster, and what the driver knows about its database."""
 
     _lock: Any
@@ -124,8 +151,7 @@ class Database:
         # The writes that are under way, or wait for a group commit.
         self.writes: set[object] = set()
         with_lock(self, Database._forget_requests)
-        # A `Replica`. Its methods take a session, which this module does not know.
-        self.replica: Any = None
+        self.replica: ReplicaT | None = None
         self._know_nothing()
 
     def _forget_requests(self) -> None:
@@ -150,7 +176,7 @@ class Database:
         self.checked_names: dict[str | None, float] = {}
         self.recorded_names: dict[str, float] = {}
 
-    def use_replica(self, replica: Any) -> None:
+    def use_replica(self, replica: ReplicaT) -> None:
         """Read from this replica, unless another thread was first.
 
         All connections to a server in this process share its database, also those that came without the option.
@@ -192,15 +218,15 @@ class Database:
         self.cluster.close()
 
 
-_databases: Shared[Database] = Shared(Database.close)
+_databases: Shared[Database[Any]] = Shared(Database.close)
 
 
 def acquire(
     options: Options,
     *,
     for_loop: bool = False,
-    open_replica: Callable[[Options, Capabilities], Any] | None = None,
-) -> Database:
+    open_replica: Callable[[Options, Capabilities], ReplicaT] | None = None,
+) -> Database[ReplicaT]:
     """Return the database of these options. Connections with equal options share it.
 
     An event loop brings its own transport, except for the embedded server.
@@ -218,7 +244,7 @@ def acquire(
     return database
 
 
-def check_same_server(options: Options, database: Database, transport: object) -> None:
+def check_same_server(options: Options, database: Database[ReplicaT], transport: object) -> None:
     """Have a new connection verify the cached schema and drop reserved keys, if the server may have changed.
 
     Another server may have the address now, with the same schema version for other tables. Another open connection,
@@ -231,7 +257,7 @@ def check_same_server(options: Options, database: Database, transport: object) -
         database.row_keys.clear()
 
 
-def release(options: Options, database: Database) -> None:
+def release(options: Options, database: Database[ReplicaT]) -> None:
     """Give back a database of `acquire`.
 
     A cluster is kept for the next connection: many programs open one for each request. The last connection closes

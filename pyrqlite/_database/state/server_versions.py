@@ -11,12 +11,12 @@ from time import monotonic
 
 from pyrqlite._cluster.discovery import NODES, nodes_in
 from pyrqlite._cluster.leader_probe import MOST_ASKED, SECONDS
-from pyrqlite._database.state.database import Database
+from pyrqlite._database.state.database import Database, ReplicaT
 from pyrqlite._transport.sans_io import Flow, Response, Send, SendAll, SendResult
 from pyrqlite.node import Node
 
 
-def list_versions(database: Database) -> Flow[None]:
+def list_versions(database: Database[ReplicaT]) -> Flow[None]:
     """Ask for the versions of all nodes. If none answers, the known ones stay.
 
     The first time, other threads wait for the result. Later they go on with the known versions.
@@ -27,7 +27,7 @@ def list_versions(database: Database) -> Flow[None]:
     yield from database.listing.run(lambda: _list_versions(database))
 
 
-def _list_versions(database: Database) -> Flow[None]:
+def _list_versions(database: Database[ReplicaT]) -> Flow[None]:
     pool, capabilities = database.cluster.nodes, database.capabilities
     known = [node for node in pool.known[:MOST_ASKED] if not pool.has_timed_out(node)]
     first = pool.proxy.node if pool.proxy else pool.leader

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypedDict
 from pyrqlite._cluster.cluster import Cluster
 from pyrqlite._cluster.failover import attempt_at, request_error_at, send_request, unknown_outcome
 from pyrqlite._database.group_commit import Coalesced
-from pyrqlite._database.state.database import Database
+from pyrqlite._database.state.database import Database, SharedReplica
 from pyrqlite._database.state.outcome import ConnectionState as ConnectionState
 from pyrqlite._database.state.outcome import Outcome as Outcome
 from pyrqlite._database.state.read_your_writes import OwnWrites
@@ -26,7 +26,6 @@ from pyrqlite._database.state.transaction_mode import PEP_249, Conventions, Mode
 from pyrqlite._database.system_tables import version_table
 from pyrqlite._database.system_tables.idempotency_keys import IdempotencyKey
 from pyrqlite._logging import logger
-from pyrqlite._plan.conflicts.regions import Region
 from pyrqlite._protocol.capabilities import CAPABILITIES_QUERY, Capabilities
 from pyrqlite._protocol.endpoints import (
     EXECUTE,
@@ -175,33 +174,32 @@ class PendingWrite(NamedTuple):
 pending_writes: ContextVar[tuple[PendingWrite, ...]] = ContextVar("pending_writes", default=())
 
 
-class Replica(Protocol):
-    """A copy of the database on this machine. A read that returns None goes to a node."""
+class Replica(SharedReplica, Protocol):
+    """A copy of the database in a local file, which answers a connection's reads without a request.
 
-    def read(
-        self, session: Session, query: Query, options: CallOptions
-    ) -> Flow[Outcome | None]: ...
-    def read_now(
-        self, session: Any, sql: str, parameters: Any, options: CallOptions
-    ) -> Outcome | None: ...
-    def options_for_node(self, session: Session, options: CallOptions) -> CallOptions: ...
-    def offline_schema(self, session: Session) -> Flow[Schema | None]: ...
+    A method that returns None leaves the read to a node. `TransactionReplica` adds the reads of transactions.
+    """
+
+    def read(self, session: Session, query: Query, options: CallOptions) -> Flow[Outcome | None]:
+        """Return the rows of a query outside of a transaction. If the file is late, wait for one poll."""
+
+    def options_for_node(self, session: Session, options: CallOptions) -> CallOptions:
+        """Return the options for a read that a node answers in place of the replica."""
+
+    def offline_schema(self, session: Session) -> Flow[Schema | None]:
+        """Return the stored schema, if the connection has the level none and no leader answers."""
+
     def offline_result(
         self, session: Session, text: str, options: CallOptions
-    ) -> Flow[Result | None]: ...
-    def begin(self) -> Any: ...
-    def may_lack_writes(self, *, of_machine: bool) -> bool: ...
-    def expect(self, writes: frozenset[Region]) -> None: ...
-    def record_write(self, *, knows_time: bool) -> None: ...
-    def reopened(self, capabilities: Capabilities) -> Replica: ...
-    def close(self) -> None: ...
+    ) -> Flow[Result | None]:
+        """Return the stored result of a query about the server, if its level is none and no leader answers."""
 
 
 @dataclass(slots=True)
 class Session:
     """What a connection works with: the shared database, its options, and its own state."""
 
-    database: Database
+    database: Database[Replica]
     cluster: Cluster
     options: Options
     state: ConnectionState
@@ -236,7 +234,7 @@ class Session:
 
         Call it at the start of a unit of work. It may cost a poll, so before each read it would defeat the replica.
         """
-        replica: Replica | None = self.database.replica
+        replica = self.database.replica
         if replica is not None and replica.may_lack_writes(of_machine=of_machine):
             self.polled_after = monotonic()
 
@@ -306,7 +304,7 @@ def send_statements(
     return answer
 
 
-def _refresh_versions(database: Database, kind: RequestKind) -> Flow[None]:
+def _refresh_versions(database: Database[Replica], kind: RequestKind) -> Flow[None]:
     """List the versions of the nodes if that is due. An upgrade may have made slower forms of SQL needless."""
     if kind.repeatable and monotonic() >= database.capabilities.next_listing:
         yield from list_versions(database)

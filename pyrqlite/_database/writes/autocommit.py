@@ -212,7 +212,7 @@ def _attempt(
 
 
 def _check_schema_before_queuing(session: Session, plan: WritePlan) -> Flow[None]:
-    """Raise OldSchemaError if the plan is outdated. Nobody would hear that a queued write's assertion has failed."""
+    """Raise OldSchemaError if the plan is outdated. Nobody would hear of a queued write's failed assertion."""
     if (yield from has_changed(session, _expected(plan))):
         raise OldSchemaError
 

@@ -40,7 +40,7 @@ from __future__ import annotations
 from collections.abc import Collection, Container, Iterable, Iterator, Sequence
 from typing import NamedTuple, Protocol
 
-from pyrqlite._database.state.session import CallOptions, Outcome, Session
+from pyrqlite._database.state.session import CallOptions, Outcome, Replica, Session
 from pyrqlite._database.state.transaction_mode import Isolation
 from pyrqlite._plan.binding.used_tables import is_catalog
 from pyrqlite._plan.conflicts.predicate import Row
@@ -106,6 +106,13 @@ class ReplicaReads(Protocol):
     def flush(self, session: Session, log: Log) -> None: ...
     def find_one_time(self, session: Session, log: Log) -> None: ...
     def stop_revalidating(self) -> None: ...
+
+
+class TransactionReplica(Replica, Protocol):
+    """A replica that also answers the reads of transactions. Each replica is one."""
+
+    def begin(self) -> ReplicaReads:
+        """Return the object that reads for one new transaction, and remembers what it has read."""
 
 
 class Log:
