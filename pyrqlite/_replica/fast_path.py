@@ -1,7 +1,7 @@
 """Answer a query from the replica without a flow, since starting one takes as long as the read.
 
 This bypasses the engine's `execute`. So each reason for which `execute` would do more than read needs a check
-here; otherwise that work is silently skipped. The checks are inline because a call is a noticeable part of a read.
+here; otherwise that work is silently skipped.
 """
 
 from __future__ import annotations
@@ -35,17 +35,7 @@ def read_at_once(
     planned = replica.reader.queries.get(sql.strip(" \t\n;"))
     if planned is None or planned.plan is None or not options.allows_replica or options.queue:
         return None
-    # The engine handles a connection's own settings and objects, open streams and interrupted writes.
-    has_own = session.state.settings or (session.client and not session.client.is_empty)
-    if has_own or session.streams or session.interrupted_writes:
-        return None
-    # A host name may point to another cluster now.
-    names = session.cluster.names
-    if names is not None and (names is not session.names or names.has_moved or names.is_due()):
-        return None
-    if session.options.name is not None and database_name.needs_check(session):
-        return None
-    if type(parameters) not in _PLAIN:
+    if type(parameters) not in _PLAIN or _needs_engine(session):
         return None
     statement = planned.plan.statement
     try:
@@ -61,3 +51,15 @@ def read_at_once(
         if not transaction.lets_reads_wait():
             return None
     return read_waiting(session, replica, transaction.log, query, options)
+
+
+def _needs_engine(session: EngineSession) -> bool:
+    """Return whether a connection has state that only the engine handles, or is due for one of its checks."""
+    has_own = session.state.settings or (session.client and not session.client.is_empty)
+    if has_own or session.streams or session.interrupted_writes:
+        return True
+    # A host name may point to another cluster now.
+    names = session.cluster.names
+    if names is not None and (names is not session.names or names.has_moved or names.is_due()):
+        return True
+    return session.options.name is not None and database_name.needs_check(session)
