@@ -14,8 +14,10 @@ To change a rule of retry:
     when a request without a response is given up          watchdog.py
     how a write is resent after its response was lost      _database/delivery/exactly_once.py
 
-`_ACTIONS` has a twin, `EXPECTED` in tests/unit/cluster/test_retry_decision.py: change both. Never let this
-package resend a write that may have been applied: it would be applied twice.
+`_ACTIONS` has a twin, `EXPECTED` in tests/unit/cluster/test_retry_decision.py: change both. test_failover.py beside
+it holds what some statuses end in. The action WAIT ends in NoLeaderError (`failover._error`), so a failure that
+has nothing to do with the leader needs a `Failure` and a message of its own. Never let this package resend a
+write that may have been applied: it would be applied twice.
 
 The modules, each of which imports only those below it:
 

@@ -6,6 +6,8 @@ node. The core uses this package only through `FileReplica`.
 To change what the replica may answer:
 
     which SQL          `eligibility.text_for_file`; `replica_reads.file_query` for what depends on the server
+    which tables       also `file_writer._drop_all_but`, which removes the others from the file, and
+                       `_database/system_tables/capture_triggers.py`, whose triggers log their changes
     how fresh          `replica_reads._least_time`, `freshness.CLOCK_SECONDS` and `log_applier.POLL_SECONDS`
     in a transaction   `optimistic_reads.read_file`, and `read_waiting` while the transaction has only read
 

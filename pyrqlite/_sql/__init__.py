@@ -12,9 +12,12 @@ To add a clause of SQL:
    that holds a node or a list of nodes is found by `Node.walk`, with the calls and subqueries in it.
 2. In `grammar/`, read it in the method of its rule: `queries.py` for SELECT, `dml.py` for INSERT, UPDATE and
    DELETE, `ddl.py` for CREATE, ALTER and DROP, `expressions.py` for operators and calls, `parser.py` for the rest.
-3. If some supported rqlite lacks it, list it in `feature_versions.py`.
+3. If some supported rqlite lacks it, give it a `case` in `feature_versions._feature_of`. Add the class of its
+   node to `_KINDS` there, or it is not found inside of another statement.
 4. If it changes which rows are read or written, `_plan` must learn that. Begin with the allowlist in
    `_plan/conflicts/read_set_completeness.py`: it rejects a new class of nodes, but does not notice a new field.
+   `_plan/sandboxing/supported_sql.py` must refuse it if the client's SQLite may do it differently. These list
+   the clauses of SELECT one by one: `result_columns`, `keyset_pagination`, `sandbox_plan` and `scans`.
 5. Generate it in `tests/unit/sql/random_sql.py`, whose statements `test_grammar.py` checks against SQLite.
 
 Until then, a statement with that clause is a `tree.Unknown`: the server runs it, or the driver refuses it if it

@@ -17,4 +17,5 @@ def test_picture_is_that_of_the_imports() -> None:
 
 @pytest.mark.parametrize("name", sorted({*re.findall(r"`([\w/]+\.py)`", TEXT)}))
 def test_files_exist(name: str) -> None:
-    assert (DRIVER / name).exists()
+    folder = DRIVER.parent if name.startswith(("docs/", "tests/")) else DRIVER
+    assert (folder / name).exists()
