@@ -1,5 +1,9 @@
-"""PEP 249's tree of errors. Each class is also the class of that name in `sqlite3`, so that code written
-for the standard library still catches them."""
+"""PEP 249's tree of errors, and the driver's warnings.
+
+Each class of PEP 249 derives from the class of that name in `sqlite3`. Otherwise code that was written for the
+standard library would not catch it. Further subclasses tell what only a cluster can do, such as a conflict between
+transactions, or a write whose outcome is unknown.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""What rows look like: `Row`, and the functions that are a `row_factory`."""
+"""What rows look like: `Row`, and the functions that are a `row_factory`.
+
+A row is a tuple by default, so a program can reach its values only by position. A row factory turns that tuple
+into something with names: a `Row` as in `sqlite3`, a dict, a named tuple, or an object of your own class.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""How the driver chooses the node for a read that does not need the leader."""
+"""How the driver chooses the node for a read that does not need the leader.
+
+The option `read_from` takes one of these selectors, or any `NodeSelector`. Without one, each read would go to the
+leader, even if that is far away or busy and the read level allows another node.
+"""
 
 from __future__ import annotations
 

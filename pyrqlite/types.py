@@ -1,4 +1,8 @@
-"""PEP 249's constructors and type objects, and `sqlite3`'s adapters and converters."""
+"""PEP 249's constructors and type objects, and `sqlite3`'s adapters and converters.
+
+SQLite stores only NULL, integers, floats, texts and blobs. An adapter turns another Python object into one of these
+before it is sent, and a converter turns a value of a result back. Without them a date could not be a parameter.
+"""
 
 from __future__ import annotations
 

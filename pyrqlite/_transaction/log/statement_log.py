@@ -99,13 +99,22 @@ class ReplicaReads(Protocol):
         options: CallOptions,
         *,
         needs_one_time: bool,
-    ) -> Flow[Outcome | None]: ...
+    ) -> Flow[Outcome | None]:
+        """Answer a query from the replica, and add it to the log."""
+
     def fetch(
         self, session: Session, log: Log, fetches: Sequence[Item], options: CallOptions
-    ) -> Flow[tuple[int, list[Result]] | None]: ...
-    def flush(self, session: Session, log: Log) -> None: ...
-    def find_one_time(self, session: Session, log: Log) -> None: ...
-    def stop_revalidating(self) -> None: ...
+    ) -> Flow[tuple[int, list[Result]] | None]:
+        """Run queries for the rows that the sandbox needs. Return the replica's time, and their results."""
+
+    def flush(self, session: Session, log: Log) -> None:
+        """Add the reads to the log that the replica's fast path has answered and not logged yet."""
+
+    def find_one_time(self, session: Session, log: Log) -> None:
+        """Try to show, without the leader, that all reads of a read-only transaction hold in one snapshot."""
+
+    def stop_revalidating(self) -> None:
+        """Leave validation to the leader from now on, since a node has answered one of the reads."""
 
 
 class TransactionReplica(Replica, Protocol):

@@ -125,7 +125,7 @@ class Survey:
     def ask_each(
         self, addresses: Sequence[Node], requests: Sequence[Request]
     ) -> list[tuple[Node, list[Reply]]]:
-        """Do the same with each request for each address, and return the addresses with their replies."""
+        """Send each request to each address, all at once. Return the addresses with their replies."""
         replies = iter(self.ask([(address, each) for address in addresses for each in requests]))
         return [(address, [next(replies) for _ in requests]) for address in addresses]
 
