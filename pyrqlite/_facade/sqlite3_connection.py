@@ -91,7 +91,8 @@ class Connection(HookedConnection, StandardConnection, OfDriver):  # type: ignor
         if target.path is not None:
             check_placeholder(target.path)
         options = {"password": target.password, **options}
-        if autocommit != LEGACY_TRANSACTION_CONTROL:
+        is_read_committed = str(isolation_level).upper().replace("_", " ") == "READ COMMITTED"
+        if autocommit != LEGACY_TRANSACTION_CONTROL and not is_read_committed:
             isolation_level = "SERIALIZABLE"  # then `sqlite3` does not look at it either
         super().__init__(
             make_options(

@@ -152,7 +152,14 @@ _cached_call_options = lru_cache(32, typed=True)(CallOptions)
 
 
 def call_options(options: Options) -> CallOptions:
-    """Return the options of a connection for its calls."""
+    """Return the options of a connection for its calls; InterfaceError if `freshness` would be ignored."""
+    if options.freshness is not None:
+        level = (options.level or ("none" if options.replica else "weak")).lower()
+        if level not in ("none", "auto"):
+            raise InterfaceError(
+                f"freshness has no effect at the level {level}, where the leader answers: "
+                'set level="none", or leave freshness out'
+            )
     return _cached_call_options(
         options.level,
         options.freshness,

@@ -92,7 +92,9 @@ class Mode:
         if name == "AUTOCOMMIT":
             return cls(autocommit=True)
         try:
-            return cls(bool(autocommit), Isolation(name))
+            return cls(
+                bool(autocommit) and autocommit != LEGACY_TRANSACTION_CONTROL, Isolation(name)
+            )
         except ValueError:
             raise InterfaceError(
                 f"isolation_level {isolation_level!r} is not one of SERIALIZABLE, READ COMMITTED, AUTOCOMMIT, "

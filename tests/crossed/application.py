@@ -1,0 +1,268 @@
+"""A small application that checks its results, and that each of its options has an effect."""
+
+from __future__ import annotations
+
+import multiprocessing
+import signal
+from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
+from contextlib import ExitStack, closing
+from pathlib import Path
+from typing import Any
+from unittest import mock
+
+import pytest
+
+import pyrqlite
+from pyrqlite import sqlite3
+from pyrqlite._transport import Transport
+from pyrqlite._transport.sans_io import Request, Response
+from pyrqlite.node import Node
+from tests.crossed.ways import AT_LEADER, PLAIN, Configuration
+from tests.support import worlds
+from tests.support.rqlited import wait_until
+
+INTERFACES: dict[str, Any] = {"blocking": pyrqlite, "asyncio": worlds, "sqlite3": sqlite3}
+BALANCE = "SELECT balance FROM account WHERE id = 1"
+DEPOSIT = "UPDATE account SET balance = balance + 1 WHERE id = 1"
+ALL = "SELECT id, balance FROM account ORDER BY id"
+
+
+class ReplicaIgnoredError(AssertionError):
+    """A read has not even begun to make the file."""
+
+
+def connect(ways: Configuration, url: str, folder: Path) -> Any:
+    """Open a connection of this configuration."""
+    is_none = (ways["interface"], ways["mode"]) == ("sqlite3", "AUTOCOMMIT")
+    return INTERFACES[ways["interface"]].connect(
+        url,
+        isolation_level=None if is_none else ways["mode"],
+        level=ways["level"],
+        freshness="1h" if ways["freshness"] else None,
+        replica=folder / "replica.db" if ways["replica"] else None,
+        timeout=60,
+        **({"autocommit": False} if ways["mode"] == "SERIALIZABLE" else {}),
+    )
+
+
+class Recorder:
+    """A transport that keeps the requests that it passes on."""
+
+    def __init__(self, inner: Transport, sent: list[Request]) -> None:
+        self._inner, self._sent = inner, sent
+
+    def send(self, node: Node, request: Request) -> Response:
+        self._sent.append(request)
+        return self._inner.send(node, request)
+
+    def close(self) -> None:
+        self._inner.close()
+
+
+class Application:
+    """Each step begins and ends outside of a transaction. `other` is a client with plain options."""
+
+    def __init__(self, ways: Configuration, connection: Any, other: Any) -> None:
+        self.ways, self.connection, self.other = ways, connection, other
+        self.balances = {1: 100, 2: 50}
+        self.sent: list[Request] = []
+        worlds.replace_transport(connection, lambda inner: Recorder(inner, self.sent))
+
+    def rows(self, sql: str, **options: Any) -> Any:
+        return self.connection.execute(sql, **options).fetchall()
+
+    def targets(self, text: bytes) -> list[str]:
+        return [request.target for request in self.sent if text in repr(request.body).encode()]
+
+    def commit(self) -> None:
+        self.connection.commit()
+        assert dict(self.rows(ALL)) == self.balances
+        self.connection.commit()
+        assert dict(self.other.execute(ALL).fetchall()) == self.balances
+
+    def read(self, **options: Any) -> list[str]:
+        """Return the targets of the requests that a read has caused."""
+        self.sent.clear()
+        assert self.rows("SELECT balance + 987654 FROM account WHERE id = 2", **options) == [
+            (987704,)
+        ]
+        targets = self.targets(b"987654")
+        self.connection.commit()
+        return targets
+
+    def check_targets(self, targets: list[str]) -> None:
+        level = self.ways["level"]
+        assert targets
+        if level in (None, "weak"):  # after a write, the driver may ask for more
+            assert "level=none" not in targets[0], targets
+        else:
+            assert f"level={level}" in targets[0], targets
+            assert ("freshness=1h" in targets[0]) == self.ways["freshness"], targets
+
+    def check_who_answers(self, folder: Path) -> None:
+        is_at_leader = self.ways["level"] in AT_LEADER
+        uses_file = self.ways["replica"] and self.ways["mode"] != "READ COMMITTED"
+        if is_at_leader or not uses_file:
+            self.check_targets(self.read())
+        if uses_file:
+            options = {"level": "none"} if is_at_leader else {}
+            if self.read(**options) and not any(folder.iterdir()):
+                raise ReplicaIgnoredError
+            wait_until(lambda: not self.read(**options), what="a read from the file")
+
+    def write(self) -> None:
+        assert self.connection.execute(DEPOSIT).rowcount == 1
+        assert self.rows(BALANCE) == [(self.balances[1] + 1,)]
+        self.balances[1] += self.ways["mode"] == "AUTOCOMMIT"
+        assert self.other.execute(BALANCE).fetchall() == [(self.balances[1],)]
+        self.connection.rollback()
+        self.connection.execute("INSERT INTO account VALUES (3, 30)")
+        self.balances[3] = 30
+        self.commit()
+
+    def conflict(self) -> None:
+        def overwrite() -> None:
+            self.connection.execute("UPDATE account SET balance = 500 WHERE id = 1")
+            self.connection.execute("COMMIT")
+
+        self.connection.execute("BEGIN")
+        assert self.rows(BALANCE) == [(self.balances[1],)]
+        self.other.execute(DEPOSIT)
+        if self.ways["mode"] != "READ COMMITTED":
+            with pytest.raises(pyrqlite.SerializationError):
+                overwrite()
+            self.connection.rollback()
+            self.connection.execute("BEGIN")
+            assert self.rows(BALANCE) == [(self.balances[1] + 1,)]
+        overwrite()
+        self.balances[1] = 500
+        self.commit()
+
+    def script(self) -> None:
+        self.connection.executescript(
+            "INSERT INTO account VALUES (4, 40); DELETE FROM account WHERE id = 3"
+        )
+        self.balances[4] = 40
+        del self.balances[3]
+        self.commit()
+
+    def stream(self) -> None:
+        self.sent.clear()
+        rows = self.connection.cursor().stream(
+            "SELECT id, balance FROM account WHERE balance < 987654"
+        )
+        assert sorted(rows) == sorted(self.balances.items())
+        self.check_targets(self.targets(b"987654"))
+        self.commit()
+
+    def temp(self) -> None:
+        self.connection.execute(
+            "CREATE TEMP TABLE rich AS SELECT id FROM account WHERE balance > 60"
+        )
+        self.connection.execute(
+            "UPDATE account SET balance = 200 WHERE id IN (SELECT id FROM rich)"
+        )
+        self.balances[1] = 200
+        self.commit()
+        with pytest.raises(pyrqlite.OperationalError, match="no such table"):
+            self.other.execute("SELECT * FROM rich")
+
+    def queue(self) -> None:
+        self.sent.clear()
+        # In the modes of `sqlite3`, a queued write begins no transaction.
+        if self.ways["mode"] in ("SERIALIZABLE", "READ COMMITTED"):
+            with pytest.raises(pyrqlite.NotSupportedError, match="queued write"):
+                self.connection.execute(DEPOSIT, queue=True, wait=True)
+        else:
+            self.connection.execute(DEPOSIT, queue=True, wait=True)
+            assert any("queue" in target for target in self.targets(b"balance + 1"))
+            self.balances[1] += 1
+        self.commit()
+
+    def shared(self) -> None:
+        def deposit(_: int) -> int:
+            try:
+                return int(self.connection.execute(DEPOSIT).rowcount)
+            except pyrqlite.ProgrammingError:
+                has_state = self.ways["temp"] or self.ways["mode"] != "AUTOCOMMIT"
+                if self.ways["interface"] == "asyncio" and has_state:
+                    return 0  # tasks must not share these
+                raise
+
+        with ThreadPoolExecutor(3) as pool:
+            deposits = sum(pool.map(deposit, range(3)))
+        assert deposits
+        self.balances[1] += deposits
+        self.commit()
+
+    def second(self, url: str, folder: Path) -> None:
+        level = "none" if self.ways["level"] == "strong" else "strong"
+        ways = PLAIN | {"level": level, "replica": self.ways["replica"]}
+        with closing(connect(ways, url, folder)) as connection:
+            Application(ways, connection, self.other).check_who_answers(folder)
+            connection.execute(DEPOSIT)
+            self.balances[1] += 1
+            self.commit()
+
+
+def run(ways: Configuration, url: str, folder: Path) -> None:
+    """Run all steps of the application that a configuration has."""
+    with ExitStack() as stack:
+        # On a busy machine, the driver would give these reads to a node.
+        stack.enter_context(
+            mock.patch.multiple(
+                "pyrqlite._replica.file_reader", _MOST_SECONDS=60, _MOST_SECONDS_IN_LOOP=60
+            )
+        )
+        stack.enter_context(mock.patch("pyrqlite._replica.replica_reads.WAIT_SECONDS", 60))
+        connection = stack.enter_context(closing(connect(ways, url, folder)))
+        other = stack.enter_context(closing(connect(PLAIN, url, folder)))
+        stack.callback(worlds.give_transports_back)
+        application = Application(ways, connection, other)
+        changes = list(connection.changes(tables=["account"], follow=False)) if ways["feed"] else []
+        application.commit()
+        if ways["temp"]:
+            application.temp()
+        application.write()
+        if ways["queue"]:
+            application.queue()
+        if ways["shared"]:
+            application.shared()
+        if ways["second"]:
+            application.second(url, folder)
+        application.script()
+        application.stream()
+        application.conflict()
+        if ways["feed"]:
+            changes += connection.changes(
+                after=changes[-1].position, tables=["account"], follow=False
+            )
+            latest = {change.key: change.row for change in changes if not change.is_reset}
+            assert {
+                row["id"]: row["balance"] for row in latest.values() if row
+            } == application.balances
+        application.check_who_answers(folder)  # last, so that an expected failure hides no step
+
+
+def run_after_fork(ways: Configuration, url: str, folder: Path) -> None:
+    """Run the application in the child of a process that has a connection, and goes on using it."""
+    with closing(connect(ways, url, folder)) as connection:
+
+        def balance() -> Any:
+            rows = connection.execute(BALANCE).fetchall()
+            connection.commit()
+            return rows
+
+        assert balance() == [(100,)]
+        with ProcessPoolExecutor(1, multiprocessing.get_context("fork")) as child:
+            child.submit(_run_in_child, ways, url, folder).result()
+        wait_until(lambda: balance() == [(500,)], what="the write of the child")
+
+
+def _run_in_child(ways: Configuration, url: str, folder: Path) -> None:
+    signal.alarm(300)  # a deadlock must fail the test
+    worlds._started.cache_clear()  # the thread of the event loop has stayed in the parent
+    try:
+        run(ways, url, folder)
+    except pytest.fail.Exception as error:  # it cannot be pickled
+        raise AssertionError(str(error)) from error

@@ -1,0 +1,75 @@
+"""A pair of ways to use the driver works, or is refused. No option is silently ignored."""
+
+from __future__ import annotations
+
+import multiprocessing
+import os
+from concurrent.futures import ProcessPoolExecutor
+from contextlib import closing, nullcontext
+from itertools import combinations, product
+from pathlib import Path
+
+import pytest
+
+import pyrqlite
+from pyrqlite import sqlite3
+from tests.crossed import application
+from tests.crossed.balancer import balancer
+from tests.crossed.ways import (
+    FAULTY,
+    PLAIN,
+    REFUSED,
+    WAYS,
+    WORKING,
+    Configuration,
+    name_of,
+    pairs_of,
+)
+from tests.support.servers import RunningServer
+
+IGNORED = pytest.mark.xfail(
+    raises=application.ReplicaIgnoredError, strict=True, reason="the option turns the replica off"
+)
+
+
+def test_each_pair_is_covered() -> None:
+    covered = {pair for ways in WORKING + REFUSED + FAULTY for pair in pairs_of(ways)}
+    for first, second in combinations(WAYS, 2):
+        for a, b in product(WAYS[first], WAYS[second]):
+            assert frozenset({(first, a), (second, b)}) in covered
+    assert all(len(pair) == 2 for pair in REFUSED + FAULTY)
+    assert len(WORKING) <= 48
+
+
+@pytest.mark.parametrize("interface", WAYS["interface"])
+@pytest.mark.parametrize("pair", REFUSED, ids=name_of)
+def test_connect_refuses(pair: Configuration, interface: str, tmp_path: Path) -> None:
+    with pytest.raises(pyrqlite.InterfaceError, match="freshness has no effect"):
+        application.connect(PLAIN | pair | {"interface": interface}, "http://127.0.0.1:1", tmp_path)
+
+
+@pytest.mark.parametrize(
+    "ways", [*WORKING, *(pytest.param(PLAIN | pair, marks=IGNORED) for pair in FAULTY)], ids=name_of
+)
+def test_application(ways: Configuration, server: RunningServer, tmp_path: Path) -> None:
+    with closing(pyrqlite.connect(server.url, autocommit=True)) as connection:
+        connection.execute("CREATE TABLE account (id INTEGER PRIMARY KEY, balance INTEGER)")
+        connection.execute("INSERT INTO account VALUES (1, 100), (2, 50)")
+    with balancer(server.url) if ways["balancer"] else nullcontext(server.url) as url:
+        if ways["fork"] and hasattr(os, "fork"):
+            # This process must not fork: a thread of its embedded server may hold a lock of SQLite.
+            context = multiprocessing.get_context("forkserver")
+            context.set_forkserver_preload([application.__name__])
+            with ProcessPoolExecutor(1, context) as parent:
+                parent.submit(application.run_after_fork, ways, url, tmp_path).result()
+        else:
+            application.run(ways, url, tmp_path)
+
+
+@pytest.mark.parametrize("autocommit", [False, -1])
+def test_sqlite3_keeps_read_committed(autocommit: int, server: RunningServer) -> None:
+    connection = sqlite3.connect(
+        server.url, isolation_level="READ COMMITTED", autocommit=autocommit
+    )
+    with closing(connection):
+        assert str(connection.isolation_level) == "READ COMMITTED"

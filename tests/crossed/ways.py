@@ -1,0 +1,71 @@
+"""The ways to use the driver, and configurations that cover each pair of them."""
+
+from __future__ import annotations
+
+from itertools import combinations
+from random import Random
+from typing import Any
+
+Configuration = dict[str, Any]
+Pair = frozenset[tuple[str, Any]]
+
+AT_LEADER = ("weak", "linearizable", "strong")
+# The first value of each is the plain one.
+WAYS: dict[str, tuple[Any, ...]] = {
+    "interface": ("blocking", "asyncio", "sqlite3"),
+    "mode": ("AUTOCOMMIT", "SERIALIZABLE", "READ COMMITTED", "DEFERRED", "IMMEDIATE"),
+    "level": (None, "none", "auto", *AT_LEADER),
+    "freshness": (False, True),
+    "replica": (False, True),
+    "feed": (False, True),
+    "temp": (False, True),
+    "queue": (False, True),
+    "shared": (False, True),
+    "second": (False, True),
+    "balancer": (False, True),
+    "fork": (False, True),
+}
+PLAIN = {name: values[0] for name, values in WAYS.items()}
+
+
+def is_refused(ways: Configuration) -> bool:
+    """Return whether `connect` has to raise."""
+    is_local = ways["level"] in ("none", "auto") or (ways["replica"] and not ways["level"])
+    return bool(ways["freshness"] and not is_local)
+
+
+def ignores_replica(ways: Configuration) -> bool:
+    """Return whether a known fault keeps the file from answering."""
+    return bool(ways["replica"] and (ways["freshness"] or ways["level"] == "auto"))
+
+
+def pairs_of(ways: Configuration) -> set[Pair]:
+    """Return the pairs that a configuration has."""
+    return set(map(frozenset, combinations(ways.items(), 2)))
+
+
+def covering_set() -> list[Configuration]:
+    """Choose working configurations greedily, until none has a new pair."""
+    random = Random(0)
+    drawn = [{name: random.choice(values) for name, values in WAYS.items()} for _ in range(600)]
+    left = [(w, pairs_of(w)) for w in drawn if not is_refused(w) and not ignores_replica(w)]
+    chosen = []
+    while left:
+        best, covered = max(left, key=lambda candidate: len(candidate[1]))
+        chosen.append(best)
+        left = [(ways, rest) for ways, pairs in left if (rest := pairs - covered)]
+    return chosen
+
+
+def name_of(ways: Configuration) -> str:
+    """Return the id of a configuration's test."""
+    return "-".join(name if value is True else value for name, value in ways.items() if value)
+
+
+WORKING = covering_set()
+# These pairs have configurations of their own, so that they hide no other pair.
+REFUSED: list[Configuration] = [{"freshness": True, "level": level} for level in (None, *AT_LEADER)]
+FAULTY: list[Configuration] = [
+    {"replica": True, "freshness": True},
+    {"replica": True, "level": "auto"},
+]
