@@ -5,7 +5,6 @@ from __future__ import annotations
 import random
 import re
 import threading
-import time
 import traceback
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
@@ -22,7 +21,7 @@ from pyrqlite import (
     ProgrammingError,
 )
 from tests.determinism.nodes import execute
-from tests.support.rqlited import RqlitedCluster, RqlitedError
+from tests.support.rqlited import RqlitedCluster, RqlitedError, wait_until
 
 ACCOUNTS = 40
 START = 100
@@ -290,27 +289,28 @@ class Storm:
             for thread in threads:
                 thread.join()
 
-    def kill_nodes(self, seconds: float) -> None:
+    def kill_nodes(self, count: int) -> None:
         """End one node after another as `kill -9` does, and start it again, each time behind some more
         acknowledged transactions."""
-        chance = random.Random(self.seed)
-        end = time.monotonic() + seconds
-        while time.monotonic() < end and not self.stop.is_set():
-            self.wait_for_more(10, end)
+        chance = random.Random(self.seed + self.tally.counts["kills"])
+        for _ in range(count):
+            self.wait_for_more(10)
             node = chance.choice(self.cluster.nodes)
             node.kill()
             self.tally.counts["kills"] += 1
             if len(self.cluster.nodes) > 1 and chance.random() < 0.7:
-                self.wait_for_more(3, min(end, time.monotonic() + 3))
+                self.wait_for_more(3)
             node.restart()
             node.wait_ready()
 
-    def wait_for_more(self, count: int, end: float) -> None:
-        """Wait until so many more transactions were acknowledged, or until that moment (of `monotonic`)."""
+    def wait_for_more(self, count: int) -> None:
+        """Wait until so many more transactions were acknowledged, or a writer has failed."""
         wanted = len(self.tally.acknowledged) + count
-        while len(self.tally.acknowledged) < wanted and time.monotonic() < end:
-            if self.stop.wait(0.01):
-                return
+        wait_until(
+            lambda: len(self.tally.acknowledged) >= wanted or self.stop.is_set(),
+            what=f"{count} more transactions",
+            seconds=180,
+        )
 
     def _guarded(self, work: Callable[[int], None], number: int) -> None:
         try:

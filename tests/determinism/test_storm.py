@@ -1,4 +1,4 @@
-"""The storm, on a cluster and on a single node. PYRQLITE_STORM_SECONDS makes it longer."""
+"""The storm, on a cluster and on a single node. PYRQLITE_STORM_KILLS=30 makes it longer."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ pytestmark = [
     pytest.mark.filterwarnings(f"ignore:{PROVISIONAL}:pyrqlite.ProvisionalValueWarning"),
 ]
 
-SECONDS = float(os.environ.get("PYRQLITE_STORM_SECONDS", "10"))
+KILLS = int(os.environ.get("PYRQLITE_STORM_KILLS", "3"))  # in each phase
 SEED = int(os.environ.get("PYRQLITE_STORM_SEED", str(random.SystemRandom().randrange(10**6))))
 OPTIMIZE = ("-auto-optimize-int", "1s", "-raft-snap", "40", "-raft-snap-int", "1s")
 DONE = "SELECT id FROM done"
@@ -53,7 +53,7 @@ def look(storm: Storm, cluster: RqlitedCluster) -> set[str]:
 
 
 def tell(storm: Storm) -> None:
-    print(f"seed {SEED}, {SECONDS:g} s: {dict(storm.tally.counts)}")
+    print(f"seed {SEED}: {dict(storm.tally.counts)}")
 
 
 @pytest.mark.cluster
@@ -66,10 +66,10 @@ def test_cluster(rqlited_binary: Path, tmp_path: Path) -> None:
         added.join = tuple(node.raft_address for node in cluster.nodes)
         try:
             with storm.blowing(writers=5):
-                storm.kill_nodes(SECONDS / 2)
+                storm.kill_nodes(KILLS)
                 added.start()
                 added.wait_ready()
-                storm.kill_nodes(SECONDS / 2)
+                storm.kill_nodes(KILLS)
             everything = RqlitedCluster([*cluster.nodes, added])
             tell(storm)
             settle(everything)
@@ -97,7 +97,7 @@ def test_single_node(rqlited_binary: Path, tmp_path: Path) -> None:
         single = RqlitedCluster([node])
         storm = Storm(single, SEED)
         with storm.blowing(writers=3):
-            storm.kill_nodes(SECONDS / 2)
+            storm.kill_nodes(KILLS)
         tell(storm)
         settle(single)
         look(storm, single)

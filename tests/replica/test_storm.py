@@ -1,6 +1,6 @@
 """Eight processes share a replica through a migration and a killed leader.
 
-REPLICA_STORM=120 in the environment makes it last two minutes.
+With REPLICA_STORM=50 in the environment, each worker does 50 rounds before the kill and 50 after it.
 """
 
 from __future__ import annotations
@@ -9,7 +9,9 @@ import json
 import os
 import subprocess
 import sys
+from collections.abc import Callable
 from contextlib import ExitStack, closing
+from math import inf
 from pathlib import Path
 
 import apsw
@@ -26,7 +28,7 @@ from tests.transactions.clients import query
 pytestmark = pytest.mark.slow
 
 ROOT = Path(__file__).parents[2]
-SECONDS = os.environ.get("REPLICA_STORM", "12")
+ROUNDS = int(os.environ.get("REPLICA_STORM", "1"))
 WORKERS = 8
 
 
@@ -43,27 +45,43 @@ def test_storm(cluster_factory: ClusterFactory, tmp_path: Path) -> None:
     connection.executemany("INSERT INTO account VALUES (?, 1, 0, ?)", accounts)
     lock_file = LockFile(str(path))
 
-    def wait_for_download() -> None:
-        before = lock_file.read().downloaded_at
-        wait_until(
-            lambda: (now := lock_file.read()).downloaded_at > before and not now.needs_download,
-            what="the workers download the database",
-            seconds=120,
+    workers: list[subprocess.Popen[bytes]] = []
+
+    def wait_for(condition: Callable[[], object], what: str) -> None:
+        def holds() -> object:
+            assert all(each.poll() is None for each in workers)
+            return condition()
+
+        wait_until(holds, what=what, seconds=240 * ROUNDS)
+
+    def is_downloaded() -> bool:
+        state = lock_file.read()
+        return state.downloaded_at > -inf and not state.needs_download
+
+    def wait_for_rounds() -> None:
+        # A worker counts a round when it begins it.
+        sql = "SELECT id, n FROM counter WHERE id > 0"
+        before = dict(query(connection, sql))
+        wait_for(
+            lambda: all(n > before[worker] + ROUNDS for worker, n in query(connection, sql)),
+            "each worker writes and reads",
         )
 
     with ExitStack() as stack:
-        workers = []
         for number in range(1, WORKERS + 1):
             command = [sys.executable, "-m", "tests.replica.worker", urls, str(path)]
-            command += [str(number), SECONDS]
-            workers.append(subprocess.Popen(command, cwd=ROOT, stdout=subprocess.PIPE))
+            command += [str(number)]
+            workers.append(
+                subprocess.Popen(command, cwd=ROOT, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+            )
             stack.enter_context(workers[-1])
             stack.callback(workers[-1].kill)
-        wait_for_download()
+        wait_for(is_downloaded, "the workers download the database")
         connection.execute("ALTER TABLE account ADD COLUMN note TEXT DEFAULT 'new'")
-        wait_until(lambda: has_note(path), what="the replica has the new column")
+        wait_for(lambda: has_note(path), "the replica has the new column")
+        wait_for_rounds()
         cluster.leader().kill()
-        assert all(each.poll() is None for each in workers)
+        wait_for_rounds()
         outputs = [each.communicate()[0] for each in workers]
     assert [each.returncode for each in workers] == [0] * WORKERS
     seen = [json.loads(output) for output in outputs]

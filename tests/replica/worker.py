@@ -1,4 +1,4 @@
-"""A process that reads a replica and writes to the cluster, until its time is over. It prints what it saw.
+"""A process that reads a replica and writes to the cluster, until its input ends. It prints what it saw.
 
 Row k of `counter` is written by worker k alone, row 0 by transactions of all workers. The rows of `account` always
 have the sum 0.
@@ -7,10 +7,12 @@ have the sum 0.
 from __future__ import annotations
 
 import json
+import os
 import random
 import sys
-import time
+import threading
 from collections import Counter
+from collections.abc import Callable
 
 import pyrqlite
 from pyrqlite import Connection
@@ -25,13 +27,12 @@ CREATE INDEX account_grp ON account (grp);
 ACCOUNTS = 40
 
 
-def work(urls: str, path: str, number: int, seconds: float) -> Counter[str]:
+def work(urls: str, path: str, number: int, is_running: Callable[[], bool]) -> Counter[str]:
     """Return how often it did what, and what it saw that must not be."""
     seen: Counter[str] = Counter()
     autocommit = pyrqlite.connect(f"{urls}/?replica={path}", autocommit=True)
     manual = pyrqlite.connect(f"{urls}/?replica={path}")
     chance = random.Random(number)
-    end = time.monotonic() + seconds
     own = latest = written = 0
 
     def increment(connection: Connection) -> None:
@@ -44,7 +45,7 @@ def work(urls: str, path: str, number: int, seconds: float) -> Counter[str]:
             [(n,)] = connection.execute("SELECT n FROM account WHERE id = ?", (row,)).fetchall()
             connection.execute("UPDATE account SET n = ? WHERE id = ?", (n + change, row))
 
-    while time.monotonic() < end:
+    while is_running():
         written += 1
         autocommit.execute("UPDATE counter SET n = ? WHERE id = ?", (written, number))
         pyrqlite.run_transaction(manual, transfer)
@@ -61,12 +62,14 @@ def work(urls: str, path: str, number: int, seconds: float) -> Counter[str]:
             seen["back in time"] += shared < latest
             seen["torn"] += len(rows) != ACCOUNTS or sum(n for (n,) in rows) != 0
             latest = max(shared, latest)
-            if time.monotonic() > end:
+            if not is_running():
                 break
     seen["from the file"] = replica_of(autocommit).reader.answers
     return seen
 
 
 if __name__ == "__main__":
-    _, urls, path, number, seconds = sys.argv
-    print(json.dumps(work(urls, path, int(number), float(seconds))))
+    _, urls, path, number = sys.argv
+    waiting = threading.Thread(target=os.read, args=(sys.stdin.fileno(), 1), daemon=True)
+    waiting.start()
+    print(json.dumps(work(urls, path, int(number), waiting.is_alive)))

@@ -21,6 +21,7 @@ def test_lines_arrive_in_order_also_after_a_restart(
 ) -> None:
     from logs.kafka import Kafka
 
+    monkeypatch.setattr("logs.spool.STOP_SECONDS", 120.0)  # however busy the machine is
     mock = confluent_kafka.Producer({"test.mock.num.brokers": 1})
     (broker,) = mock.list_topics(timeout=20).brokers.values()
     address = f"{broker.host}:{broker.port}"

@@ -37,7 +37,7 @@ from pyrqlite.local_cluster import LocalCluster
 EXAMPLES = Path(__file__).parents[2]
 
 
-@pytest.fixture
+@pytest.fixture(autouse=True)
 def patient(monkeypatch: pytest.MonkeyPatch) -> None:
     """Let a spool store all its lines before it stops, however busy the machine is."""
     monkeypatch.setattr("logs.spool.STOP_SECONDS", 120.0)
@@ -147,7 +147,6 @@ async def messages(store: Store) -> list[str]:
 
 
 @pytest.mark.parametrize("failure", ["before", "after", "nonsense"])
-@pytest.mark.usefixtures("patient")
 def test_failures_neither_lose_nor_double(tmp_path: Path, failure: str) -> None:
     async def main() -> None:
         async with WeakStore(f":memory:{tmp_path}") as store:
@@ -240,7 +239,6 @@ def test_two_collectors_with_the_same_keys(tmp_path: Path, monkeypatch: pytest.M
     run_with_store(main())
 
 
-@pytest.mark.usefixtures("patient")
 @pytest.mark.slow
 def test_old_days_are_dropped_while_lines_arrive(tmp_path: Path) -> None:
     async def main() -> None:
@@ -308,7 +306,6 @@ def test_tls(tmp_path: Path) -> None:
     run_with_store(main())
 
 
-@pytest.mark.usefixtures("patient")
 @pytest.mark.slow
 def test_full_spool(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     """TCP senders wait until there is room. UDP senders cannot, so their lines are counted."""
