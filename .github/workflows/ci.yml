@@ -41,7 +41,7 @@ jobs:
           python-version: ${{ matrix.python }}
       - uses: ./.github/install-rqlited
         if: contains(fromJSON('["test", "test-slow"]'), matrix.environment)
-      - run: sudo apt-get update && sudo apt-get install --yes haproxy iptables
+      - run: sudo apt-get update && sudo apt-get install --yes haproxy iptables nftables
         if: matrix.environment == 'test-slow'
       - run: python -m pip install --constraint constraints.txt tox-uv
       - run: python -m tox run -e ${{ matrix.environment }}

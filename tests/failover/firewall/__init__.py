@@ -1,0 +1,1 @@
+"""Threads and tasks commit in groups, while firewalls cut the network of three nodes."""

@@ -1,0 +1,112 @@
+"""Appends to lists, transfers of a bank, and single statements. Each notes what it did in a `Call`."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Callable, Generator
+from dataclasses import dataclass, field
+from typing import Any, Literal
+
+# A list with an even key is a row of `list`. One with an odd key has a row of `item` for each element.
+KEYS = 48
+ACCOUNTS = 60
+BALANCE = 100
+SCHEMA = f"""
+CREATE TABLE list (key INTEGER PRIMARY KEY, elements TEXT NOT NULL DEFAULT '');
+CREATE TABLE item (id INTEGER PRIMARY KEY, key INT, place INT, element INT);
+CREATE INDEX item_key ON item (key);
+CREATE TABLE account (id INTEGER PRIMARY KEY, balance INT NOT NULL DEFAULT {BALANCE});
+CREATE TABLE ledger (
+    id INTEGER PRIMARY KEY, call INT, payer INT REFERENCES account, payee INT REFERENCES account, amount INT
+);
+INSERT INTO list (key) VALUES {",".join(f"({key})" for key in range(0, KEYS, 2))};
+INSERT INTO account (id) VALUES {",".join(f"({key})" for key in range(ACCOUNTS))};
+"""
+_BOOK = "INSERT INTO ledger (call, payer, payee, amount) VALUES (?, ?, ?, ?)"
+
+# Yields SQL and values, and gets the cursor. So both threads and tasks can run it.
+Steps = Generator[tuple[str, tuple[object, ...]], Any, None]
+
+
+@dataclass
+class Call:
+    """A transaction or a statement in autocommit mode. Its moments are those of `monotonic`."""
+
+    number: int
+    machine: str
+    kind: str
+    start: float
+    end: float = 0.0
+    outcome: Literal["ok", "failed", "unknown"] = "ok"
+    error: str = ""
+    appends: list[tuple[int, int]] = field(default_factory=list)
+    # The key, the elements, and those that this call had appended.
+    reads: list[tuple[int, list[int], list[int]]] = field(default_factory=list)
+    rowcounts: list[int] = field(default_factory=list)
+    rowid: int | None = None
+    total: int | None = None
+
+
+def _read(call: Call, key: int) -> Steps:
+    if key % 2:
+        cursor = yield "SELECT element FROM item WHERE key = ? ORDER BY place", (key,)
+        seen = [element for (element,) in cursor.fetchall()]
+    else:
+        cursor = yield "SELECT elements FROM list WHERE key = ?", (key,)
+        seen = [*map(int, cursor.fetchone()[0].split())]
+    call.reads.append((key, seen, [each for other, each in call.appends if other == key]))
+
+
+def _append(call: Call, key: int) -> Steps:
+    element = 10 * call.number + len(call.appends)
+    call.appends.append((key, element))
+    if key % 2:
+        (place,) = (yield "SELECT count(*) FROM item WHERE key = ?", (key,)).fetchone()
+        cursor = yield "INSERT INTO item VALUES (NULL, ?, ?, ?)", (key, place, element)
+    else:
+        sql = "UPDATE list SET elements = elements || ? WHERE key = ?"
+        cursor = yield sql, (f"{element} ", key)
+    call.rowcounts.append(cursor.rowcount)
+
+
+def lists(call: Call) -> Steps:
+    for _ in range(random.randint(1, 3)):
+        yield from random.choice([_read, _append])(call, random.randrange(KEYS))
+
+
+def transfer(call: Call) -> Steps:
+    (payer, payee), amount = random.sample(range(ACCOUNTS), 2), random.randint(1, 9)
+    (left,) = (yield "SELECT balance FROM account WHERE id = ?", (payer,)).fetchone()
+    yield "UPDATE account SET balance = ? WHERE id = ?", (left - amount, payer)
+    yield "UPDATE account SET balance = balance + ? WHERE id = ?", (amount, payee)
+    yield _BOOK, (call.number, payer, payee, amount)
+
+
+def total(call: Call) -> Steps:
+    (low,) = (yield "SELECT sum(balance) FROM account WHERE id < ?", (ACCOUNTS // 2,)).fetchone()
+    (high,) = (yield "SELECT sum(balance) FROM account WHERE id >= ?", (ACCOUNTS // 2,)).fetchone()
+    call.total = low + high
+
+
+def append(call: Call) -> Steps:
+    return _append(call, random.randrange(0, KEYS, 2))
+
+
+def read(call: Call) -> Steps:
+    return _read(call, random.randrange(0, KEYS, 2))
+
+
+def insert(call: Call) -> Steps:
+    cursor = yield _BOOK, (call.number, 0, 0, 0)
+    call.rowcounts.append(cursor.rowcount)
+    call.rowid = cursor.lastrowid
+
+
+def refused(call: Call) -> Steps:
+    yield "UPDATE account SET balance = NULL WHERE id = ?", (random.randrange(ACCOUNTS),)
+
+
+TRANSACTIONS = (lists, transfer, total)
+WEIGHTS: dict[Callable[[Call], Steps], int] = {
+    lists: 4, transfer: 2, total: 1, append: 4, insert: 2, refused: 1, read: 8,
+}  # fmt: skip
