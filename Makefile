@@ -1,6 +1,6 @@
 # `make NAME` runs the environment NAME of tox.ini. Python, git and make are enough to start with.
 PYTHON ?= python3
-ENVIRONMENTS = test test-slow test-quick lint docs format benchmark oldest latest django6 package constraints
+ENVIRONMENTS = test test-more test-slow lint docs format benchmark oldest latest django6 package constraints
 
 .PHONY: help check clean demo logs programs $(ENVIRONMENTS)
 
@@ -10,9 +10,9 @@ help: .venv-tox/installed
 $(ENVIRONMENTS): .venv-tox/installed
 	.venv-tox/bin/tox run -e $@ -- $(ARGS)
 
-# Both at once, since mypy uses only one core.
-check: .venv-tox/installed
-	.venv-tox/bin/tox run-parallel --parallel all --parallel-live -e lint,test
+# The last two run at once, since mypy uses only one core.
+check: test
+	.venv-tox/bin/tox run-parallel --parallel all --parallel-live -e lint,test-more
 
 # tox reports Ctrl-C as a failure. So it only installs these two, and its output is shown only after an error.
 INSTALL = echo "Installing into .tox/$@ ..."; trap 'exit 0' INT; \

@@ -1,6 +1,7 @@
 """The clock by which the driver decides that something is old enough for one more request.
 
-Tests that count requests replace these two functions, so that a busy machine changes no count.
+It gives the age of a transaction's reads, of the cached schema, and of the lists of nodes and their versions. Tests
+replace these two functions, so that a busy machine changes no count of requests. Deadlines use the real clock.
 """
 
 from __future__ import annotations
@@ -8,10 +9,8 @@ from __future__ import annotations
 import threading
 import time
 
-
-def now() -> float:
-    """Return the seconds since some fixed moment."""
-    return time.monotonic()
+# The seconds since some fixed moment.
+now = time.monotonic
 
 
 def wait(event: threading.Event, seconds: float) -> bool:

@@ -5,17 +5,16 @@ from __future__ import annotations
 import gc
 import signal
 from collections.abc import Generator, Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, nullcontext
 from pathlib import Path
 
 import pytest
 from hypothesis import HealthCheck, settings
 
-from pyrqlite._database.state import read_your_writes
-from pyrqlite._database.state.database import _databases, forget_clusters
 from pyrqlite.errors import InterfaceError
 from pyrqlite.local_cluster import find_rqlited
 from tests.support.fake_clock import FakeClock, installed_clock
+from tests.support.isolation import isolated
 from tests.support.properties import SCALE
 from tests.support.rqlited import (
     NodeOptions,
@@ -23,16 +22,10 @@ from tests.support.rqlited import (
     RqlitedNode,
     running_cluster,
     running_node,
-    version_of,
 )
+from tests.support.selection import NOT_FOUND, Selection
 from tests.support.servers import ClusterFactory, NodeFactory, RunningServer, Server, fresh
-from tests.support.worlds import ASYNCIO, SYNC, World, give_transports_back
-
-NOT_FOUND = "rqlited not found"
-NEEDS = {
-    "rqlited": {"rqlited_binary", "rqlited_node", "rqlited_factory"},
-    "cluster": {"rqlited_cluster", "cluster_factory"},
-}
+from tests.support.worlds import ASYNCIO, SYNC, World
 
 settings.register_profile(
     "tests",
@@ -45,32 +38,23 @@ settings.register_profile(
 settings.load_profile("tests")
 
 
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption(
+        "--cases",
+        choices=("all", "one", "others"),
+        default="all",
+        help="which cases of each parametrized test to run",
+    )
+
+
 def pytest_configure(config: pytest.Config) -> None:
     """End at once where RQLITED_PATH is wrong, rather than skip what it should have tested."""
     # A run in the background of a shell ignores Ctrl-C, and so would the programs that tests end with it.
     signal.signal(signal.SIGINT, signal.default_int_handler)
     try:
-        find_rqlited()
+        config.pluginmanager.register(Selection(find_rqlited()))
     except InterfaceError as error:
         raise pytest.UsageError(str(error)) from None
-
-
-@pytest.hookimpl(tryfirst=True)
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Mark what uses a real server, and skip it where there is none, or only an older one than it needs."""
-    binary = find_rqlited()
-    for item in items:
-        fixtures = set(getattr(item, "fixturenames", ()))
-        for marker, names in NEEDS.items():
-            if fixtures & names:
-                item.add_marker(marker)
-        if not any(item.get_closest_marker(marker) for marker in NEEDS):
-            continue
-        since = item.get_closest_marker("since")
-        if binary is None:
-            item.add_marker(pytest.mark.skip(reason=NOT_FOUND))
-        elif since is not None and version_of(binary) < since.args:
-            item.add_marker(pytest.mark.skip(reason=since.kwargs["reason"]))
 
 
 @pytest.hookimpl(wrapper=True)
@@ -84,50 +68,21 @@ def pytest_collection() -> Generator[None, object, object]:
         gc.enable()
 
 
-def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
-    """Say aloud what was not tested for want of a real server."""
-    skipped = [
-        report
-        for report in terminalreporter.getreports("skipped")
-        if isinstance(report.longrepr, tuple) and NOT_FOUND in report.longrepr[2]
-    ]
-    if skipped:
-        terminalreporter.write_sep("=", "real server", yellow=True)
-        terminalreporter.write_line(
-            f"{NOT_FOUND}: {len(skipped)} integration tests skipped; "
-            "install it or set RQLITED_PATH",
-            yellow=True,
-        )
-
-
 @pytest.fixture(autouse=True)
-def clean_process() -> Iterator[None]:
-    """No test gets the transports of another, or what it has learned: ports are used again for new servers."""
-    forget_clusters()  # those of fixtures with a wider scope
-    of_fixtures = _databases.values()
-    yield
-    give_transports_back()
-    # `with connect()` does not close. A server in this process stays, since it has the data.
-    for key, (database, _) in [*_databases._used.items()]:
-        if database not in of_fixtures and not database._options.is_embedded:
-            del _databases._used[key]
-            database.close()
-    forget_clusters()
-
-
-@pytest.fixture(autouse=True)
-def no_earlier_writes() -> Iterator[None]:
-    """Earlier tests must not decide what a read sends."""
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(read_your_writes, "_last_writes", read_your_writes.LastWrites())
-        yield
+def clean_process(request: pytest.FixtureRequest) -> Iterator[FakeClock | None]:
+    """Isolate each test, and stop the driver's clock unless the test is about what happens in time."""
+    is_real = "fake_clock" not in request.fixturenames and any(
+        map(request.node.get_closest_marker, ("real_clock", "cluster"))
+    )
+    with isolated(), nullcontext() if is_real else installed_clock() as clock:
+        yield clock
 
 
 @pytest.fixture
-def fake_clock() -> Iterator[FakeClock]:
-    """For tests that count requests, or that depend on the age of a transaction. It stands still."""
-    with installed_clock() as clock:
-        yield clock
+def fake_clock(clean_process: FakeClock) -> FakeClock:
+    """The driver's clock, for tests that move it or count requests. No lock is renewed in the background."""
+    clean_process.pause_lease_renewal()
+    return clean_process
 
 
 @pytest.fixture(scope="session")

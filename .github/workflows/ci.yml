@@ -24,23 +24,24 @@ jobs:
       matrix:
         os: [ubuntu]
         environment: [test]
-        python: ["3.11", "3.12", "3.13", "3.14"]
+        python: ["3.11", "3.12", "3.13", "3.14", "3.15"]
         include:
+          - {os: ubuntu, environment: test-more, python: "3.13"}
           - {os: ubuntu, environment: test-slow, python: "3.13"}
           - {os: ubuntu, environment: lint, python: "3.11"}
           - {os: ubuntu, environment: docs, python: "3.13"}
           - {os: ubuntu, environment: oldest, python: "3.11"}
           - {os: ubuntu, environment: package, python: "3.14"}
-          - {os: ubuntu, environment: test-quick, python: "3.14t"}
-          - {os: macos, environment: test-quick, python: "3.14"}
-          - {os: windows, environment: test-quick, python: "3.14"}
+          - {os: ubuntu, environment: test, python: "3.14t"}
+          - {os: macos, environment: test, python: "3.14"}
+          - {os: windows, environment: test, python: "3.14"}
     steps:
       - uses: actions/checkout@v4
       - uses: actions/setup-python@v5
         with:
           python-version: ${{ matrix.python }}
       - uses: ./.github/install-rqlited
-        if: contains(fromJSON('["test", "test-slow"]'), matrix.environment)
+        if: matrix.os == 'ubuntu' && startsWith(matrix.environment, 'test')
       - run: sudo apt-get update && sudo apt-get install --yes haproxy iptables nftables
         if: matrix.environment == 'test-slow'
       - run: python -m pip install --constraint constraints.txt tox-uv

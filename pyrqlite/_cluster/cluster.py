@@ -6,11 +6,11 @@ dead node by itself. `Cluster` only holds this state; `failover.py` and `discove
 
 from __future__ import annotations
 
-import time
 from collections import defaultdict
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
+from pyrqlite import _monotonic
 from pyrqlite._cluster.address_health import AddressHealth
 from pyrqlite._cluster.credentials import Credentials
 from pyrqlite._cluster.dns_pinning import Names, Pins
@@ -61,7 +61,7 @@ class Cluster:
         self.update: SingleFlight[None] = SingleFlight(_SEARCH_SECONDS)
         self.next_update = float("inf")
         if self.discovery or self._compares:
-            self.next_update = time.monotonic() + _FIRST_UPDATE_SECONDS
+            self.next_update = _monotonic.now() + _FIRST_UPDATE_SECONDS
         self.max_redirects = (
             None if options.max_redirects == UNLIMITED_REDIRECTS else options.max_redirects
         )
@@ -108,7 +108,7 @@ class Cluster:
 
     def is_update_due(self, kind: RequestKind) -> bool:
         """Return whether the caller has to update the list of nodes now. Only one thread at a time gets True."""
-        now = time.monotonic()
+        now = _monotonic.now()
         if now < self.next_update or not (self.discovery or not kind.led):
             return False
         self.next_update = now + _UPDATE_SECONDS
@@ -117,7 +117,7 @@ class Cluster:
     def update_soon(self) -> None:
         """Have one of the next requests update the list of nodes, since one of them has failed."""
         if self.next_update != float("inf"):
-            self.next_update = min(self.next_update, time.monotonic() + _FIRST_UPDATE_SECONDS)
+            self.next_update = min(self.next_update, _monotonic.now() + _FIRST_UPDATE_SECONDS)
 
     def node_at(self, url: str) -> Node | None:
         """Return the node at a URL that another node names; None if the user's `translate_address` leaves it out.

@@ -17,6 +17,7 @@ from __future__ import annotations
 import time
 from logging import DEBUG
 
+from pyrqlite import _monotonic
 from pyrqlite._cluster.cluster import Cluster
 from pyrqlite._cluster.discovery import find_leader, identify, update_nodes
 from pyrqlite._cluster.leader_probe import Probe
@@ -80,7 +81,7 @@ def send_request(cluster: Cluster, request: Request) -> Flow[Response]:
     nodes = cluster.nodes
     kind = request.kind
     record_request(request.body or b"")
-    if time.monotonic() >= cluster.next_update and cluster.is_update_due(kind):
+    if _monotonic.now() >= cluster.next_update and cluster.is_update_due(kind):
         yield from update_nodes(cluster)
     failover: _Failover | None = None
     if kind.led and (nodes.proxy is not None or nodes.lost_at is not None):

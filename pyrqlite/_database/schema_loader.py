@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from time import monotonic
 
+from pyrqlite import _monotonic
 from pyrqlite._database.delivery.dry_run import dry_run
 from pyrqlite._database.delivery.request_builder import SqlRequest
 from pyrqlite._database.state.session import (
@@ -80,7 +80,7 @@ def _confirm(session: Session) -> Flow[bool]:
     fetches all definitions: the server sends them faster than it computes checksums.
     """
     cache = session.database.schema_cache
-    if monotonic() >= cache.doubted_until or (schema := cache.schema) is None:
+    if _monotonic.now() >= cache.doubted_until or (schema := cache.schema) is None:
         return False
     results = (yield from send_query(session, SCHEMA_QUERIES[:2])).results
     if first_error(results) is None:
@@ -97,7 +97,7 @@ def _load(session: Session) -> Flow[list[Item]]:
     cache = session.database.schema_cache
     changes = Changes(cache.schema)
     items: list[Item] = [changes.item, CAPABILITIES_QUERY, tracked_tables.CLOCK_AND_NAMES]
-    follows_own_ddl, cache.own_ddl_until = monotonic() < cache.own_ddl_until, 0.0
+    follows_own_ddl, cache.own_ddl_until = _monotonic.now() < cache.own_ddl_until, 0.0
     try:
         if follows_own_ddl:
             answer = yield from send_query(session, items)

@@ -20,8 +20,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from contextlib import suppress
 from functools import partial
-from time import monotonic
 
+from pyrqlite import _monotonic
 from pyrqlite._database.delivery import database_name
 from pyrqlite._database.prepare import (
     Prepared,
@@ -154,7 +154,7 @@ def _write_rows(
     try:
         if (
             not statement.suits_all_nodes
-            or monotonic() >= session.database.capabilities.next_listing
+            or _monotonic.now() >= session.database.capabilities.next_listing
         ):
             yield from admit_write(session, statement)
         if state.settings:

@@ -15,8 +15,8 @@ raises an error.
 from __future__ import annotations
 
 from functools import partial
-from time import monotonic
 
+from pyrqlite import _monotonic
 from pyrqlite._database.reads.query import read_plain, send_read
 from pyrqlite._database.schema_loader import current_schema, schema_at_node
 from pyrqlite._database.state.session import CallOptions, Outcome, lock_timeout
@@ -199,7 +199,7 @@ def _schema_of(
     schema = cache.at_node
     stays_at_node = options.level == "none" and options.at_least is None
     if schema is not None and statement.kind is StatementKind.READ and stays_at_node:
-        if monotonic() >= cache.at_node_until or may_read_view(statement.tree, schema):
+        if _monotonic.now() >= cache.at_node_until or may_read_view(statement.tree, schema):
             schema = yield from schema_at_node(partial(send_read, session, options), schema)
             cache.put_at_node(schema)
         return schema

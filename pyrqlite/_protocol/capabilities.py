@@ -10,9 +10,9 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from time import monotonic
 from typing import Any
 
+from pyrqlite import _monotonic
 from pyrqlite._fork_safety import with_lock
 from pyrqlite._protocol.messages import Result
 from pyrqlite.errors import NotSupportedError
@@ -58,7 +58,7 @@ class Capabilities:
     leaders: set[str] = field(default_factory=set)
     # The ids of the nodes that were down at each listing. They may be old.
     unknown_nodes: frozenset[str] = frozenset()
-    # When the nodes were listed, and when that is due again, by monotonic().
+    # When the nodes were listed, and when that is due again, by _monotonic.now().
     listed_at: float | None = None
     next_listing: float = 0.0
     _newest: Version | None = None
@@ -115,7 +115,7 @@ class Capabilities:
     def postpone_listing(self) -> None:
         """Set the time of the next listing."""
         is_soon = self.is_mixed or self.unknown_nodes
-        self.next_listing = monotonic() + (_UPGRADE_SECONDS if is_soon else _LISTING_SECONDS)
+        self.next_listing = _monotonic.now() + (_UPGRADE_SECONDS if is_soon else _LISTING_SECONDS)
 
     def record_result(self, result: Result) -> None:
         """Learn from the result of CAPABILITIES_QUERY."""

@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-import math
 from collections.abc import Iterator
 
 import pytest
 
-from pyrqlite._database.state import database
 from pyrqlite.local_cluster import find_rqlited
 from rqlite_embedded import EmbeddedServer, Options
 from tests.support.fake_clock import FakeClock
@@ -37,9 +35,8 @@ def url(shared_url: str) -> str:
 
 
 @pytest.fixture(autouse=True)
-def _long_transactions(monkeypatch: pytest.MonkeyPatch, fake_clock: FakeClock) -> None:
-    """Each commit looks at its reads again, as it does after some milliseconds. The schema never expires."""
-    monkeypatch.setattr(database, "_SCHEMA_SECONDS", math.inf)
+def _long_transactions(fake_clock: FakeClock) -> None:
+    """Each commit looks at its reads again, as it does after some milliseconds."""
     fake_clock.be_slow()
 
 

@@ -127,7 +127,7 @@ def main(arguments: list[str] | None = None) -> int:
     """Run what the command line asks for; the exit status."""
     parser = argparse.ArgumentParser(prog="python -m tests.django.suite", description=__doc__)
     parser.add_argument("labels", nargs="*", metavar="LABEL")
-    parser.add_argument("--quick", action="store_true", help="the labels of `make test`")
+    parser.add_argument("--quick", action="store_true", help="the labels of `make test-more`")
     parser.add_argument("--all", action="store_true", help="all labels that use a database")
     parser.add_argument(
         "--url", action="append", default=[], help="a server to use and to empty; give two"

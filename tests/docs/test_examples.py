@@ -9,7 +9,6 @@ from pathlib import Path
 
 import pytest
 
-from pyrqlite import events
 from pyrqlite.local_cluster import find_rqlited
 from pyrqlite.options import Options
 from tests.docs.examples import blocks, run
@@ -26,12 +25,10 @@ CLUSTER_TASKS = [page for page in TASKS if "localhost:4001" in page.read_text()]
 @pytest.mark.parametrize(
     "page", [page for page in PAGES if blocks(page)], ids=lambda page: page.name
 )
+@pytest.mark.every_case
 def test_examples_run(page: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
-    try:
-        run(page)
-    finally:
-        events.listeners.clear()
+    run(page)
 
 
 @pytest.mark.parametrize(

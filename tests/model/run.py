@@ -8,7 +8,6 @@ import warnings
 from collections import Counter
 from collections.abc import Sequence
 from contextlib import ExitStack, closing
-from unittest import mock
 
 import pyrqlite
 from pyrqlite._database.state.database import forget_clusters
@@ -17,7 +16,7 @@ from tests.model.local_file import Replica
 from tests.model.model import Model
 from tests.model.oracle import OBJECTS, Oracle, contents_of, first_state
 from tests.model.program import Difference, Outcome, Program, Step
-from tests.support.fake_clock import FakeClock
+from tests.support.fake_clock import installed_clock
 from tests.support.plain_http import send_once
 from tests.support.rqlited import wait_until
 
@@ -31,8 +30,7 @@ def check(program: Program, urls: Sequence[str], counts: Counter[str]) -> None:
         forget_clusters()
         # The program says which transactions are old, and not the load of the machine.
         # Waits stay real, so that the lock keeper does its rounds.
-        clock = FakeClock()
-        stack.enter_context(mock.patch("pyrqlite._monotonic.now", clock.now))
+        clock = stack.enter_context(installed_clock())
         run = Run(program, urls, counts, stack)
         for step in program.steps:
             clock.advance(step.pause)

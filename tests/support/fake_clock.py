@@ -4,42 +4,49 @@ from __future__ import annotations
 
 import math
 import threading
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
-from unittest import mock
+
+import pytest
 
 from pyrqlite import _monotonic
+from pyrqlite._database.state import read_your_writes
+from pyrqlite._transaction.validation import commit
 
 _real_wait = _monotonic.wait
+_MAX_UNCHECKED_SECONDS = commit._MAX_UNCHECKED_SECONDS
+# All clocks begin here, so what a fixture of a wider scope has cached is never old when a test begins.
+_START = time.monotonic()
 
 
 class FakeClock:
-    """It stands still, so each transaction is young, and no lock is held for long."""
+    """It stands still, so each transaction is young, and no cache expires."""
 
-    def __init__(self) -> None:
-        self._time = _monotonic.now()
-        self._step = 0.0
-        self.is_installed = False
+    def __init__(self, patch: pytest.MonkeyPatch) -> None:
+        self._time, self._patch = _START, patch
 
     def advance(self, seconds: float) -> None:
         """Let time pass."""
         self._time += seconds
 
     def be_slow(self) -> None:
-        """Let 50 ms pass at each look, as if the program thought between any two statements."""
-        self._step = 0.05
+        """Make each transaction old at its commit, as if the program thought between any two statements."""
+        self._patch.setattr(commit, "_MAX_UNCHECKED_SECONDS", -math.inf)
 
     def be_fast(self) -> None:
-        """Stand still again."""
-        self._step = 0.0
+        """Let a transaction be young again until the clock is advanced."""
+        self._patch.setattr(commit, "_MAX_UNCHECKED_SECONDS", _MAX_UNCHECKED_SECONDS)
+
+    def pause_lease_renewal(self) -> None:
+        """Keep the thread that renews locks from sending requests while this clock is installed."""
+        self._patch.setattr(_monotonic, "wait", self._wait)
 
     def now(self) -> float:
-        self._time += self._step
         return self._time
 
-    def wait(self, event: threading.Event, seconds: float) -> bool:
-        """Background threads rest until the real clock is back."""
-        while not _real_wait(event, seconds) and self.is_installed:
+    def _wait(self, event: threading.Event, seconds: float) -> bool:
+        while not _real_wait(event, seconds) and _monotonic.wait == self._wait:
             continue
         return event.is_set()
 
@@ -47,15 +54,9 @@ class FakeClock:
 @contextmanager
 def installed_clock() -> Iterator[FakeClock]:
     """Give the driver a FakeClock."""
-    clock = FakeClock()
-    with (
-        mock.patch.object(_monotonic, "now", clock.now),
-        mock.patch.object(_monotonic, "wait", clock.wait),
+    with pytest.MonkeyPatch.context() as patch:
+        clock = FakeClock(patch)
+        patch.setattr(_monotonic, "now", clock.now)
         # This age is that of a request, whose times also put it in order with others.
-        mock.patch("pyrqlite._database.state.read_your_writes._RESTART_SECONDS", math.inf),
-    ):
-        clock.is_installed = True
-        try:
-            yield clock
-        finally:
-            clock.is_installed = False
+        patch.setattr(read_your_writes, "_RESTART_SECONDS", math.inf)
+        yield clock

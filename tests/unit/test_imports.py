@@ -66,14 +66,14 @@ def named(file: Path) -> str:
     return str(file.relative_to(ROOT))
 
 
-@pytest.mark.parametrize("file", files("pyrqlite"), ids=named)
-def test_driver(file: Path) -> None:
-    allowed = DRIVER | STANDARD
-    if file.relative_to(ROOT) == BRIDGE:
-        allowed |= {"rqlite_embedded"}
-    allowed |= OPTIONAL.get(file.name, set())
-    found = {module.partition(".")[0] for module, _ in imports(file)}
-    assert found - allowed == set()
+def test_driver() -> None:
+    for file in files("pyrqlite"):
+        allowed = DRIVER | STANDARD
+        if file.relative_to(ROOT) == BRIDGE:
+            allowed |= {"rqlite_embedded"}
+        allowed |= OPTIONAL.get(file.name, set())
+        found = {module.partition(".")[0] for module, _ in imports(file)}
+        assert found - allowed == set(), file
 
 
 def test_only_one_package_sees_tokens() -> None:
@@ -198,22 +198,26 @@ def test_driver_starts_the_embedded_server_only_when_asked() -> None:
     assert not [module for module in at_import if module.startswith("rqlite_embedded")]
 
 
-@pytest.mark.parametrize("file", files("rqlite_embedded"), ids=named)
-def test_embedded_server(file: Path) -> None:
-    found = {module.partition(".")[0] for module, _ in imports(file)}
-    assert found - EMBEDDED - STANDARD == set()
+def test_embedded_server() -> None:
+    for file in files("rqlite_embedded"):
+        found = {module.partition(".")[0] for module, _ in imports(file)}
+        assert found - EMBEDDED - STANDARD == set(), file
 
 
-@pytest.mark.parametrize("file", files("sqlalchemy_rqlite"), ids=named)
-def test_dialect(file: Path) -> None:
-    found = {module.partition(".")[0] for module, _ in imports(file)}
-    assert found - {"pyrqlite", "sqlalchemy", "sqlalchemy_rqlite", "tenacity"} - STANDARD == set()
+def test_dialect() -> None:
+    for file in files("sqlalchemy_rqlite"):
+        found = {module.partition(".")[0] for module, _ in imports(file)}
+        assert (
+            found - {"pyrqlite", "sqlalchemy", "sqlalchemy_rqlite", "tenacity"} - STANDARD == set()
+        ), file
 
 
-@pytest.mark.parametrize("file", files("django_rqlite"), ids=named)
-def test_django_backend(file: Path) -> None:
-    found = {module.partition(".")[0] for module, _ in imports(file)}
-    assert found - {"apsw", "django_rqlite", "django", "pyrqlite", "tenacity"} - STANDARD == set()
+def test_django_backend() -> None:
+    for file in files("django_rqlite"):
+        found = {module.partition(".")[0] for module, _ in imports(file)}
+        assert (
+            found - {"apsw", "django_rqlite", "django", "pyrqlite", "tenacity"} - STANDARD == set()
+        ), file
 
 
 def test_nothing_imports_the_layer_for_version_2() -> None:
@@ -273,20 +277,20 @@ ROOMS["_transaction"] = ROOMS["_database"] | {"_database", "_sandbox"}
 ROOMS["_engine"] = ROOMS["_database"] | {"_database", "_sandbox", "_transaction"}
 
 
-@pytest.mark.parametrize("file", files("pyrqlite"), ids=named)
-def test_packages_import_only_those_below_them(file: Path) -> None:
-    room = file.relative_to(ROOT / "pyrqlite").parts[0].removesuffix(".py")
-    if room not in ROOMS and room not in SHARED:
-        return
-    allowed = {"", room} | SHARED | ROOMS.get(room, set())
-    found = {
-        module.removeprefix("pyrqlite").removeprefix(".")
-        for module, _ in imports(file)
-        if module.partition(".")[0] == "pyrqlite"
-    }
-    assert {
-        name for name in found if name not in allowed and name.partition(".")[0] not in allowed
-    } == set()
+def test_packages_import_only_those_below_them() -> None:
+    for file in files("pyrqlite"):
+        room = file.relative_to(ROOT / "pyrqlite").parts[0].removesuffix(".py")
+        if room not in ROOMS and room not in SHARED:
+            continue
+        allowed = {"", room} | SHARED | ROOMS.get(room, set())
+        found = {
+            module.removeprefix("pyrqlite").removeprefix(".")
+            for module, _ in imports(file)
+            if module.partition(".")[0] == "pyrqlite"
+        }
+        assert {
+            name for name in found if name not in allowed and name.partition(".")[0] not in allowed
+        } == set(), file
 
 
 @pytest.mark.parametrize(

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
-from time import monotonic
 
+from pyrqlite import _monotonic
 from pyrqlite._database.state.session import Session, send_query, send_statements
 from pyrqlite._plan.binding.system_table_names import VERSIONS
 from pyrqlite._protocol.endpoints import QUERY
@@ -62,7 +62,7 @@ def raise_other_name(session: Session, results: Sequence[Result]) -> None:
 def needs_check(session: Session) -> bool:
     """Return whether the connection has a name that this process has not compared recently."""
     name = session.options.name
-    return name is not None and session.database.checked_names.get(name, 0.0) <= monotonic()
+    return name is not None and session.database.checked_names.get(name, 0.0) <= _monotonic.now()
 
 
 def check(session: Session) -> Flow[None]:
@@ -73,7 +73,7 @@ def check(session: Session) -> Flow[None]:
         and (yield from session.database.replica.offline_schema(session)) is not None
     ):
         # The replica answers, and each write asserts the name.
-        session.database.checked_names[name] = monotonic() + _CUT_OFF_SECONDS
+        session.database.checked_names[name] = _monotonic.now() + _CUT_OFF_SECONDS
         return
     try:
         # Any node answers, so that reads at the level none need no leader.
@@ -87,7 +87,7 @@ def check(session: Session) -> Flow[None]:
                 raise _other_name(session, recorded)
     except AccessDeniedError:
         pass  # a user who may only write: each write asserts the name
-    session.database.checked_names[name] = monotonic() + TRUSTED_SECONDS
+    session.database.checked_names[name] = _monotonic.now() + TRUSTED_SECONDS
 
 
 def _other_in(result: Result, name: str | None) -> str | None:

@@ -31,6 +31,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, NamedTuple, TypeVar
 
+from pyrqlite import _monotonic
 from pyrqlite._cluster.retry_policies import EXACTLY_ONCE_SECONDS, Retries, with_deadline
 from pyrqlite._database.delivery import database_name
 from pyrqlite._database.delivery.retry_guard import record_commit
@@ -162,12 +163,12 @@ def _prepare_tables(session: Session, is_queued: bool) -> Flow[bool]:
 def _record_name(session: Session) -> Flow[None]:
     """Record the name of the database before a queued write, which would be applied even if that failed."""
     name, recorded = session.options.name, session.database.recorded_names
-    if name is not None and recorded.get(name, 0.0) <= time.monotonic():
+    if name is not None and recorded.get(name, 0.0) <= _monotonic.now():
         items = [create(VERSIONS), *database_name.record(session)]
         answer = yield from send_repeatable(session, items)
         database_name.raise_other_name(session, answer.results)
         answer.results[-1].check()
-        recorded[name] = time.monotonic() + database_name.TRUSTED_SECONDS
+        recorded[name] = _monotonic.now() + database_name.TRUSTED_SECONDS
 
 
 def _conclude(

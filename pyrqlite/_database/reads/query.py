@@ -10,9 +10,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Sequence
 from functools import partial
-from time import monotonic
 from typing import Any
 
+from pyrqlite import _monotonic
 from pyrqlite._database.reads.snapshot import ItemSender, Snapshot
 from pyrqlite._database.schema_loader import current_schema
 from pyrqlite._database.state.database import Database
@@ -154,7 +154,7 @@ def _read_at_node(
 ) -> Flow[Outcome]:
     database = session.database
     cache = database.schema_cache
-    is_fresh = monotonic() < cache.expires_at
+    is_fresh = _monotonic.now() < cache.expires_at
     # A read that any node may answer must work without a leader, which loading the schema needs.
     if (
         not is_fresh

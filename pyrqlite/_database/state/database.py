@@ -8,12 +8,12 @@ address may lead to another cluster.
 from __future__ import annotations
 
 import atexit
-import time
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import lru_cache
 from typing import Any, Generic, Protocol, Self, TypeVar
 
+from pyrqlite import _monotonic
 from pyrqlite._cluster.cluster import Cluster
 from pyrqlite._cluster.reference_counting import Shared
 from pyrqlite._cluster.single_flight import SingleFlight
@@ -46,7 +46,7 @@ class Width:
 class SchemaCache:
     """The schema; None if it is not loaded yet, or if the user may not read it.
 
-    `time` is the clock of the version table when it was loaded; `expires_at` is a time of monotonic().
+    `time` is the clock of the version table when it was loaded; `expires_at` is a time of _monotonic.now().
     """
 
     def __init__(self) -> None:
@@ -70,7 +70,7 @@ class SchemaCache:
 
     def is_fresh(self) -> bool:
         """Return whether the schema may be used without loading it again."""
-        return time.monotonic() < self.expires_at
+        return _monotonic.now() < self.expires_at
 
     def put(self, schema: Schema | None, time_of_versions: int = 0) -> None:
         """Store a schema that was just loaded."""
@@ -78,12 +78,12 @@ class SchemaCache:
             self.schema.drop_plans()
             self.other_versions = set()
         self.schema, self.time = schema, time_of_versions
-        self.expires_at = time.monotonic() + _SCHEMA_SECONDS
+        self.expires_at = _monotonic.now() + _SCHEMA_SECONDS
         self.put_at_node(schema)
 
     def put_at_node(self, schema: Schema | None) -> None:
         """Store a schema that any node has just shown."""
-        self.at_node, self.at_node_until = schema, time.monotonic() + _SCHEMA_SECONDS
+        self.at_node, self.at_node_until = schema, _monotonic.now() + _SCHEMA_SECONDS
 
     def time_of(self, schema: Schema | None) -> int:
         """Return the version table's clock when `schema` was loaded; 0 if it is no longer the cached one."""
@@ -96,7 +96,7 @@ class SchemaCache:
 
     def record_own_ddl(self) -> None:
         """Record that a leader has applied DDL of this process."""
-        self.own_ddl_until = time.monotonic() + _SCHEMA_SECONDS
+        self.own_ddl_until = _monotonic.now() + _SCHEMA_SECONDS
 
     def forget_refusal(self) -> None:
         """After another 401, stop believing that the user may not read the schema: the password may be wrong."""
@@ -172,7 +172,7 @@ class Database(Generic[ReplicaT]):
         # The driver's tables that this process has made. The cached schema may be older.
         self.created_tables: set[str] = set()
         self.idempotency_keys = IdempotencyKeys()
-        # Until when, by monotonic(), a name of the database counts as compared, and as recorded.
+        # Until when, by _monotonic.now(), a name of the database counts as compared, and as recorded.
         self.checked_names: dict[str | None, float] = {}
         self.recorded_names: dict[str, float] = {}
 

@@ -7,8 +7,8 @@ node that sent it. So a process lists all nodes before its first write, and then
 from __future__ import annotations
 
 from collections.abc import Sequence
-from time import monotonic
 
+from pyrqlite import _monotonic
 from pyrqlite._cluster.discovery import NODES, nodes_in
 from pyrqlite._cluster.leader_probe import MOST_ASKED, SECONDS
 from pyrqlite._database.state.database import Database, ReplicaT
@@ -51,7 +51,7 @@ def _list_versions(database: Database[ReplicaT]) -> Flow[None]:
                 capabilities.read_header(header)
     else:
         capabilities.record_nodes(versions)
-    capabilities.listed_at = monotonic()
+    capabilities.listed_at = _monotonic.now()
     capabilities.postpone_listing()
 
 

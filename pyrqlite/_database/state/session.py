@@ -14,6 +14,7 @@ from functools import lru_cache
 from time import monotonic, perf_counter
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypedDict
 
+from pyrqlite import _monotonic
 from pyrqlite._cluster.cluster import Cluster
 from pyrqlite._cluster.failover import attempt_at, request_error_at, send_request, unknown_outcome
 from pyrqlite._database.group_commit import Coalesced
@@ -313,7 +314,7 @@ def send_statements(
 
 def _refresh_versions(database: Database[Replica], kind: RequestKind) -> Flow[None]:
     """List the versions of the nodes if that is due. An upgrade may have made slower forms of SQL needless."""
-    if kind.repeatable and monotonic() >= database.capabilities.next_listing:
+    if kind.repeatable and _monotonic.now() >= database.capabilities.next_listing:
         yield from list_versions(database)
 
 

@@ -6,8 +6,7 @@ it. If only another node refuses it, that one drops the whole transaction, and n
 
 from __future__ import annotations
 
-from time import monotonic
-
+from pyrqlite import _monotonic
 from pyrqlite._database.state.server_versions import list_versions
 from pyrqlite._database.state.session import Session, send_repeatable
 from pyrqlite._protocol.capabilities import Capabilities, version_text
@@ -39,7 +38,7 @@ def admit_write(session: Session, *statements: Statement) -> Flow[None]:
         session.database.capabilities.next_listing = float("inf")
         return
     database = session.database
-    capabilities, now = database.capabilities, monotonic()
+    capabilities, now = database.capabilities, _monotonic.now()
     special = [each for each in statements if not each.suits_all_nodes]
     is_decisive = any(
         _refusal(each, capabilities) or (each.feature and not each.is_dml) for each in special

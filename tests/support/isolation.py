@@ -1,0 +1,57 @@
+"""Keep what one test leaves in the process from the next: connections, threads, caches, listeners and garbage."""
+
+from __future__ import annotations
+
+import gc
+import sys
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
+from unittest import mock
+
+from pyrqlite import _logging, events, types
+from pyrqlite._database.state import read_your_writes
+from pyrqlite._database.state.database import _databases, forget_clusters
+from tests.support.worlds import SECONDS, give_transports_back
+
+# These run until their database is closed. Each other thread of the driver ends with its one request.
+_BACKGROUND_THREADS = {"pyrqlite locks", "pyrqlite file"}
+
+
+@contextmanager
+def isolated() -> Iterator[None]:
+    """Run a test as in a new process, but for the connections of fixtures with a wider scope."""
+    # A dropped connection warns and releases its locks when it is collected, which must not happen in this test.
+    gc.collect()
+    gc.freeze()  # so the next collection visits only the objects of one test
+    forget_clusters()
+    _logging.left_records.clear()
+    of_fixtures, threads, listeners = (
+        _databases.values(),
+        threading.enumerate(),
+        [*events.listeners],
+    )
+    with (
+        mock.patch.object(read_your_writes, "_last_writes", read_your_writes.LastWrites()),
+        mock.patch.dict(types.adapters),
+        mock.patch.dict(types.converters),
+    ):
+        yield
+    events.listeners[:] = listeners
+    give_transports_back()
+    if in_memory := sys.modules.get("django_rqlite.memory_databases"):
+        for target, connection in [*in_memory._kept.items()]:
+            if connection.session.database not in of_fixtures:
+                sys.modules["django.db"].connections.close_all()
+                in_memory.drop_from_memory(target)
+    # `with connect()` does not close, and ports are used again for new servers.
+    for key, (database, _) in [*_databases._used.items()]:
+        if database not in of_fixtures:
+            _databases._used.pop(key, None)
+            database.close()
+    forget_clusters()
+    if not of_fixtures:
+        for thread in threading.enumerate():
+            if thread.name in _BACKGROUND_THREADS and thread not in threads:
+                thread.join(SECONDS)
+                assert not thread.is_alive(), f"{thread.name} outlives its database"

@@ -1,0 +1,57 @@
+"""The two parts of a run have each case once, and rqlited takes the place of the embedded server."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+TESTS = """
+import pytest
+
+@pytest.mark.parametrize("n", range(5))
+def test_sampled(n): ...
+
+@pytest.mark.every_case
+@pytest.mark.parametrize("n", range(2))
+def test_whole(n): ...
+
+def test_on(server): ...
+
+@pytest.mark.skipif(True, reason="no moon")
+def test_moon(): ...
+"""
+
+
+def collect(folder: Path, *arguments: str, rqlited: str = "") -> tuple[set[str], str]:
+    """Return the names of the chosen tests, and all that pytest prints."""
+    (folder / "test_some.py").write_text(TESTS)
+    environment = {
+        **os.environ,
+        "PATH": "",
+        "RQLITED_PATH": rqlited,
+        "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1",
+        "PYTHONPATH": str(Path(__file__).parents[2]),
+    }
+    command = [sys.executable, "-m", "pytest", "-ptests.conftest", "--co", "-qWignore", *arguments]
+    printed = subprocess.check_output(command, cwd=folder, env=environment, text=True)
+    return {line.split("::")[1] for line in printed.splitlines() if "::" in line}, printed
+
+
+def test_each_case_is_in_one_part(tmp_path: Path) -> None:
+    one, printed = collect(tmp_path, "--cases=one")
+    others, _ = collect(tmp_path, "--cases=others", "-prandom_order", "--random-order")
+    assert (len(one), len(others), len(one | others)) == (4, 4, 8)
+    assert {"test_whole[0]", "test_whole[1]", "test_on[embedded]"} < one
+    assert "1 (no rqlited on PATH or in RQLITED_PATH), 1 (no moon)" in printed
+
+
+@pytest.mark.parametrize(
+    ("marks", "server"), [("not slow", "rqlited"), ("not rqlited", "embedded")]
+)
+def test_one_server_is_the_judge(tmp_path: Path, marks: str, server: str) -> None:
+    chosen, _ = collect(tmp_path, "-m", marks, "-k", "test_on", rqlited=sys.executable)
+    assert chosen == {f"test_on[{server}]"}
