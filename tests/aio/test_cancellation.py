@@ -224,12 +224,13 @@ def test_cancelled_block_is_rolled_back(url: str) -> None:
         async with aio.connect(url) as connection:
 
             async def work() -> None:
-                async with connection.transaction():
+                async with asyncio.timeout(None) as timeout, connection.transaction():
                     await connection.execute(COUNT)
-                    await asyncio.sleep(3600)
+                    timeout.reschedule(0)
+                    await asyncio.Event().wait()
 
             with pytest.raises(asyncio.TimeoutError):
-                await asyncio.wait_for(work(), 0.3)
+                await work()
             assert not connection.in_transaction
             assert await told(connection) is None
         assert await stored(url) == BEFORE
@@ -304,14 +305,18 @@ def test_settling_can_be_cancelled_itself(url: str) -> None:
 
 
 def test_timeouts_and_task_groups(url: str) -> None:
-    async def forever(connection: AsyncConnection) -> None:
+    has_written = asyncio.Event()
+
+    async def forever(connection: AsyncConnection, after_write: Callable[[], None]) -> None:
         async with connection.transaction():
+            await connection.execute(COUNT)
+            after_write()
             while True:
-                await connection.execute(COUNT)
                 await connection.execute("SELECT * FROM t")
+                await connection.execute(COUNT)
 
     async def fail() -> None:
-        await asyncio.sleep(0.1)
+        await has_written.wait()
         raise ZeroDivisionError
 
     async def together(*works: Coroutine[Any, Any, None]) -> None:
@@ -322,11 +327,11 @@ def test_timeouts_and_task_groups(url: str) -> None:
     async def main() -> None:
         async with aio.connect(url) as connection:
             with pytest.raises(TimeoutError):
-                async with asyncio.timeout(0.1):
-                    await forever(connection)
+                async with asyncio.timeout(None) as timeout:
+                    await forever(connection, lambda: timeout.reschedule(0))
             assert not connection.in_transaction
             with pytest.raises(Exception, match="unhandled errors in a TaskGroup"):
-                await together(forever(connection), fail())
+                await together(forever(connection, has_written.set), fail())
             assert not connection.in_transaction
             await connection.execute(COUNT)
         assert await stored(url) == [(1, 1)]

@@ -9,14 +9,17 @@ import threading
 from collections.abc import Callable, Coroutine
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import pytest
 import requests
 
 import pyrqlite
 from pyrqlite import InterfaceError, OperationalError, ProgrammingError, Row, aio
+from pyrqlite._transport.embedded import EmbeddedTransport
 from pyrqlite.aio import AsyncConnection, AsyncCursor
-from tests.unit.transport.socket_server import SocketServer, answer, no_response
+from tests.support.rqlited import wait_until
+from tests.unit.transport.socket_server import SECONDS, SocketServer, answer, no_response
 
 Main = Callable[[], Coroutine[Any, Any, None]]
 
@@ -238,12 +241,13 @@ class TestLoops:
             async with aio.connect(url) as connection:
                 await connection.execute("INSERT INTO t VALUES (?, 0)", (number,))
                 with pytest.raises(asyncio.TimeoutError):
-                    await asyncio.wait_for(forever(connection), 0.05)
+                    await forever(connection)
                 assert not connection.in_transaction
                 await connection.execute("INSERT INTO t VALUES (?, 0)", (number,))
 
         async def forever(connection: AsyncConnection) -> None:
-            async with connection:
+            async with asyncio.timeout(None) as timeout, connection:
+                timeout.reschedule(0)
                 while True:
                     await connection.execute("SELECT n FROM t")
 
@@ -361,25 +365,34 @@ class TestInProcess:
         asyncio.run(_drop(target))
 
     def test_long_queries_do_not_stop_the_loop(self) -> None:
-        endless = (
-            "WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c WHERE n < 3000000) "
-            "SELECT count(*) FROM c"
+        arrived, released, send = (
+            threading.Semaphore(0),
+            threading.Semaphore(0),
+            EmbeddedTransport.send,
         )
+
+        def held(*arguments: Any) -> object:
+            arrived.release()
+            assert released.acquire(timeout=SECONDS), "the loop stands still"
+            return send(*arguments)
+
+        async def begin(connection: AsyncConnection) -> asyncio.Future[AsyncCursor]:
+            query = asyncio.ensure_future(connection.execute("SELECT 1"))
+            assert await asyncio.to_thread(arrived.acquire, timeout=SECONDS)
+            return query
 
         async def main() -> None:
             async with aio.connect(":memory:", autocommit=True) as connection:
-                query = asyncio.ensure_future(connection.execute(endless))
-                turns = 0
-                while not query.done():
-                    turns += 1
-                    await asyncio.sleep(0.001)
-                assert turns > 10
-                assert query.result().fetchone() == (3000000,)
-                given_up = asyncio.ensure_future(connection.execute(endless))
-                await asyncio.sleep(0.01)
-                given_up.cancel()
-                await asyncio.wait([given_up])
-                assert given_up.cancelled()
+                await connection.execute("SELECT 1")  # from now on it takes one request
+                with mock.patch.object(EmbeddedTransport, "send", held):
+                    query = await begin(connection)
+                    released.release()
+                    assert (await query).fetchone() == (1,)
+                    given_up = await begin(connection)
+                    given_up.cancel()
+                    released.release()
+                    await asyncio.wait([given_up])
+                    assert given_up.cancelled()
 
         asyncio.run(main())
 
@@ -397,7 +410,9 @@ class TestEnds:
             writing = await aio.connect(url, autocommit=True)
             know_versions(writing)
             write = asyncio.ensure_future(writing.execute("REINDEX"))
-            await asyncio.sleep(0.1)
+            await asyncio.to_thread(
+                wait_until, lambda: len(server.received) == 2, what="both requests arrive"
+            )
             await connection.close()
             await writing.close()
             done = await asyncio.gather(reading, write, return_exceptions=True)

@@ -190,6 +190,7 @@ def test_errors_of_every_kind_inside_of_blocks(url: str) -> None:
 
 def test_loop_that_ends_in_the_middle(url: str) -> None:
     """asyncio.run() cancels what still runs: nothing of it is half done."""
+    has_committed = asyncio.Event()
 
     async def forever(number: int) -> None:
         async with aio.connect(url) as connection:
@@ -200,10 +201,11 @@ def test_loop_that_ends_in_the_middle(url: str) -> None:
                     await connection.commit()
                 except SerializationError:
                     continue
+                has_committed.set()
 
     async def main() -> None:
         background.extend(asyncio.ensure_future(forever(number)) for number in range(4))
-        await asyncio.sleep(0.2)
+        await asyncio.wait_for(has_committed.wait(), 60)
 
     background: list[Any] = []
     asyncio.run(main())

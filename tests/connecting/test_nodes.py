@@ -29,7 +29,7 @@ class TestSilence:
     ) -> None:
         node = rqlited_factory()
         connection = connect(node.url, **transport, timeout=0.3)
-        connection.execute("CREATE TABLE t (a)")
+        connection.execute("CREATE TABLE t (a)", timeout=60)
         node.suspend()
         for sql in ("SELECT 1", "SELECT count(*) FROM t"):
             with pytest.raises(
@@ -39,7 +39,7 @@ class TestSilence:
             assert type(caught.value) is OperationalError
             assert node.url in str(caught.value)
         node.resume()
-        assert connection.execute("SELECT count(*) FROM t").fetchone() == (0,)
+        assert connection.execute("SELECT count(*) FROM t", timeout=60).fetchone() == (0,)
 
     def test_writes_without_exactly_once(
         self, rqlited_factory: NodeFactory, connect: Connect, transport: dict[str, Any]

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import socket
 import threading
+import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
@@ -262,20 +263,25 @@ def test_ipv6(connect: Connect, transport: dict[str, Any]) -> None:
 
 def test_threads_share_one_search() -> None:
     shared = Cluster(DriverOptions(host="a,b,c"))
-    start = threading.Barrier(20)
+    waiting: set[int] = set()
     asked: list[str] = []
     everybody = threading.Event()
 
     def send(node: Node, request: Request) -> Response:
         asked.append(node.host)
-        everybody.wait(0.3)
+        assert everybody.wait(30)
         raft = {"state": "Leader" if node.host == "b" else "Follower", "term": 2, "last_contact": 0}
         body = json.dumps({"node_id": node.host, "raft": raft, "nodes": []}).encode()
         return Response(200, {}, body, node)
 
     def search(number: int) -> str:
-        start.wait(10)
-        leader = run(find_leader(shared), send).leader
+        def sleep(seconds: float) -> None:
+            waiting.add(number)
+            if len(waiting) == 19:
+                everybody.set()
+            time.sleep(seconds)
+
+        leader = run(find_leader(shared), send, sleep).leader
         assert leader is not None
         return leader.host
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-import threading
+from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import closing
 
 import pytest
@@ -75,11 +75,12 @@ def test_cancel(server: RunningServer) -> None:
     endless = (
         "WITH RECURSIVE n(i) AS (VALUES (1) UNION ALL SELECT i + 1 FROM n) SELECT count(*) FROM n"
     )
-    timer = threading.Timer(0.2, connection.cancel)
-    timer.start()
+    with ThreadPoolExecutor(1) as pool:
+        running = pool.submit(connection.execute, endless)
+        while not wait([running], 0.05).done:
+            connection.cancel()
     with pytest.raises(HarlequinQueryError, match="cancelled"):
-        connection.execute(endless)
-    timer.join()
+        running.result()
     connection.close()
 
 

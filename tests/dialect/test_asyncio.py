@@ -163,15 +163,17 @@ def test_conflicts_are_run_again(run: Run) -> None:
 
 def test_cancelled_task_leaves_the_pool_in_order(run: Run) -> None:
     async def use(engine: AsyncEngine) -> None:
-        async def forever() -> None:
+        async def forever(has_written: asyncio.Event) -> None:
             async with engine.begin() as connection:
                 await connection.execute(text("INSERT INTO owner (name) VALUES ('lost')"))
+                has_written.set()
                 while True:
                     await connection.execute(text("SELECT count(*) FROM owner"))
 
         for _ in range(10):
-            tasks = [asyncio.ensure_future(forever()) for _ in range(4)]
-            await asyncio.sleep(0.05)
+            has_written = asyncio.Event()
+            tasks = [asyncio.ensure_future(forever(has_written)) for _ in range(4)]
+            await asyncio.wait_for(has_written.wait(), 60)
             for task in tasks:
                 task.cancel()
             done = await asyncio.gather(*tasks, return_exceptions=True)

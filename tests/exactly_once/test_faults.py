@@ -27,6 +27,7 @@ from tests.exactly_once.proxy import (
     forward,
     reset,
 )
+from tests.support.rqlited import wait_until
 from tests.support.worlds import asyncio_is_slow
 
 world = asyncio_is_slow
@@ -211,7 +212,9 @@ class TestWithoutIt:
             work.run(connection)
         assert proxy.count(APPLY) == 1
         assert not any(IDEMPOTENCY_KEYS.encode() in message.body for message in proxy.seen)
-        if fault is not delay_request:
+        if fault is delay_answer:  # the client may give up before the server has written
+            wait_until(lambda: bank.rows() == work.after, what="the write is applied")
+        elif fault is not delay_request:
             assert bank.rows() == (BEFORE if fault is drop_request else work.after)
 
     @works

@@ -209,12 +209,15 @@ def test_each_member_gets_its_own_copy_of_a_failure(callers: Callers, error: Exc
     ] * 2
 
 
-def test_a_deadline_ends_only_its_member(callers: Callers) -> None:
+def test_a_deadline_ends_only_its_member(callers: Callers, monkeypatch: pytest.MonkeyPatch) -> None:
+    now = time.monotonic()
+    monkeypatch.setattr(group_commit, "monotonic", lambda: now)
     first, _ = callers.behind_one()
-    hasty, patient = callers.join(b"a", until=time.monotonic() + 0.3), callers.join(b"b")
+    hasty, patient = callers.join(b"a", until=now + 0.3), callers.join(b"b")
     first.answer()
     group = callers.next()
     assert (group.request.timeout, group.request.until) == (SECONDS, None)
+    now += 1
     error = hasty.exception(SECONDS)
     assert isinstance(error, AnswerLost)
     assert error.timed_out

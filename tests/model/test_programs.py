@@ -34,6 +34,7 @@ def expect_no_difference(checker: Checker, programs: Iterable[Program]) -> None:
     ],
     indirect=["checker"],
 )
+@pytest.mark.every_case
 def test_random_programs(checker: Checker, programs: int) -> None:
     expect_no_difference(checker, map(random_program, range(round(programs * SCALE))))
 

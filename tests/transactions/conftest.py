@@ -41,6 +41,13 @@ def clock(monkeypatch: pytest.MonkeyPatch, fake_clock: FakeClock) -> Clock:
     return Clock(monkeypatch)
 
 
+@pytest.fixture(params=["young", "old"])
+def each_age(request: pytest.FixtureRequest, fake_clock: FakeClock) -> None:
+    """Young transactions, whose commits compare only versions; then old ones, which compare results too."""
+    if request.param == "old":
+        fake_clock.be_slow()
+
+
 @pytest.fixture
 def one(connect: Connect) -> Connection:
     """A connection in manual mode."""

@@ -97,6 +97,7 @@ def test_the_commit_validates_them(one: Connection, other: Connection) -> None:
         one.commit()
 
 
+@pytest.mark.usefixtures("each_age")
 def test_rows_of_others_are_no_conflict(one: Connection, other: Connection) -> None:
     migrate(one)
     other.execute("INSERT INTO t (b) VALUES (?)", ["x" * 20_000])

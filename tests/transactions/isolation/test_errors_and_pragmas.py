@@ -186,6 +186,7 @@ def test_a_check_rests_on_a_parent_that_another_program_has_just_named(
         one.commit()
 
 
+@pytest.mark.usefixtures("each_age")
 def test_a_name_that_sqlite_numbers_at_random_is_no_conflict(
     one: Connection, other: Connection
 ) -> None:

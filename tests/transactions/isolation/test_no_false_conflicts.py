@@ -12,6 +12,7 @@ from pyrqlite import Connection, SerializationError
 from tests.support.worlds import one_world
 from tests.transactions.clients import query
 
+pytestmark = pytest.mark.usefixtures("each_age")
 world = one_world  # nothing here depends on how requests are carried
 
 

@@ -165,6 +165,7 @@ def test_any_name_has_a_fingerprint(name: str, connect: Connect, shell: PlainCli
     assert query(client, insert) == [(1, "1970-01-01")]
 
 
+@pytest.mark.usefixtures("each_age")
 def test_other_tables_and_statistics_are_no_conflict(one: Connection, shell: PlainClient) -> None:
     one.execute("INSERT INTO t (a) VALUES (1)")
     transaction = one.session.transaction

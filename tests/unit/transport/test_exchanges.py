@@ -20,6 +20,7 @@ from pyrqlite._transport import Transport
 from pyrqlite._transport.sans_io import AnswerLost, NotSent, Request, RequestKind, Response
 from pyrqlite.errors import InterfaceError
 from pyrqlite.node import Node
+from tests.support.rqlited import wait_until
 from tests.unit.transport.conftest import MakeTransport
 from tests.unit.transport.socket_server import (
     Act,
@@ -291,7 +292,7 @@ class TestLostAnswers:
         with SocketServer([no_response]) as server:
             with pytest.raises(AnswerLost, match=r"0\.15") as caught:
                 post(make(), server, timeout=0.15)
-            assert len(server.received) == 1
+            wait_until(lambda: len(server.received) == 1, what="the server reads the request")
             assert caught.value.timed_out
 
     def test_a_connection_that_breaks_is_no_silence(self, make: MakeTransport) -> None:
@@ -312,15 +313,16 @@ class TestLostAnswers:
         with SocketServer([together(half, no_response)]) as server, pytest.raises(AnswerLost):
             post(make(), server, timeout=0.15)
 
+    @pytest.mark.slow
     def test_timeout_is_for_each_sign_of_life(self, make: MakeTransport) -> None:
         def drip(server: SocketServer, connection: socket.socket, received: Received) -> None:
             connection.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: 6\r\n\r\n")
             for number in range(6):
-                server.released.wait(0.25)  # the time itself is what is tested
+                server.released.wait(0.6)  # the time itself is what is tested
                 connection.sendall(b"%d" % number)
 
         with SocketServer([drip]) as server:
-            assert post(make(), server, timeout=1.2).body == b"012345"
+            assert post(make(), server, timeout=3.0).body == b"012345"
 
     def test_no_timeout(self, make: MakeTransport) -> None:
         with SocketServer([answer()]) as server:
