@@ -9,6 +9,7 @@ from typing import Any
 from sqlalchemy import Engine
 
 from pyrqlite import Connection
+from pyrqlite._cluster.leader_probe import LEADER_READ
 
 
 def driver_connection(engine: Engine) -> Connection:
@@ -27,7 +28,8 @@ def requests(engine: Engine) -> Iterator[list[str]]:
     send, sent = transport.send, []
 
     def note(node: Any, request: Any) -> Any:
-        if request.path.startswith("/db/"):  # discovery comes when it is due
+        # Discovery comes when it is due, and the watchdog's read whenever the machine is slow.
+        if request.path.startswith("/db/") and request.body is not LEADER_READ.body:
             sent.append(request.target)
         return send(node, request)
 

@@ -11,7 +11,7 @@ from sqlalchemy.orm import Session
 from tests.dialect.counting import requests
 from tests.dialect.models import Author, Base, Book
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("fake_clock")]
 
 MANY = 10_000
 

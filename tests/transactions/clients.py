@@ -10,6 +10,7 @@ from typing import Any
 from unittest import mock
 
 from pyrqlite import Connection
+from pyrqlite._cluster.leader_probe import LEADER_READ
 from pyrqlite._transaction.log.read_set import ReadSet
 from pyrqlite._transaction.log.statement_log import Log
 from pyrqlite._transaction.log.steps import Write
@@ -32,8 +33,9 @@ class Counting:
     before: Callable[[Request], None] = lambda request: None
 
     def send(self, node: Node, request: Request) -> Response:
-        self.requests.append(request)
-        self.before(request)
+        if request.body is not LEADER_READ.body:  # the watchdog sends it if the machine is slow
+            self.requests.append(request)
+            self.before(request)
         return self.inner.send(node, request)
 
     def close(self) -> None:
