@@ -70,9 +70,9 @@ def pytest_collection() -> Generator[None, object, object]:
 
 @pytest.fixture(autouse=True)
 def clean_process(request: pytest.FixtureRequest) -> Iterator[FakeClock | None]:
-    """Isolate each test, and stop the driver's clock unless the test is about what happens in time."""
-    is_real = "fake_clock" not in request.fixturenames and any(
-        map(request.node.get_closest_marker, ("real_clock", "cluster"))
+    """Isolate each test, and stop the driver's clock unless the test has a cluster, whose nodes it must discover."""
+    is_real = "fake_clock" not in request.fixturenames and request.node.get_closest_marker(
+        "cluster"
     )
     with isolated(), nullcontext() if is_real else installed_clock() as clock:
         yield clock

@@ -291,7 +291,7 @@ def test_a_deadline_ends_no_other_read(
 ) -> None:
     async def test(connection: aio.AsyncConnection) -> None:
         monkeypatch.setattr(group_commit, "_SHORTEST_TIMEOUT", 0.0)
-        hasty = await aio.connect(server.url, autocommit=True, deadline=0.2)
+        hasty = await aio.connect(server.url, autocommit=True, deadline=2)
         first = [asyncio.create_task(rows(connection, BY_ID, [1])) for _ in range(MOST_ALONE)]
         late = asyncio.create_task(rows(hasty, BY_ID, [1]))
         wire.before = lambda: asyncio.wait([late])

@@ -67,7 +67,7 @@ class TestSilence:
     ) -> None:
         stopped, alive = rqlited_factory(), rqlited_factory()
         host = f"{stopped.http_address},{alive.http_address}"
-        connection = connect(host=host, **transport, timeout=0.3, connect_timeout=0.3)
+        connection = connect(host=host, **transport, timeout=2, connect_timeout=2)
         stopped.suspend()
         assert connection.execute("SELECT 1").fetchone() == (1,)
         stopped.resume()

@@ -51,6 +51,7 @@ def test_connect_refuses(pair: Configuration, interface: str, tmp_path: Path) ->
 @pytest.mark.parametrize(
     "ways", [*WORKING, *(pytest.param(PLAIN | pair, marks=IGNORED) for pair in FAULTY)], ids=name_of
 )
+@pytest.mark.every_case
 def test_application(ways: Configuration, server: RunningServer, tmp_path: Path) -> None:
     with closing(pyrqlite.connect(server.url, autocommit=True)) as connection:
         connection.execute("CREATE TABLE account (id INTEGER PRIMARY KEY, balance INTEGER)")

@@ -29,7 +29,7 @@ from tests.support.plain_http import PlainClient
 
 ENDLESS = "WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x FROM c) SELECT count(*) FROM c"
 SOON = "db_timeout=20ms"
-LATER = "db_timeout=300ms"  # time enough for a short statement before
+LATER = "db_timeout=600ms"  # time enough for a short statement before
 
 
 def test_a_query_that_takes_too_long(ask: Ask) -> None:

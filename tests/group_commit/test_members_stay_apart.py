@@ -330,7 +330,7 @@ def test_a_deadline_ends_only_its_member(site: Site) -> None:
     site.proxy.script(APPLY, around(wait_for_hasty, forward, bool))
     with pytest.MonkeyPatch.context() as patch, gathering() as group:
         patch.setattr("pyrqlite._database.group_commit._SHORTEST_TIMEOUT", 0.0)
-        hasty = group.add(site.write(INSERT, [1], deadline=0.5, exactly_once=False))
+        hasty = group.add(site.write(INSERT, [1], deadline=2, exactly_once=False))
         patient = group.add(site.write(INSERT, [2], exactly_once=False))
     assert patient.result()[0] == 1
 

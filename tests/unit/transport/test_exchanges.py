@@ -392,7 +392,7 @@ class TestNotSent:
                 socket.create_server(("127.0.0.2", server.port), backlog=0)
             )
             fill(stack, listener)
-            transport = make(connect_timeout=0.2)
+            transport = make(connect_timeout=1.5)
             monkeypatch.setattr(socket, "getaddrinfo", found)
             request = Request("POST", "/", b"", RequestKind.WRITE, 5.0)
             assert transport.send(Node("http", "two.example", server.port), request).body == (

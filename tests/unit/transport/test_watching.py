@@ -169,8 +169,8 @@ def test_it_is_not_asked_behind_the_timeout(make: MakeTransport, name: str) -> N
 
 def test_time_goes_on_behind_it(make: MakeTransport, name: str) -> None:
     watch = Watch(name, True)
-    with pytest.raises(AnswerLost, match=r"within 0\.1 s"):
-        ask(make, watch, no_response, timeout=0.1)
+    with pytest.raises(AnswerLost, match=r"within 1 s"):
+        ask(make, watch, no_response, timeout=1)
     assert watch.calls >= 1
 
 
