@@ -70,7 +70,7 @@ def pytest_collection() -> Generator[None, object, object]:
 
 @pytest.fixture(autouse=True)
 def clean_process(request: pytest.FixtureRequest) -> Iterator[FakeClock | None]:
-    """Isolate each test, and stop the driver's clock unless the test has a cluster, whose nodes it must discover."""
+    """Isolate each test, and stop the driver's clock unless it has to discover the nodes of a cluster."""
     is_real = "fake_clock" not in request.fixturenames and request.node.get_closest_marker(
         "cluster"
     )

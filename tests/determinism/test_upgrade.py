@@ -27,7 +27,7 @@ from tests.support.rqlited import (
     wait_until,
 )
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.cluster]
 WORKERS = 8
 NEW_DDL = "ALTER TABLE item ALTER COLUMN x SET NOT NULL"
 SCHEMA = """

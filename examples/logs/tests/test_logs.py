@@ -174,8 +174,10 @@ def test_the_leader_dies(tmp_path: Path, rqlite_cluster: LocalCluster) -> None:
                 if number % 100 == 0:
                     await asyncio.sleep(0)
                 if number in (10_000, 20_000):
-                    leader = await asyncio.to_thread(lambda: rqlite_cluster.leader)
-                    assert leader is not None
+                    async with asyncio.timeout(120):  # the last election may still run
+                        leader = None
+                        while leader is None:
+                            leader = await asyncio.to_thread(lambda: rqlite_cluster.leader)
                     leader.kill()
                     await asyncio.to_thread(leader.start)
             spool.stop()
