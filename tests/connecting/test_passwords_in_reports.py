@@ -12,6 +12,7 @@ import sys
 import traceback
 from collections.abc import Callable, Iterator
 from contextlib import closing
+from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
 
@@ -21,7 +22,6 @@ import sqlalchemy
 from django.core.exceptions import ImproperlyConfigured
 from django.db import Error as DjangoError
 from django.db import connection as django_connection
-from harlequin.exception import HarlequinError
 from sqlalchemy.ext.asyncio import create_async_engine
 
 import pyrqlite
@@ -29,18 +29,16 @@ import tests.django  # noqa: F401  (it configures Django)
 from django_rqlite.base import DatabaseWrapper
 from pyrqlite import aio, dbapi2, sqlite3
 from pyrqlite.admin import verify
-from pyrqlite.contrib.harlequin import RqliteAdapter
 from rqlite_embedded import EmbeddedServer, Options
 from tests.support.rqlited import User, write_users
 
 SECRET = "s3cret"
 FORMS = (SECRET, *(base64.b64encode(f"{user}:{SECRET}".encode()).decode() for user in ("app", "x")))
-ERRORS = (
+ERRORS: tuple[type[Exception], ...] = (
     pyrqlite.Error,
     sqlalchemy.exc.SQLAlchemyError,
     DjangoError,
     ImproperlyConfigured,
-    HarlequinError,
 )
 BAD = "SELECT * FROM missing"
 
@@ -113,8 +111,16 @@ USES: dict[str, Callable[[str], object]] = {
     "engine": by_engine,
     "async engine": lambda url: asyncio.run(by_async_engine(url)),
     "django": using(django, query),
-    "harlequin": using(lambda url: RqliteAdapter([url]).connect(), lambda each: each.execute(BAD)),
 }
+if find_spec("harlequin"):
+    from harlequin.exception import HarlequinError
+
+    from pyrqlite.contrib.harlequin import RqliteAdapter
+
+    ERRORS += (HarlequinError,)
+    USES["harlequin"] = using(
+        lambda url: RqliteAdapter([url]).connect(), lambda each: each.execute(BAD)
+    )
 
 
 @pytest.fixture(scope="module")

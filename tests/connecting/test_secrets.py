@@ -11,13 +11,13 @@ import sys
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import closing
+from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
 
 import pytest
 import sqlalchemy
 from django.core.exceptions import ImproperlyConfigured
-from harlequin.exception import HarlequinConnectionError
 
 import pyrqlite
 import pyrqlite.aio
@@ -26,14 +26,12 @@ from django_rqlite.settings import connection_parameters
 from pyrqlite import InterfaceError, dbapi2, sqlite3
 from pyrqlite._cli import main
 from pyrqlite.admin import verify
-from pyrqlite.contrib.harlequin import RqliteAdapter
 from tests.support.connections import Files
 
-REFUSALS = (
+REFUSALS: tuple[type[Exception], ...] = (
     InterfaceError,
     ImproperlyConfigured,
     sqlalchemy.exc.SQLAlchemyError,
-    HarlequinConnectionError,
 )
 TLS_HANDSHAKE = b"\x16\x03"
 MALFORMED = [
@@ -117,8 +115,14 @@ CONNECTS: dict[str, Callable[[str], object]] = {
     "NAME": lambda text: django(NAME=text),
     "HOST": lambda text: django(HOST=text),
     "PORT": lambda text: django(HOST="h", PORT=text),
-    "harlequin": lambda text: RqliteAdapter([text]).connect(),
 }
+if find_spec("harlequin"):
+    from harlequin.exception import HarlequinConnectionError
+
+    from pyrqlite.contrib.harlequin import RqliteAdapter
+
+    REFUSALS += (HarlequinConnectionError,)
+    CONNECTS["harlequin"] = lambda text: RqliteAdapter([text]).connect()
 
 
 @pytest.mark.parametrize("name", CONNECTS)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import cProfile
+import sys
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
@@ -40,6 +40,22 @@ class Cost:
         return sum(each.sent_bytes + each.received_bytes for each in self.requests)
 
 
+def calls_of(work: Callable[[], object]) -> int:
+    """Return how many Python functions this thread calls. Since Python 3.12, cProfile counts all threads."""
+    calls, before = 0, sys.gettrace()
+
+    def count(frame: object, event: str, argument: object) -> None:
+        nonlocal calls
+        calls += 1
+
+    sys.settrace(count)
+    try:
+        work()
+    finally:
+        sys.settrace(before)
+    return calls
+
+
 def measure(work: Callable[[], object]) -> Cost:
     """Do the work, and return its cost."""
     cost = Cost()
@@ -49,11 +65,9 @@ def measure(work: Callable[[], object]) -> Cost:
 
     events.listeners.append(note)
     try:
-        with cProfile.Profile(subcalls=False, builtins=False) as profile:
-            work()
+        cost.calls = calls_of(work)
     finally:
         events.listeners.remove(note)
-    cost.calls = sum(each.callcount for each in profile.getstats())
     return cost
 
 

@@ -12,9 +12,9 @@ from pyrqlite import Connection, DeterminismWarning, NotSupportedError
 from pyrqlite._cluster.discovery import nodes_in
 from pyrqlite._cluster.node_info import NodeInfo
 from pyrqlite._database.state import server_versions
-from pyrqlite._database.writes import feature_gate
 from pyrqlite._sql.statement import parse
 from tests.costs.meter import measure
+from tests.support.fake_clock import FakeClock
 from tests.support.servers import Server, fresh
 
 OLD, NEW, DOWN = "v9.4.5", "v10.2.7", None
@@ -103,8 +103,8 @@ def test_new_sql_is_refused(cluster: Cluster) -> None:
     connection.execute(alter)
 
 
-def test_new_ddl_needs_a_recent_list(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(feature_gate, "_RECENT_SECONDS", 0.0)
+def test_new_ddl_needs_a_recent_list(cluster: Cluster, fake_clock: FakeClock) -> None:
+    fake_clock.advance(2)
     cluster.version = OLD
     with pytest.raises(NotSupportedError):
         cluster.connection.execute(NEW_DDL)

@@ -264,7 +264,6 @@ class TestConcurrency:
             assert session.scalar(select(func.count(Author.id))) == 1
 
     @pytest.mark.skipif(not hasattr(os, "fork"), reason="there is no fork")
-    @pytest.mark.filterwarnings("ignore:This process .* is multi-threaded")
     def test_fork(self, filled: Engine) -> None:
         with filled.connect() as connection:
             connection.execute(select(Author)).all()

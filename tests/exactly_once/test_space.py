@@ -100,7 +100,6 @@ def test_one_row_for_each_thread(counter: Counter) -> None:
     assert counter.keys() <= 8
 
 
-@pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
 def test_a_forked_process_has_its_own_row(counter: Counter) -> None:
     with closing(pyrqlite.connect(counter.url, autocommit=True, exactly_once=True)) as inherited:
         if not (child := os.fork()):

@@ -324,7 +324,6 @@ def test_without_a_new_thread_each_member_goes_alone(
 
 @only_threads
 @pytest.mark.skipif(not hasattr(os, "fork"), reason="it needs fork")
-@pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")
 def test_a_child_neither_waits_for_its_parent_nor_sends_its_requests(callers: Callers) -> None:
     first, waiting = callers.behind_one(b"a", b"b")
     if (child := os.fork()) == 0:

@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-import cProfile
 import subprocess
 import sys
-from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 from random import Random
@@ -16,6 +14,7 @@ import pytest
 from benchmarks.clients import Cursors
 from benchmarks.postgres import workloads
 from pyrqlite import Connection, SerializationError, aio
+from tests.costs.meter import calls_of
 from tests.replica.sites import ROWS, Site
 from tests.support.fake_clock import FakeClock
 from tests.transactions.clients import counting, query
@@ -49,13 +48,6 @@ sent = counting(django.db.connection.connection)
 wait_until(lambda: not requests(shop.page), what="the replica answers the page")
 print(*map(requests, [shop.page, shop.checkout, shop.page, shop.page, shop.checkout, shop.checkout]))
 """
-
-
-def calls_of(work: Callable[[], object]) -> int:
-    """Return how many Python functions this thread calls."""
-    with cProfile.Profile(subcalls=False, builtins=False) as profile:
-        work()
-    return sum(each.callcount for each in profile.getstats())
 
 
 @pytest.mark.slow

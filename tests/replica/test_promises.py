@@ -185,7 +185,6 @@ def test_the_last_poll_of_another_process_is_enough(site: Site) -> None:
     assert sent.paths == []
 
 
-@pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
 @pytest.mark.slow
 def test_a_forked_process_shares_the_file(any_site: Site) -> None:
     connection, sent = any_site.warm()
@@ -201,7 +200,6 @@ def test_a_forked_process_shares_the_file(any_site: Site) -> None:
     assert sent.paths == []
 
 
-@pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
 @pytest.mark.slow
 def test_eight_processes_share_one_download_and_one_poll(
     any_site: Site, monkeypatch: pytest.MonkeyPatch

@@ -89,7 +89,6 @@ def test_only_those_are_woken_whose_turn_it_is() -> None:
 
 
 @pytest.mark.skipif(not hasattr(os, "fork"), reason="needs fork")
-@pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
 def test_a_forked_process_does_not_wait_to_be_woken_by_its_parent() -> None:
     queue = LocalQueue()
     queue.join(frozenset("a"))

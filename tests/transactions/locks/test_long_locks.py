@@ -167,7 +167,6 @@ def test_a_closed_event_loop_loses_its_lock(
 
 
 @pytest.mark.skipif(not hasattr(os, "fork"), reason="needs fork")
-@pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
 def test_a_forked_process_neither_keeps_nor_ends_the_lock_of_its_parent(one: Connection) -> None:
     one.lock("report")
     session = one.session

@@ -61,7 +61,8 @@ def test_rows_are_stored_as_they_were_made(writer: Connection) -> None:
     with closing(sqlite3.connect(":memory:")) as oracle:
         oracle.execute(TABLE)
         for sql, rows in CALLS:
-            oracle.executemany(sql, rows())
+            for row in rows():  # in some Pythons, executemany fails with RETURNING
+                oracle.execute(sql, row).fetchall()
             writer.executemany(sql, rows())
             writer.commit()
             assert query(writer, STORED) == oracle.execute(STORED).fetchall(), sql

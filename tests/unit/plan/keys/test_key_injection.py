@@ -233,7 +233,6 @@ class TestRanges:
         assert ranges.take(self.TABLE, 1, 0) is None
 
     @pytest.mark.skipif(not hasattr(os, "fork"), reason="there is no fork")
-    @pytest.mark.filterwarnings("ignore:This process .* is multi-threaded")
     def test_stay_with_the_process_that_reserved_them(self) -> None:
         ranges = KeyRanges()
         ranges.put(self.TABLE, 5, 8, 3)
