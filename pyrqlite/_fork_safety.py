@@ -159,3 +159,14 @@ if hasattr(os, "register_at_fork"):
     os.register_at_fork(
         before=_stop_threads, after_in_parent=_resume_threads, after_in_child=_after_fork
     )
+
+
+def start_thread(name: str, function: Callable[..., object], *arguments: object) -> bool:
+    """Start a daemon thread. Return False if this process can have no more: it is exiting, or has too many."""
+    if sys.is_finalizing():  # in a `__del__`; Python 3.11 would wait for the thread forever
+        return False
+    try:
+        threading.Thread(target=function, args=arguments, name=name, daemon=True).start()
+    except RuntimeError:  # Python 3.12 refuses it already in a function of `atexit`
+        return False
+    return True

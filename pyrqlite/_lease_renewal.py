@@ -8,7 +8,6 @@ database share it. It renews only tickets that it saw in its previous round, so 
 
 from __future__ import annotations
 
-import threading
 from collections.abc import Sequence, Set
 from contextlib import suppress
 from time import monotonic
@@ -22,6 +21,7 @@ from pyrqlite._database.state.transaction_mode import Mode
 from pyrqlite._database.system_tables import lock_tickets
 from pyrqlite._engine.cluster_switch import on_one_cluster
 from pyrqlite._engine.engine_session import EngineSession
+from pyrqlite._fork_safety import start_thread
 from pyrqlite._logging import logger
 from pyrqlite._protocol.endpoints import EXECUTE, parameters_of
 from pyrqlite._protocol.messages import Item, dumps, parse_answer
@@ -49,13 +49,8 @@ def start_lease_renewal(session: Session) -> None:
     is_private = session.options.is_embedded and session.options.embedded_path is None
     if is_private or not queue.claim_renewal():  # no other process reaches a database in memory
         return
-    arguments = (session.database, session.options)
-    try:
-        threading.Thread(
-            target=_renew_leases, args=arguments, name="pyrqlite locks", daemon=True
-        ).start()
-    except RuntimeError as error:  # Python is exiting, and a function of `atexit` writes
-        logger.debug("long transactions may lose their locks: %s", error)
+    if not start_thread("pyrqlite locks", _renew_leases, session.database, session.options):
+        logger.debug("long transactions may lose their locks: no thread can be started")
         queue.retire_renewal(None)
 
 

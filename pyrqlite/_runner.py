@@ -9,8 +9,6 @@ while the flow computes, but not while it waits for the network.
 from __future__ import annotations
 
 import queue
-import sys
-import threading
 import time
 from collections.abc import Callable
 from concurrent import futures
@@ -18,7 +16,7 @@ from functools import partial
 from typing import TypeVar
 
 from pyrqlite._database.group_commit import send_in_group
-from pyrqlite._fork_safety import fork_barrier
+from pyrqlite._fork_safety import fork_barrier, start_thread
 from pyrqlite._transport.sans_io import (
     Flow,
     NotSent,
@@ -94,13 +92,8 @@ def send_in_threads(step: SendAll, send: Sender) -> list[SendResult]:
     """Send all requests at once, each in a thread, and return the results that came in time."""
     arrived: queue.SimpleQueue[SendResult] = queue.SimpleQueue()
     for one in step.sends:
-        if sys.is_finalizing():  # in a `__del__`; Python 3.11 would wait for a new thread forever
+        if not start_thread("pyrqlite", _send_timed, one, send, arrived):
             _send_timed(one, send, arrived)
-            continue
-        thread = threading.Thread(
-            target=_send_timed, args=(one, send, arrived), name="pyrqlite", daemon=True
-        )
-        thread.start()
     deadline = time.monotonic() + step.seconds
     found: list[SendResult] = []
     while len(found) < len(step.sends):

@@ -30,7 +30,7 @@ from math import inf
 from time import monotonic
 from typing import Any, NoReturn
 
-from pyrqlite._fork_safety import with_lock
+from pyrqlite._fork_safety import start_thread, with_lock
 from pyrqlite._transport import reason
 from pyrqlite._transport.sans_io import AnswerLost, NotSent, Request, Response, Split
 from pyrqlite.node import Node
@@ -339,13 +339,7 @@ def raise_interruption(queues: GroupQueues, member: Member, error: BaseException
 
 
 def _start_thread(next_group: NextGroup) -> bool:
-    try:
-        threading.Thread(
-            target=_flush, args=[next_group], name="pyrqlite groups", daemon=True
-        ).start()
-    except RuntimeError:  # Python is exiting, or there are too many threads
-        return False
-    return True
+    return start_thread("pyrqlite groups", _flush, next_group)
 
 
 def _flush(next_group: NextGroup) -> None:

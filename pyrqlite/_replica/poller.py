@@ -6,7 +6,6 @@ writing to the disk, which would block the loop.
 
 from __future__ import annotations
 
-import threading
 from time import monotonic
 
 from pyrqlite._database.state.database import Database
@@ -14,7 +13,7 @@ from pyrqlite._database.state.session import ConnectionState, Replica, Session
 from pyrqlite._database.state.transaction_mode import Mode
 from pyrqlite._engine.cluster_switch import on_one_cluster
 from pyrqlite._engine.engine_session import EngineSession
-from pyrqlite._fork_safety import fork_barrier
+from pyrqlite._fork_safety import fork_barrier, start_thread
 from pyrqlite._logging import logger
 from pyrqlite._replica.freshness import ReplicaFreshness, freshness_of
 from pyrqlite._runner import run
@@ -31,11 +30,8 @@ def start_poller(session: Session) -> None:
     replica = freshness_of(session)
     if not replica.claim_poller():
         return
-    arguments = (session.database, replica, session.options)
-    try:
-        threading.Thread(target=_follow, args=arguments, name="pyrqlite file", daemon=True).start()
-    except RuntimeError as error:  # Python is exiting, and a function of `atexit` reads
-        logger.debug("the replica is not kept up to date: %s", error)
+    if not start_thread("pyrqlite file", _follow, session.database, replica, session.options):
+        logger.debug("the replica is not kept up to date: no thread can be started")
         replica.retire_poller()
 
 

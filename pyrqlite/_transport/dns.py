@@ -9,15 +9,13 @@ from __future__ import annotations
 import encodings.idna  # noqa: F401  (else the resolver imports it, perhaps during a fork)
 import ipaddress
 import socket
-import sys
-import threading
 import time
 from concurrent.futures import Future
 from contextlib import suppress
 from functools import lru_cache
 from typing import Any
 
-from pyrqlite._fork_safety import fork_barrier, with_lock
+from pyrqlite._fork_safety import fork_barrier, start_thread, with_lock
 from pyrqlite._transport import reason
 from pyrqlite._transport.sans_io import Address
 from pyrqlite.node import Node
@@ -76,11 +74,8 @@ class _Lookups:
             if lookup is not None and not lookup.done.done():
                 return lookup
             lookup = self._running[node] = Lookup(node)
-        if not sys.is_finalizing():  # Python 3.11 would wait for a new thread forever
-            with suppress(RuntimeError):  # later versions refuse it in a function of `atexit`
-                threading.Thread(target=lookup.run, name="pyrqlite lookup", daemon=True).start()
-                return lookup
-        lookup.run()
+        if not start_thread("pyrqlite lookup", lookup.run):
+            lookup.run()
         return lookup
 
 

@@ -1,0 +1,26 @@
+"""A function of `atexit` can write, although Python 3.12 starts no thread for it."""
+
+from __future__ import annotations
+
+import threading
+
+import pytest
+
+from tests.support.connections import Connect
+from tests.support.servers import RunningServer
+
+
+def test_first_write(
+    server: RunningServer, connect: Connect, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    start = threading.Thread.start
+
+    def refuse(thread: threading.Thread) -> None:
+        if thread.name.startswith("pyrqlite"):
+            raise RuntimeError("can't create new thread at interpreter shutdown")
+        start(thread)
+
+    monkeypatch.setattr(threading.Thread, "start", refuse)
+    connection = connect(server.url)
+    connection.executescript("CREATE TABLE t (a); INSERT INTO t VALUES (1)")
+    assert connection.execute("SELECT a FROM t").fetchall() == [(1,)]
