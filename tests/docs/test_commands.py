@@ -72,9 +72,9 @@ OTHER_BLOCKS = [
     ("limits.md", "sql", "not run: a statement before and after the driver splits it"),
     ("load-balancers.md", "cfg", "tests/connecting/test_load_balancer.py"),
     ("logs-and-traces.md", "text", "not run: an example of a log"),
-    ("replicas.md", "sql", "not run: a statement before and after the driver changes it"),
-    ("replicas.md", "text", "not run: an example of a report"),
-    ("replicas.md", "text", "not run: one line of a report"),
+    ("determinism.md", "sql", "not run: a statement before and after the driver changes it"),
+    ("determinism.md", "text", "not run: an example of a report"),
+    ("determinism.md", "text", "not run: one line of a report"),
     ("sqlite3.md", "py", "tests/facade/test_redirect.py"),
     ("three-nodes.md", "ini", "test_cluster_pages.py"),
     ("three-nodes.md", "text", "not run: an example of output"),
@@ -182,7 +182,7 @@ def test_commands_run(page: Path, follower: Reader) -> None:
 def test_repair(follower: Reader) -> None:
     cluster = start_cluster(follower, 3)
     first, second, _ = cluster.nodes
-    for line in commands(ROOT / "docs" / "replicas.md"):
+    for line in commands(ROOT / "docs" / "determinism.md"):
         if line.startswith("curl"):
             run(follower, line.replace('"n2"', '"2"') + " --fail")
             assert "error" not in str(follower.printed)
