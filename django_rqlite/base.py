@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import sys
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import lru_cache, partial
@@ -28,6 +29,7 @@ from django_rqlite.errors import ErrorWrapper
 from django_rqlite.features import DatabaseFeatures
 from django_rqlite.introspection import DatabaseIntrospection
 from django_rqlite.memory_databases import keep_in_memory
+from django_rqlite.migrate_command import lock_running_command
 from django_rqlite.operations import DatabaseOperations
 from django_rqlite.own_blocks import OwnBlock, own_block
 from django_rqlite.schema import DatabaseSchemaEditor
@@ -38,6 +40,9 @@ from pyrqlite.errors import hides_locals
 from pyrqlite.row import RowFactory
 
 Parameters = Sequence[Any] | Mapping[str, Any]
+
+# For so long after an answer, an open socket counts as evidence that the cluster is there.
+_TRUSTED_SECONDS = 3.0
 
 # Cursors convert the values of columns with these declared types, as in Django's SQLite backend.
 _CONVERTERS: dict[str, Callable[[str], Any]] = {
@@ -152,6 +157,17 @@ def _load_server(
     return Server(tuple(map(int, version.split("."))), names, bool(foreign_keys))
 
 
+def _needs_ping(connection: pyrqlite.Connection) -> bool:
+    """Return whether a new connection has to ask if the cluster is there, as health checks expect of it."""
+    options = connection.options
+    allows_stale = options.freshness is not None or (options.level or "").lower() == "none"
+    if options.is_embedded or (options.replica is not None and allows_stale):
+        return False  # it can read without a cluster
+    # A user's HTTP session does not tell of its sockets.
+    has_answered = getattr(connection.session.cluster.transport, "has_answered_within", None)
+    return has_answered is None or not has_answered(_TRUSTED_SECONDS)
+
+
 class DatabaseWrapper(SQLiteWrapper):
     """Django's connection to an rqlite cluster.
 
@@ -180,7 +196,10 @@ class DatabaseWrapper(SQLiteWrapper):
     @hides_locals
     @async_unsafe
     def get_new_connection(self, conn_params: dict[str, Any]) -> pyrqlite.Connection:
-        """Open a connection. The first one of a process also asks what the server can do."""
+        """Open a connection, and run `init_command`. Raises OperationalError if the cluster is gone.
+
+        The first connection of a process also asks what the server can do.
+        """
         connect = partial(pyrqlite.connect, **conn_params, autocommit=True)
         try:
             connection = connect()
@@ -190,10 +209,19 @@ class DatabaseWrapper(SQLiteWrapper):
             keep_in_memory(conn_params)
         try:
             self._server = server_of(connection, connect)
+            if _needs_ping(connection):
+                connection.ping()
+            for statement in (self.settings_dict["OPTIONS"].get("init_command") or "").split(";"):
+                if statement.strip():
+                    connection.execute(statement)
         except BaseException:
             connection.close()
             raise
         return connection
+
+    def prepare_database(self) -> None:
+        """Make sure that `migrate`, which calls this first, applies migrations only under its lock."""
+        lock_running_command(sys._getframe(1))
 
     @cached_property
     def wrap_database_errors(self) -> ErrorWrapper:
@@ -235,7 +263,7 @@ class DatabaseWrapper(SQLiteWrapper):
     def close_if_unusable_or_obsolete(self) -> None:
         """Close the connection if it is old, or has had an error. Django calls this between two requests.
 
-        A new connection costs no request. A ping would wait for a missing leader, and delay the next page.
+        A new connection seldom costs a request. A ping would wait for a missing leader, and delay the next page.
         With CONN_HEALTH_CHECKS the user has asked for pings.
         """
         if self.errors_occurred and not self.settings_dict["CONN_HEALTH_CHECKS"]:
@@ -247,10 +275,11 @@ class DatabaseWrapper(SQLiteWrapper):
         super().close_if_unusable_or_obsolete()
 
     def is_usable(self) -> bool:
-        """Return whether the cluster answers."""
+        """Return whether the cluster answers; it opens the connection if necessary."""
         try:
+            self.ensure_connection()
             self.connection.ping()
-        except pyrqlite.Error:
+        except (Error, pyrqlite.Error):
             return False
         return True
 

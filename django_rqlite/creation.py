@@ -14,8 +14,13 @@ from django.db.utils import NotSupportedError
 
 import pyrqlite
 from django_rqlite.memory_databases import drop_from_memory
-from django_rqlite.settings import RUNNING, connection_parameters, in_process_target
-from pyrqlite.options import Options, resolve
+from django_rqlite.settings import (
+    BACKEND_OPTIONS,
+    RUNNING,
+    connection_parameters,
+    in_process_target,
+)
+from pyrqlite.options import Options, is_database_name, resolve
 
 _CLONES = "DJANGO_RQLITE_CLONES"
 _SERVER = ("HOST", "PORT", "USER", "PASSWORD")
@@ -32,10 +37,17 @@ class DatabaseCreation(BaseDatabaseCreation):
         super().__init__(connection)
         # The settings that _create_test_db has replaced; a list, since Django's own tests nest test databases.
         self._replaced: list[dict[str, Any]] = []
+        # The settings from before the first test database.
+        self._real: dict[str, Any] = {}
 
     def _get_test_db_name(self) -> str:
-        name = self.connection.settings_dict["TEST"]["NAME"] or ":memory:"
-        return os.fspath(name)
+        settings_dict = self.connection.settings_dict
+        name: str = os.fspath(settings_dict["TEST"]["NAME"] or ":memory:")
+        real = self._real if self._replaced else settings_dict
+        # These names are no paths, and aliases of different clusters may have the same one.
+        # pytest-django generates a name for each worker, by appending to TEST NAME or to "test_" and NAME.
+        is_generated = name.startswith((":memory:_", f"test_{real['NAME']}_"))
+        return ":memory:" if is_generated or (real["HOST"] and is_database_name(name)) else name
 
     def _get_database_display_str(self, verbosity: int, database_name: str) -> str:
         # From verbosity 2 on Django prints the name, which may be a URL with a password.
@@ -86,6 +98,8 @@ class DatabaseCreation(BaseDatabaseCreation):
         if not is_running:  # if it is, this is a test database already
             self._refuse_real_database()
         self.connection.close()
+        if not self._replaced:
+            self._real = dict(settings_dict)
         self._replaced.append({**{key: settings_dict[key] for key in _SERVER}, RUNNING: is_running})
         settings_dict.update(dict.fromkeys(_SERVER, ""))
         settings_dict["TEST"][RUNNING] = True
@@ -150,7 +164,7 @@ class DatabaseCreation(BaseDatabaseCreation):
         options = {
             key: value
             for key, value in self.connection.settings_dict["OPTIONS"].items()
-            if key not in ("isolation_level", "replica")
+            if key not in ("isolation_level", "replica", *BACKEND_OPTIONS)
         }
         connection = pyrqlite.connect(address, **options, autocommit=True)
         with contextlib.closing(connection), _empty_database() as file:

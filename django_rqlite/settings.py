@@ -37,6 +37,8 @@ _CLUSTER_OPTIONS = (
     "translate_address",
     "read_from",
 )
+# Options of Django's SQLite backend, which the driver does not get.
+BACKEND_OPTIONS = ("transaction_mode", "init_command")
 TRANSACTION_MODES = ("DEFERRED", "IMMEDIATE", "EXCLUSIVE")
 # In the settings TEST: the connection has a test database.
 RUNNING = "RUNNING"
@@ -134,8 +136,9 @@ def _port(value: object) -> int:
 
 
 def _options(settings_dict: Mapping[str, Any]) -> dict[str, Any]:
-    options = dict(settings_dict["OPTIONS"])
-    options.pop("transaction_mode", None)  # it is Django's: see `transaction_mode`
+    options = {
+        key: value for key, value in settings_dict["OPTIONS"].items() if key not in BACKEND_OPTIONS
+    }
     for key in options:
         if key in _DJANGO_SETTINGS:
             raise ImproperlyConfigured(
@@ -147,7 +150,7 @@ def _options(settings_dict: Mapping[str, Any]) -> dict[str, Any]:
                 "their sockets"
             )
         if key not in _KNOWN:
-            known = sorted({*_KNOWN, "transaction_mode"})
+            known = sorted({*_KNOWN, *BACKEND_OPTIONS})
             raise ImproperlyConfigured(f"{key!r} is not an option of rqlite. {suggest(key, known)}")
     level = str(options.get("isolation_level", "")).upper()
     if level == "AUTOCOMMIT":

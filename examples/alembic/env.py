@@ -6,7 +6,10 @@ from sqlalchemy import create_engine
 
 url = context.config.get_main_option("sqlalchemy.url")
 engine = create_engine(url)
-with engine.connect() as connection:
+with engine.connect() as holder, engine.connect() as connection:
+    # One machine migrates at a time. The lock has its own connection, so that it outlasts each commit.
+    holder.exec_driver_sql("PRAGMA busy_timeout = 2000000000")  # milliseconds: 23 days
+    holder.connection.driver_connection.lock("alembic")
     context.configure(
         connection=connection,
         target_metadata=Base.metadata,

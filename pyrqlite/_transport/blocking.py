@@ -26,7 +26,7 @@ from urllib3.connection import HTTPConnection
 from urllib3.exceptions import HTTPError
 from urllib3.util.wait import wait_for_read, wait_for_write
 
-from pyrqlite import _transport
+from pyrqlite import _monotonic, _transport
 from pyrqlite._fork_safety import fork_barrier, with_lock
 from pyrqlite._transport import (
     MAX_IDLE_SECONDS,
@@ -212,6 +212,7 @@ class Urllib3Transport:
         # The connection that was used last is taken first.
         self._idle = defaultdict[Node, list[_Connection]](list)
         self._closed = False
+        self._answered_at = -math.inf
         # A forked process closes its copies. That sends nothing, so the parent can go on.
         with_lock(self, Urllib3Transport._close_idle)
 
@@ -239,6 +240,8 @@ class Urllib3Transport:
         except BaseException:
             connection.reset()
             raise
+        if answer.status == 200 and request.body:  # a node without a leader still answers probes
+            self._answered_at = _monotonic.now()
         idle = self._idle[node]
         is_needed = not (request.has_own_socket or self._closed) and len(idle) < _MOST_IDLE
         if not (is_needed and answer.reusable):
@@ -271,6 +274,10 @@ class Urllib3Transport:
                 idle.append(connection)
                 return True
         return False
+
+    def has_answered_within(self, seconds: float) -> bool:
+        """Return whether a node has answered statements in the last `seconds`, and a socket is still open."""
+        return _monotonic.now() - self._answered_at < seconds and self.has_idle_socket
 
     def _close_idle(self) -> None:
         idle, self._idle = self._idle, defaultdict(list)

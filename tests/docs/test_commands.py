@@ -75,6 +75,7 @@ OTHER_BLOCKS = [
     ("determinism.md", "sql", "not run: a statement before and after the driver changes it"),
     ("determinism.md", "text", "not run: an example of a report"),
     ("determinism.md", "text", "not run: one line of a report"),
+    ("sqlalchemy.md", "py", "test_migrations_apply_once.py runs the whole env.py"),
     ("sqlite3.md", "py", "tests/facade/test_redirect.py"),
     ("three-nodes.md", "ini", "test_cluster_pages.py"),
     ("three-nodes.md", "text", "not run: an example of output"),
@@ -111,7 +112,7 @@ def test_no_block_is_left_out() -> None:
             is_compared = page not in PAGES and (before, language) == ("sh", "text")
             if language not in ("python", "sh", "bash") and not is_compared:
                 others.append((page.name, language))
-    assert sorted(others) == [(page, language) for page, language, _ in OTHER_BLOCKS]
+    assert sorted(others) == sorted((page, language) for page, language, _ in OTHER_BLOCKS)
 
 
 def test_listed_commands_exist() -> None:

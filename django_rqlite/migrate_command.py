@@ -1,0 +1,118 @@
+"""Let one `migrate` run at a time in a cluster, so that each machine may run it when it starts.
+
+The command reads which migrations are missing, and then applies each in a transaction of its own. So a second
+connection holds a named lock for the whole command. Django tells a backend when the command begins, but not when it
+fails, and only an installed app can replace a command. That is why this module wraps `Command.handle`.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import closing, contextmanager
+from contextvars import ContextVar
+from functools import wraps
+from types import FrameType
+from typing import Any
+
+from django.core.management.commands.migrate import Command
+from django.db import OperationalError, connections
+
+from django_rqlite.creation import DatabaseCreation
+from django_rqlite.settings import RUNNING
+
+LOCK_NAME = "django migrate"
+_STALE_READ_OPTIONS = frozenset({"replica", "level", "freshness", "freshness_strict"})
+# The databases whose lock the caller has: a migration or a signal handler may call the command again.
+_locked: ContextVar[tuple[object, ...]] = ContextVar("locked", default=())
+_django_handle = Command.handle
+
+
+@wraps(_django_handle)
+def _handle(command: Command, *args: Any, **options: Any) -> Any:
+    if not _needs_lock(options):
+        return _django_handle(command, *args, **options)
+    connection = connections[options["database"]]
+    with _fresh_reads(connection), _lock(connection), connection.execute_wrapper(_record_once):
+        return _django_handle(command, *args, **options)
+
+
+Command.handle = _handle
+
+
+def lock_running_command(caller: FrameType) -> None:
+    """Cover a command that has itself imported the backend, and so began before `handle` was wrapped.
+
+    It runs here under the lock. The `caller` then finds nothing left to apply.
+    """
+    if caller.f_globals.get("__name__") == Command.__module__:
+        given = caller.f_locals
+        if _needs_lock(given["options"]):
+            _handle(given["self"], *given["args"], **given["options"])
+
+
+def _needs_lock(options: Mapping[str, Any]) -> bool:
+    connection = connections[options["database"]]
+    return (
+        isinstance(connection.creation, DatabaseCreation)
+        and not (options.get("plan") or options.get("check_unapplied"))
+        and not connection.settings_dict["TEST"].get(RUNNING)
+        and _address(connection) not in _locked.get()
+    )
+
+
+def _address(connection: Any) -> object:
+    return [connection.settings_dict[key] for key in ("HOST", "PORT", "NAME")]
+
+
+@contextmanager
+def _lock(connection: Any) -> Iterator[None]:
+    """Return a block that waits for the lock for as long as its holder lives. The lock stops no write."""
+    with connection.wrap_database_errors:
+        holder = connection.get_new_connection(connection.get_connection_params())
+    with closing(holder):
+        holder.session.state.lock_timeout = math.inf
+        with connection.wrap_database_errors:
+            holder.execute("BEGIN")
+            holder.lock(LOCK_NAME)
+        token = _locked.set((*_locked.get(), _address(connection)))
+        try:
+            yield
+        finally:
+            _locked.reset(token)
+
+
+@contextmanager
+def _fresh_reads(connection: Any) -> Iterator[None]:
+    """Return a block that reads from the leader: a follower or a replica may lack the latest migrations."""
+    settings = connection.settings_dict
+    options = {k: v for k, v in settings["OPTIONS"].items() if k not in _STALE_READ_OPTIONS}
+    if options == settings["OPTIONS"] or not connection.get_autocommit():
+        yield
+        return
+    connection.close()
+    connection.settings_dict = {**settings, "OPTIONS": options}  # other threads share the original
+    try:
+        yield
+    finally:
+        connection.settings_dict = settings
+        connection.close()
+
+
+def _record_once(
+    execute: Callable[..., Any], sql: str, params: Any, many: bool, context: Mapping[str, Any]
+) -> Any:
+    """Fail the transaction of a migration that is recorded already. A process that freezes loses its lock."""
+    if not many and sql.startswith(
+        'INSERT INTO "django_migrations" ("app", "name", "applied") VALUES (%s, %s'
+    ):
+        app, name = params[:2]
+        with context["connection"].cursor() as cursor:
+            cursor.execute(
+                "SELECT 1 FROM django_migrations WHERE app = %s AND name = %s", [app, name]
+            )
+            if cursor.fetchone():
+                raise OperationalError(
+                    f"another process has applied the migration {app}.{name} meanwhile: run migrate again"
+                )
+    return execute(sql, params, many, context)

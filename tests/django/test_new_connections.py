@@ -1,0 +1,83 @@
+"""A new connection, and the database of a test, behave as with Django's own backends."""
+
+from __future__ import annotations
+
+from contextlib import closing
+from pathlib import Path
+from typing import Any
+from unittest import mock
+
+import pytest
+from django.db import OperationalError, connections
+
+import pyrqlite
+from django_rqlite.base import DatabaseWrapper
+from tests.support.fake_clock import FakeClock
+
+
+def wrapper(alias: str = "new", **settings: Any) -> Any:
+    return DatabaseWrapper({**connections["other"].settings_dict, **settings}, alias)
+
+
+def pings_of_connecting(url: str, **options: Any) -> int:
+    real = pyrqlite.Connection.ping
+    with (
+        mock.patch.object(pyrqlite.Connection, "ping", autospec=True, side_effect=real) as ping,
+        closing(wrapper(NAME=url, OPTIONS=options)) as connection,
+    ):
+        connection.ensure_connection()
+    return ping.call_count
+
+
+def test_init_command_runs(url: str) -> None:
+    options = {"init_command": "PRAGMA journal_mode=WAL; PRAGMA busy_timeout=1234; "}
+    with closing(wrapper(NAME=url, OPTIONS=options)) as connection:
+        connection.creation._delete_everything(url)
+        assert connection.cursor().execute("PRAGMA busy_timeout").fetchone() == (1234,)
+
+
+def test_is_usable_before_a_query(url: str) -> None:
+    with closing(wrapper(NAME=url)) as connection:
+        assert connection.is_usable()
+    assert not wrapper(NAME="http://127.0.0.1:1").is_usable()
+
+
+def test_only_silence_causes_a_ping(url: str, fake_clock: FakeClock) -> None:
+    assert [pings_of_connecting(url) for _ in range(2)] == [0, 0]
+    fake_clock.advance(4)
+    assert [pings_of_connecting(url) for _ in range(2)] == [1, 0]
+
+
+@pytest.mark.parametrize("stale", [{"level": "none"}, {"freshness": "1m"}])
+def test_no_ping_if_the_replica_may_be_stale(
+    url: str, fake_clock: FakeClock, tmp_path: Path, stale: dict[str, str]
+) -> None:
+    for _ in range(2):
+        assert pings_of_connecting(url, replica=tmp_path / "replica.db", **stale) == 0
+        fake_clock.advance(4)
+
+
+@pytest.mark.slow
+@pytest.mark.rqlited
+def test_connecting_fails_without_the_cluster(rqlited_factory: Any) -> None:
+    node = rqlited_factory()
+    pings_of_connecting(node.url, timeout=2)
+    node.kill()
+    with pytest.raises(OperationalError):
+        pings_of_connecting(node.url, timeout=2)
+
+
+@pytest.mark.parametrize(
+    ("host", "name", "test_name"),
+    [
+        ("node", "", "test__gw0"),
+        ("node", "app", "testing_gw0"),
+        ("node", "", ":memory:_gw0"),
+        ("", ":memory:", "test_:memory:_gw0"),
+        ("", "http://node", "test_http://node_gw0"),
+    ],
+)
+def test_aliases_have_their_own_test_databases(host: str, name: str, test_name: str) -> None:
+    a, b = (wrapper(each, HOST=host, NAME=name, TEST={"NAME": test_name}).creation for each in "ab")
+    assert a.test_db_signature() != b.test_db_signature()
+    assert a._create_test_db(0, autoclobber=True) == ":memory:"
