@@ -5,6 +5,7 @@ Python has the same data in `unicodedata`, so each answer is checked. Without a 
 
 from __future__ import annotations
 
+import io
 import sys
 import time
 import unicodedata
@@ -141,5 +142,7 @@ def timed(what: str) -> Iterator[None]:
 
 
 if __name__ == "__main__":
+    if isinstance(sys.stdout, io.TextIOWrapper):
+        sys.stdout.reconfigure(errors="backslashreplace")  # a pipe on Windows lacks most characters
     with suppress(KeyboardInterrupt):
         main(*sys.argv[1:])

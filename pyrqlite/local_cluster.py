@@ -50,13 +50,15 @@ def how_to_install() -> str:
     system = platform.system().lower()
     if system == "darwin":
         return "brew install rqlite"
+    if system != "linux":
+        return (
+            "get rqlited from https://github.com/rqlite/rqlite/releases, and put its folder on PATH"
+        )
     machine = {"x86_64": "amd64", "aarch64": "arm64"}.get(
         platform.machine(), platform.machine().lower()
     )
     name = f"rqlite-v{_RELEASE}-{system}-{machine}"
     address = f"https://github.com/rqlite/rqlite/releases/download/v{_RELEASE}/{name}"
-    if system != "linux":
-        return f"download and unpack {address}.zip, and put its folder on PATH"
     return f"curl -L {address}.tar.gz | tar xz && export PATH=$PWD/{name}:$PATH"
 
 

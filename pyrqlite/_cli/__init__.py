@@ -7,6 +7,7 @@ modules. So a command imports what is slow or optional when it runs.
 from __future__ import annotations
 
 import argparse
+import io
 import re
 import sys
 from collections.abc import Sequence
@@ -30,6 +31,9 @@ _MODULES = (run, start_cluster, nodes, check, verify, load, backup, track, chang
 
 def main(arguments: Sequence[str] | None = None) -> int:
     """Run one command; return 0 for success, 1 for failure, 130 after Ctrl-C. A wrong call exits with 2."""
+    if isinstance(sys.stdout, io.TextIOWrapper) and not sys.stdout.isatty():
+        # Windows gives pipes and files an encoding that lacks most characters.
+        sys.stdout.reconfigure(encoding="utf-8", errors=sys.stdout.errors)
     parser = _Parser(prog="pyrqlite", description="Operate a cluster of rqlite.")
     parser.add_argument("--version", action="version", version=f"pyrqlite {pyrqlite.__version__}")
     commands = parser.add_subparsers(required=True, metavar="COMMAND")

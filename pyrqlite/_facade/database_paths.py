@@ -53,8 +53,8 @@ def redirected_path(database: DatabaseName) -> str | None:
     path, options = _split_uri(name) if name.startswith("file:") else (name, {})
     if path in ("", ":memory:") or options.get("mode") == "memory":
         return None
-    path = os.path.realpath(path)
-    return path if path in routes else None
+    path = os.path.normcase(os.path.realpath(path))
+    return next((each for each in [*routes] if os.path.normcase(each) == path), None)
 
 
 def open_target(database: DatabaseName, uri: bool) -> Target:
@@ -83,4 +83,7 @@ def _split_uri(name: str) -> tuple[str, dict[str, str]]:
     path, _, query = name.removeprefix("file:").partition("#")[0].partition("?")
     if path.startswith("//"):  # the host is empty, or localhost
         path = "/" + path[2:].partition("/")[2]
-    return unquote(path), {key: values[-1] for key, values in parse_qs(query).items()}
+    path = unquote(path)
+    if path.startswith("/") and path[2:4] in (":/", ":\\") and not os.path.isdir(path[:3]):
+        path = path[1:]  # /C:/app.db is on a drive of Windows
+    return path, {key: values[-1] for key, values in parse_qs(query).items()}

@@ -116,7 +116,7 @@ def check_placeholder(path: str) -> None:
             raise NotSupportedError(
                 f"{path} was replaced or written, but it is redirected, and the cluster does not have that "
                 "data. To put it in the place of the cluster's, run this, and start the program again: "
-                f"pyrqlite load {shlex.quote(route.url)} {shlex.quote(path)}"
+                f"pyrqlite load {shell_word(route.url)} {shell_word(path)}"
             )
         if known != NO_FILE and _has_old_tables(path, route):
             _write_marker(route, _NOTE.pack(*known) + b"refused")
@@ -190,3 +190,8 @@ def hold(path: str, state: FileState) -> None:
         _held.add((path, state.inode))
         with suppress(OSError):
             os.open(path, os.O_PATH)
+
+
+def shell_word(text: str) -> str:
+    """Quote a path or a URL for a command that the user will copy. cmd.exe knows no single quotes."""
+    return f'"{text}"' if sys.platform == "win32" else shlex.quote(text)

@@ -9,7 +9,6 @@ from __future__ import annotations
 import atexit
 import json
 import os
-import shlex
 import sys
 import tempfile
 from contextlib import closing, suppress
@@ -29,6 +28,7 @@ from pyrqlite._facade.placeholder_file import (
     make_placeholder,
     may_have_data,
     noted_state,
+    shell_word,
     state_of,
     take_tombstone,
     was_refused,
@@ -148,7 +148,7 @@ def _prepare_file(path: str, connection: pyrqlite.Connection, cluster: str) -> b
     if may_have_data(path) and has_tables(path):
         raise OperationalError(
             f"{path} has data, and the cluster has none. Move it in first: "
-            f"pyrqlite load {cluster} {shlex.quote(path)}"
+            f"pyrqlite load {cluster} {shell_word(path)}"
         )
     return False
 

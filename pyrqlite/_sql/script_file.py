@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import codecs
 import mmap
+import os
 import re
 from dataclasses import dataclass, field
 from typing import BinaryIO
@@ -98,7 +99,7 @@ def check_script(file: BinaryIO, name: str) -> ScriptFile:
     Raises ProgrammingError if the SQL is not complete, and NotSupportedError if it would change the server's
     connection for good.
     """
-    with mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as text:
+    with _mapped(file) as text:
         if text.find(b"\0") >= 0:
             raise ProgrammingError(f"{name} is neither an SQLite file nor SQL: it has a zero byte")
         _check_encoding(text, name)
@@ -111,7 +112,7 @@ def outline(file: BinaryIO, name: str) -> tuple[list[Statement], list[range]]:
     PRAGMAs are left out. If the file has other statements than dumps have, both lists are empty.
     """
     statements, places, end = [], [], 0
-    with mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as text:
+    with _mapped(file) as text:
         while end < len(text):
             start = end
             verb, end = _statement(text, start, name)
@@ -124,6 +125,14 @@ def outline(file: BinaryIO, name: str) -> tuple[list[Statement], list[range]]:
             elif verb not in ("", "PRAGMA"):
                 return [], []
     return statements, places
+
+
+def _mapped(file: BinaryIO) -> mmap.mmap:
+    """Map a file, and keep its position. Windows moves that, and a buffered file would then read other bytes."""
+    position = os.lseek(file.fileno(), 0, os.SEEK_CUR)
+    text = mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ)
+    os.lseek(file.fileno(), position, os.SEEK_SET)
+    return text
 
 
 def _check_encoding(text: mmap.mmap, name: str) -> None:

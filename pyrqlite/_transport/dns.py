@@ -50,6 +50,8 @@ class Lookup:
         try:
             with fork_barrier(_FORK_SECONDS):
                 found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
+            # On "localhost" rqlited listens only at 127.0.0.1, and Windows takes two seconds to refuse ::1.
+            found = sorted(found, key=lambda each: each[4][0] == "::1")
             self.addresses = tuple(dict.fromkeys(each[4] for each in found))
             self.error = f"{host} has no address"
         except Exception as error:  # nobody can catch it in this thread

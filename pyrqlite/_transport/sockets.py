@@ -38,7 +38,7 @@ def open_connection(options: TransportOptions, node: Node, request: Request) -> 
         connection = HTTPSConnection(node.host, node.port, timeout=seconds, ssl_context=context)
     else:
         connection = HTTPConnection(node.host, node.port, timeout=seconds)
-    if request.addresses is not None or has_name(node):
+    if request.addresses is not None or has_name(node) or node.host == "localhost":
         addresses = request.addresses
         if addresses is None:
             lookup = look_up(node)

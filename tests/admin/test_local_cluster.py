@@ -129,7 +129,7 @@ def test_named_program_is_missing(monkeypatch: pytest.MonkeyPatch, tmp_path: Pat
         ("Linux", "x86_64", "linux-amd64.tar.gz"),
         ("Linux", "aarch64", "linux-arm64.tar.gz"),
         ("Darwin", "arm64", "brew install rqlite"),
-        ("Windows", "AMD64", ".zip"),
+        ("Windows", "AMD64", "rqlite/releases, "),
     ],
 )
 def test_installation_is_that_of_the_system(

@@ -5,6 +5,7 @@ from __future__ import annotations
 import argparse
 import os
 import re
+import shutil
 import signal
 import sys
 from collections.abc import Sequence
@@ -55,16 +56,30 @@ def _run(options: argparse.Namespace) -> int:
 
     redirections = [Redirection(path, url, password_of(url)) for path, url in options.database]
     forget_clusters()
-    _report_at_end(redirections)
-    for ignored_by_python in (signal.SIGPIPE, signal.SIGXFSZ):
-        signal.signal(ignored_by_python, signal.SIG_DFL)
     try:
+        if not hasattr(os, "fork"):
+            return _run_as_child(*options.program)
+        _report_at_end(redirections)
+        for ignored_by_python in (signal.SIGPIPE, signal.SIGXFSZ):
+            signal.signal(ignored_by_python, signal.SIG_DFL)
         os.execvp(options.program[0], options.program)
     except OSError as error:
         for redirection in redirections:
             redirection.close()
         print(f"pyrqlite: cannot run {options.program[0]}: {error.strerror}", file=sys.stderr)
         return 127 if isinstance(error, FileNotFoundError) else 126  # as a shell does
+
+
+def _run_as_child(program: str, *arguments: str) -> int:
+    """Wait for the program, and return its exit code. On Windows a process cannot become another."""
+    import subprocess
+
+    # The console sends these to the program too, which decides whether to end.
+    for name in ("SIGINT", "SIGBREAK"):
+        if hasattr(signal, name):
+            signal.signal(getattr(signal, name), lambda *_: None)
+    # Windows itself finds no .cmd file, and prefers the base Python to that of a virtual environment.
+    return subprocess.call([shutil.which(program) or program, *arguments])
 
 
 def _report_at_end(redirections: Sequence[Redirection]) -> None:

@@ -14,8 +14,12 @@ def _refuse_files(paths: "list[str]", reason: str) -> None:
     def refuse(event: str, arguments: "tuple[str, ...]") -> None:
         if event == "sqlite3.connect":
             name = os.fsdecode(arguments[0])
-            name = name[5:].partition("?")[0] if name.startswith("file:") else name
-            if os.path.realpath(name) in paths:
+            if name.startswith("file:"):
+                from urllib.parse import urlsplit
+                from urllib.request import url2pathname
+
+                name = url2pathname(urlsplit(name).path)
+            if os.path.normcase(os.path.realpath(name)) in map(os.path.normcase, paths):
                 raise RuntimeError(
                     f"{name} is redirected, but {sys.executable} cannot import pyrqlite ({reason}): "
                     "install it in the environment of the program"

@@ -17,8 +17,8 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import dataclass, replace
 from functools import partial
-from pathlib import Path
 from typing import TYPE_CHECKING, Any, BinaryIO
+from urllib.parse import quote
 
 from pyrqlite._plan.effects.dump_order import filled_before_parents
 from pyrqlite._sql.schema import PLACEHOLDER_ID
@@ -363,7 +363,8 @@ def open_database(path: str) -> closing[apsw.Connection]:
     """Open a SQLite file to check it, or to read complete tables. This makes no file beside it."""
     import apsw
 
-    uri = f"{Path(path).absolute().as_uri()}?immutable=1"
+    # For a network share of Windows, Path.as_uri() writes a host, which SQLite refuses.
+    uri = f"file:{quote(os.fsencode(os.path.realpath(path)), safe='')}?immutable=1"
     flags = apsw.SQLITE_OPEN_READONLY | apsw.SQLITE_OPEN_URI
     database = apsw.Connection(uri, flags)
     # Only the server may have a collation. With this stand-in, each row counts as greater than the one before.
