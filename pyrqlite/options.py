@@ -152,7 +152,8 @@ class Options(Generic[R]):
         str,
     )
     replica: str | os.PathLike[str] | None = _cluster_option(
-        "The path of a file in which the driver keeps a copy of the database, which then answers reads.",
+        "The path of a file in which the driver keeps a copy of the database, which then answers reads. "
+        "It installs triggers on the cluster's tables.",
         None,
         str,
     )

@@ -15,6 +15,10 @@ from pyrqlite._cli.arguments import Commands, add_url_command, connect
 def add_commands(commands: Commands) -> None:
     """Add the commands of this module."""
     changes = add_url_command(commands, "changes", _changes, "print changed rows as lines of JSON")
+    changes.epilog = (
+        "It installs triggers on the tables that you name, which log the key of each changed row. "
+        "They stay after the command ends; `pyrqlite untrack` removes them."
+    )
     changes.add_argument("table", nargs="*", help="the tables (default: all that are tracked)")
     changes.add_argument(
         "--after", metavar="POSITION", help="go on after the line with this position"

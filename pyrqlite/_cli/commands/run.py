@@ -34,7 +34,8 @@ def add_commands(commands: Commands) -> None:
         type=_file_and_url,
         metavar="FILE=URL",
         help="the file, and its cluster: app.db=http://node1:4001,node2:4001. Repeat it for other files "
-        "and clusters. The password comes from the variable RQLITE_PASSWORD, or you are asked for it",
+        "and clusters. With ?replica=PATH, a local copy answers reads; this installs triggers on the "
+        "cluster's tables. The password comes from the variable RQLITE_PASSWORD, or you are asked for it",
     )
     parser.add_argument("program", nargs="+", metavar="PROGRAM", help="with its arguments")
     parser.set_defaults(run=_run)
