@@ -50,12 +50,7 @@ def connection_parameters(
     settings_dict: Mapping[str, Any], alias: str = DEFAULT_DB_ALIAS
 ) -> dict[str, Any]:
     """Return the keyword arguments. Raises ImproperlyConfigured for settings that contradict each other."""
-    name = settings_dict["NAME"]
-    if name and settings_dict["HOST"] and not is_database_name(name):
-        raise ImproperlyConfigured(
-            "an rqlite cluster has one database: beside HOST, leave out NAME, or give a plain name such as 'app'. "
-            "For a server in this process (a path or ':memory:'), leave out HOST"
-        )
+    name = _name(settings_dict)
     params = _options(settings_dict)
     is_test = settings_dict.get("TEST", {}).get(RUNNING)
     if is_test:
@@ -72,7 +67,9 @@ def connection_parameters(
         if not is_test:
             _check_no_cluster(settings_dict, alias)
         params["target"] = in_process_target(name, alias)
-        params["embedded"] = {**_IN_PROCESS, **params.get("embedded", {})}
+        embedded = params.get("embedded") or {}
+        if isinstance(embedded, Mapping):  # the driver has the error for anything else
+            params["embedded"] = {**_IN_PROCESS, **embedded}
         return params
     for key in ("host", "port", "user", "password"):
         value = settings_dict[key.upper()]
@@ -81,6 +78,19 @@ def connection_parameters(
     if "port" in params:
         params["port"] = _port(params["port"])
     return params
+
+
+def _name(settings_dict: Mapping[str, Any]) -> Any:
+    """Return NAME. Raises ImproperlyConfigured if it has a wrong type, or does not go with HOST."""
+    name = settings_dict["NAME"]
+    if name and not isinstance(name, str | os.PathLike):
+        raise ImproperlyConfigured(f"NAME has to be a str or a path, not {type(name).__name__}")
+    if name and settings_dict["HOST"] and not is_database_name(name):
+        raise ImproperlyConfigured(
+            "an rqlite cluster has one database: beside HOST, leave out NAME, or give a plain name such as 'app'. "
+            "For a server in this process (a path or ':memory:'), leave out HOST"
+        )
+    return name
 
 
 def _check_no_cluster(settings_dict: Mapping[str, Any], alias: str) -> None:

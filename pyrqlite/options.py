@@ -56,6 +56,20 @@ _URL_IN_PATH = re.compile(
     """,
     re.IGNORECASE | re.VERBOSE,
 )
+# For the annotation of an option, without `| None`: the classes of its values, and how an error names them.
+_TYPES: dict[str, tuple[Any, str]] = {
+    "str": (str, "a str"),
+    "int": (int, "an int"),
+    "bool": (int, "True or False"),
+    "bool | int": (int, "True or False"),
+    "str | float": ((str, int, float), "a number of seconds, or a text such as '1.5s'"),
+    "str | os.PathLike[str]": ((str, os.PathLike), "the path of a file"),
+    "str | Callable[[], str]": ((str, Callable), "a str, or a function that returns one"),
+    "Callable[[], float]": (Callable, "a function"),
+    "Callable[[str], str | None]": (Callable, "a function"),
+    "RowFactory[R]": (Callable, "a function such as pyrqlite.dict_row"),
+    "Mapping[str, Any]": (Mapping, "a dict such as {'fk': True}"),
+}
 
 
 def _boolean(text: str) -> bool:
@@ -175,7 +189,7 @@ class Options(Generic[R]):
         5.0,
         _seconds,
     )
-    autocommit: int = _option(
+    autocommit: bool | int = _option(
         "Apply each statement at once. If False, commit() applies the transaction. "
         "`sqlite3.LEGACY_TRANSACTION_CONTROL`: as isolation_level says.",
         False,
@@ -213,13 +227,13 @@ class Options(Generic[R]):
         256 * 1024 * 1024,
         int,
     )
-    ca_cert: str | None = _cluster_option(
+    ca_cert: str | os.PathLike[str] | None = _cluster_option(
         "A PEM file with the certificates to trust, in place of those of the system.", None, str
     )
-    client_cert: str | None = _cluster_option(
+    client_cert: str | os.PathLike[str] | None = _cluster_option(
         "A PEM file with the client's certificate.", None, str
     )
-    client_key: str | None = _cluster_option(
+    client_key: str | os.PathLike[str] | None = _cluster_option(
         "A PEM file with the private key, if it is not in client_cert.", None, str
     )
     insecure: bool = _cluster_option(
@@ -267,6 +281,7 @@ class Options(Generic[R]):
 
     def __post_init__(self) -> None:
         self._check_address()
+        self._check_types()
         check_timeout("timeout", self.timeout)
         check_timeout("lock_timeout", self.lock_timeout or None)  # 0 does not wait
         check_timeout("connect_timeout", self.connect_timeout)
@@ -286,8 +301,29 @@ class Options(Generic[R]):
         if self.max_request_bytes < 1:
             raise InterfaceError("max_request_bytes is a number of bytes, 1 at the least")
         make_selector(self.read_from)
-        if self.replica in ("", "auto", ":memory:"):
-            raise InterfaceError("replica needs the path of a file, as in replica=app.db")
+
+    def _check_types(self) -> None:
+        # A URL or an environment variable gives True as a text, which would become the name of the file.
+        is_word = isinstance(self.replica, str | int)
+        if is_word and str(self.replica).lower() in (*_TRUE, *_FALSE, "none", "auto", ":memory:"):
+            raise InterfaceError(
+                "replica needs the path of a file, as in replica='app.db', or ?replica=app.db in a URL. "
+                "For no replica, leave it out"
+            )
+        for f in dataclasses.fields(self):
+            value, annotation = getattr(self, f.name), str(f.type).removesuffix(" | None")
+            if value is None and (annotation != f.type or f.default is False):
+                continue
+            classes, wanted = _TYPES.get(annotation, (object, ""))
+            if not isinstance(value, classes):
+                # The value may be a password.
+                raise InterfaceError(f"{f.name} has to be {wanted}, not {type(value).__name__}")
+        if self.ssl_context is not None and not hasattr(self.ssl_context, "wrap_socket"):
+            raise InterfaceError(
+                "ssl_context has to be an ssl.SSLContext. For TLS alone, write https"
+            )
+        if self.session is not None and not hasattr(self.session, "request"):
+            raise InterfaceError("session has to be a requests.Session")
 
     def _check_address(self) -> None:
         # No message shows a part of an address: in a malformed one, a password can be anywhere.
@@ -561,7 +597,9 @@ def takes_options(
             return function(make_options(*args, **kwargs))
 
         connect.__doc__ = f"{inspect.getdoc(function)}\n\nOptions:\n\n{describe()}\n"
-        connect.__signature__ = inspect.signature(options)  # type: ignore[attr-defined]
+        returned = inspect.signature(function).return_annotation
+        signature = inspect.signature(options).replace(return_annotation=returned)
+        connect.__signature__ = signature  # type: ignore[attr-defined]
         return connect
 
     return decorate

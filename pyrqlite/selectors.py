@@ -93,10 +93,10 @@ SELECTORS: Mapping[str, Callable[[], NodeSelector]] = {
 
 def make_selector(chosen: str | NodeSelector) -> NodeSelector:
     """Return the selector of that name, or the user's own."""
-    if not isinstance(chosen, str):
+    if not isinstance(chosen, str) and hasattr(chosen, "select"):
         return chosen
     try:
-        return SELECTORS[chosen]()
+        return SELECTORS[str(chosen)]()
     except KeyError:
         raise InterfaceError(
             f"read_from={chosen!r} is none of {', '.join(SELECTORS)}, nor an object with a method select"

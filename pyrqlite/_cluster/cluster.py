@@ -6,6 +6,7 @@ dead node by itself. `Cluster` only holds this state; `failover.py` and `discove
 
 from __future__ import annotations
 
+import os
 from collections import defaultdict
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
@@ -154,9 +155,9 @@ def _transport_options(options: Options) -> TransportOptions:
     return TransportOptions(
         headers={"User-Agent": USER_AGENT, "Content-Type": "application/json"},
         connect_timeout=options.connect_timeout,
-        ca_cert=options.ca_cert,
-        client_cert=options.client_cert,
-        client_key=options.client_key,
+        ca_cert=os.fspath(options.ca_cert) if options.ca_cert else None,
+        client_cert=os.fspath(options.client_cert) if options.client_cert else None,
+        client_key=os.fspath(options.client_key) if options.client_key else None,
         insecure=options.insecure,
         ssl_context=options.ssl_context,
     )

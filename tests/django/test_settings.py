@@ -40,6 +40,20 @@ def parameters(**given: Any) -> dict[str, Any]:
     return connection_parameters({**DEFAULTS, **given})
 
 
+@pytest.mark.parametrize(
+    ("given", "advice"),
+    [
+        ({"HOST": "a", "OPTIONS": {"replica": True}}, "replica needs the path"),
+        ({"HOST": "a", "OPTIONS": {"insecure": "False"}}, "True or False"),
+        ({"NAME": ":memory:", "OPTIONS": {"embedded": True}}, "has to be a dict"),
+        ({"NAME": ["http://a", "http://b"]}, "NAME has to be a str"),
+    ],
+)
+def test_a_setting_of_a_wrong_type(given: dict[str, Any], advice: str) -> None:
+    with pytest.raises(ImproperlyConfigured, match=advice):
+        DatabaseWrapper({**DEFAULTS, **given}).get_new_connection(parameters(**given))
+
+
 class TestParameters:
     def test_cluster(self) -> None:
         given = {"HOST": "a,b:4011", "PORT": "4001", "USER": "u", "PASSWORD": "p"}

@@ -1,0 +1,33 @@
+"""An option of a wrong type is refused at once, with an error that names it."""
+
+from __future__ import annotations
+
+import dataclasses
+from typing import Any
+
+import pytest
+
+import pyrqlite
+from pyrqlite.options import Options
+
+
+@pytest.mark.parametrize("value", [object(), ["a"], b"a"], ids=["object", "list", "bytes"])
+@pytest.mark.parametrize("name", [field.name for field in dataclasses.fields(Options)])
+def test_each_option_is_checked(name: str, value: Any) -> None:
+    with pytest.raises(pyrqlite.InterfaceError, match=name):
+        pyrqlite.connect(**{name: value})
+
+
+@pytest.mark.parametrize("name", ["insecure", "autocommit", "log_values"])
+def test_the_text_false_does_not_count_as_true(name: str) -> None:
+    options: dict[str, Any] = {name: "false"}
+    with pytest.raises(pyrqlite.InterfaceError, match="True or False, not str"):
+        pyrqlite.connect(**options)
+
+
+@pytest.mark.parametrize("value", [True, False, 1, "yes"])
+def test_replica_is_no_switch(value: Any) -> None:
+    with pytest.raises(pyrqlite.InterfaceError, match="path of a file, as in"):
+        pyrqlite.connect(replica=value)
+    with pytest.raises(pyrqlite.InterfaceError, match="path of a file, as in"):
+        pyrqlite.connect(f"http://localhost:4001/?replica={value}")
