@@ -12,5 +12,6 @@ html_theme = "furo"
 html_static_path = ["_static"]
 html_css_files = ["site.css"]
 autodoc_member_order = "bysource"
-autodoc_typehints = "none"  # signatures have them
+autodoc_typehints = "signature"
+maximum_signature_line_length = 100  # a longer one gets a line for each parameter
 default_role = "literal"  # docstrings write `code` as Markdown does

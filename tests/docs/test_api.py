@@ -48,3 +48,12 @@ def test_methods_have_docstrings(name: str) -> None:
         resolve_name(name), lambda each: inspect.isfunction(each) or isinstance(each, property)
     )
     assert [key for key, each in members if key[0] != "_" and not inspect.getdoc(each)] == []
+
+
+@pytest.mark.parametrize("framework", ["django", "sqlalchemy"])
+def test_the_page_has_the_names_for_a_framework(framework: str) -> None:
+    pytest.importorskip(framework)
+    package = f"{framework}_rqlite"
+    module = import_module(package)
+    own = {name for name in module.__all__ if getattr(module, name).__module__.startswith(package)}
+    assert set(re.findall(rf":: {package}\.(\w+)$", PAGE, re.MULTILINE)) == own
