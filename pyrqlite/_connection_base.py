@@ -296,7 +296,7 @@ class BaseConnection(Generic[R]):
         if deadline is not None:
             flow = with_deadline(flow, deadline)
         is_observed = listeners and not (in_listener.get() or is_in_handler())
-        return observed(flow) if is_observed else flow
+        return observed(flow, session.cluster.nodes) if is_observed else flow
 
     def _logged(self) -> LoggedCall:
         """Return the block around a call that holds back the driver's log records."""

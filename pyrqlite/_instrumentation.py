@@ -10,18 +10,19 @@ import time
 from collections.abc import Iterator
 from typing import Any, TypeVar
 
+from pyrqlite._cluster.node_pool import NodePool
 from pyrqlite._logging import in_listener, logger
 from pyrqlite._protocol.spool import Spool
 from pyrqlite._sql.statement import parse
 from pyrqlite._transport.sans_io import Flow, Response, Send, SendAll, SendResult, Sleep
-from pyrqlite.errors import Error
+from pyrqlite.errors import Error, SerializationError
 from pyrqlite.events import Call, SentRequest, listeners, running_call
 
 T = TypeVar("T")
 
 
-def observed(flow: Flow[T]) -> Flow[T]:
-    """Return `flow` with a `Call` that follows it, and is reported at its end."""
+def observed(flow: Flow[T], nodes: NodePool) -> Flow[T]:
+    """Return `flow` with a `Call` that follows it, and is reported at its end. `nodes` are its cluster's."""
     call = Call(time.time())
     began = time.monotonic()
     running_call.set(call)
@@ -43,12 +44,15 @@ def observed(flow: Flow[T]) -> Flow[T]:
         return stop.value  # type: ignore[no-any-return]
     except BaseException as error:
         call.error = error
+        if isinstance(error, SerializationError):  # a statement may find it before the commit
+            call.conflicts = call.conflicts or 1
         raise
     finally:
         flow.close()
         running_call.set(None)
         call.seconds = time.monotonic() - began
-        if call.statement is not None or call.requests or call.commits:
+        if call.statement is not None or call.requests or call.commits or call.lock_seconds:
+            call.leader_changes = nodes.take_leader_changes()
             call.operation = _operation(call)
             _report(call)
 

@@ -43,6 +43,10 @@ class Call:
     `requests` are all that were sent, those that failed too. `commits` counts the transactions that the call has
     tried to commit, and `conflicts` how often another client had changed something that they use: the driver has
     then validated them again, or `error` is a SerializationError.
+
+    `retries` counts the requests that were sent again after a failure; following a redirect is no retry.
+    `leader_changes` is how often the driver has found the leader at a new address since the last call to this
+    cluster ended. `lock_seconds` is the time that it took to get locks, or to give up; None if none was needed.
     """
 
     began: float
@@ -53,6 +57,9 @@ class Call:
     commits: int = 0
     conflicts: int = 0
     error: BaseException | None = None
+    retries: int = 0
+    leader_changes: int = 0
+    lock_seconds: float | None = None
 
     @property
     def node(self) -> str | None:
@@ -78,6 +85,20 @@ def record_commit(conflicts: int) -> None:
     if call is not None:
         call.commits += 1
         call.conflicts += conflicts
+
+
+def record_retry() -> None:
+    """Tell the running call that it sends a request again."""
+    call = running_call.get()
+    if call is not None:
+        call.retries += 1
+
+
+def record_lock_wait(seconds: float) -> None:
+    """Tell the running call how long it has waited for a lock."""
+    call = running_call.get()
+    if call is not None:
+        call.lock_seconds = (call.lock_seconds or 0.0) + seconds
 
 
 def log_slow_calls(seconds: float, *, sql: bool = False) -> Callable[[Call], None]:

@@ -57,6 +57,7 @@ from pyrqlite.errors import (
     ProgrammingError,
     UnreachableError,
 )
+from pyrqlite.events import record_retry
 from pyrqlite.node import Node
 
 _MOST_REDIRECTS = 10
@@ -112,10 +113,11 @@ def send_request(cluster: Cluster, request: Request) -> Flow[Response]:
             failed = found
         failover = failover or _Failover(cluster, request)
         if failover.has_new_password(failed, password_version):
+            record_retry()
             continue
         failover.record_duration(watchdog.sent_at, failed)
         failover.record_stall(node, failed, watchdog)
-        node = (yield from failover.next_node(node, failed)) or (yield from failover.next_round())
+        node = yield from failover.node_after(node, failed)
 
 
 def _failure_in(
@@ -232,6 +234,13 @@ class _Failover:
             self.stalled_at = watchdog.sent_at
         if watchdog.is_address_down:
             self._nodes.mark_failed(node, timed_out=True)
+
+    def node_after(self, node: Node, failed: FailedAttempt) -> Flow[Node]:
+        """Return the node for the next attempt, in this round or a later one. Raises if there is none."""
+        chosen = (yield from self.next_node(node, failed)) or (yield from self.next_round())
+        if action_after(failed.failure, self._kind) is not Action.FOLLOW:
+            record_retry()
+        return chosen
 
     def next_node(self, node: Node, failed: FailedAttempt) -> Flow[Node | None]:
         """Return the node to ask after `node` has failed, or None if this round is over.

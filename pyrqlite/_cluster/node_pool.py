@@ -76,6 +76,8 @@ class NodePool:
         self.members: Mapping[Node, Member] = {}
         self._selector = selector or Nearest()
         self._clock = clock
+        self._last_leader: Node | None = None  # it stays while the leader is lost
+        self._leader_changes = 0
         self._removed: Collection[Node] = ()
         self._backoffs: dict[Node, Backoff] = {}
         self._latency: dict[Node, float] = {}
@@ -131,7 +133,15 @@ class NodePool:
         """Remember which node leads."""
         with self._lock:
             self.leader, self.lost_at = node, None
+            self._leader_changes += self._last_leader not in (None, node)
+            self._last_leader = node
             self._revision += 1
+
+    def take_leader_changes(self) -> int:
+        """Return how often any thread has found a new leader since this was last called."""
+        with self._lock:
+            changes, self._leader_changes = self._leader_changes, 0
+        return changes
 
     def miss_leader(self) -> None:
         """Remember that a search has found no leader. If followers hear from one later, it is alive."""

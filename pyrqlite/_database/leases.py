@@ -35,6 +35,7 @@ from pyrqlite._protocol.error_mapping import statement_error
 from pyrqlite._protocol.messages import Item, Result
 from pyrqlite._transport.sans_io import Flow, Sleep
 from pyrqlite.errors import Error, OperationalError, ProgrammingError, SerializationError
+from pyrqlite.events import record_lock_wait
 
 T = TypeVar("T")
 
@@ -151,7 +152,7 @@ class Lock:
 
         False means that an optional ticket gave up, or that a ticket for the whole database found row locks.
         """
-        session, earlier = self._session, self.tickets
+        session, earlier, began = self._session, self.tickets, monotonic()
         try:
             self._tickets = [*earlier, ticket]
             session.start_lease_renewal(session)
@@ -168,6 +169,8 @@ class Lock:
         except BaseException:
             self._queue.leave(ticket)
             raise
+        finally:
+            record_lock_wait(monotonic() - began)
         return False
 
     def release(self) -> Flow[None]:

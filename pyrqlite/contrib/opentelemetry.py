@@ -1,6 +1,7 @@
-"""Traces by OpenTelemetry: `PyrqliteInstrumentor().instrument()`, or the command `opentelemetry-instrument`.
+"""Traces and metrics: `PyrqliteInstrumentor().instrument()`, or the command `opentelemetry-instrument`.
 
-Each call on a connection is a span, by the conventions for databases; its requests are events of the span.
+Each call on a connection is a span, by OpenTelemetry's conventions for databases; its requests are events of the
+span. The conventions also define the metric of its duration. Metrics that they lack begin with `rqlite.client`.
 """
 
 from __future__ import annotations
@@ -10,16 +11,22 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from opentelemetry.instrumentation.instrumentor import BaseInstrumentor
+from opentelemetry.metrics import Meter, get_meter
 from opentelemetry.trace import SpanKind, Status, StatusCode, get_tracer
 
 from pyrqlite.events import Call, listeners
 
 __all__ = ["PyrqliteInstrumentor"]
 
+# In seconds, as the conventions advise. The default buckets are meant for milliseconds.
+_BUCKETS = (0.001, 0.005, 0.01, 0.05, 0.1, 0.5, 1.0, 5.0, 10.0)
+_SYSTEM = {"db.system.name": "rqlite"}
+
 
 class PyrqliteInstrumentor(BaseInstrumentor):
-    """Makes a span of each call.
+    """Makes a span of each call, and adds the call to the metrics.
 
+    `instrument()` takes a `tracer_provider` and a `meter_provider`; the defaults are the global ones.
     `instrument(sql=True)` adds the SQL to the spans. It may hold private data, if it is written without parameters.
     """
 
@@ -30,25 +37,23 @@ class PyrqliteInstrumentor(BaseInstrumentor):
     def _instrument(self, **options: Any) -> None:
         self._tracer = get_tracer("pyrqlite", tracer_provider=options.get("tracer_provider"))
         self._sql = bool(options.get("sql"))
-        listeners.append(self._trace)
+        meter = get_meter("pyrqlite", meter_provider=options.get("meter_provider"))
+        self._metrics = _Metrics(meter)
+        listeners.extend([self._trace, self._metrics.record])
 
     def _uninstrument(self, **options: Any) -> None:
         listeners.remove(self._trace)
+        listeners.remove(self._metrics.record)
 
     def _trace(self, call: Call) -> None:
         """Make the span of a call that has ended, in the context of its caller."""
         attributes: dict[str, str | int] = {
-            "db.system.name": "rqlite",
+            **_attributes(call),
             "rqlite.requests": len(call.requests),
             "rqlite.conflicts": call.conflicts,
         }
-        if call.operation:
-            attributes["db.operation.name"] = call.operation
         if self._sql and call.statement is not None:
             attributes["db.query.text"] = call.statement
-        node = urlsplit(call.node or "")
-        if node.hostname and node.port:
-            attributes |= {"server.address": node.hostname, "server.port": node.port}
         span = self._tracer.start_span(
             call.operation or "rqlite",
             kind=SpanKind.CLIENT,
@@ -67,13 +72,66 @@ class PyrqliteInstrumentor(BaseInstrumentor):
                 _nanoseconds(request.began),
             )
         if call.error is not None:
-            span.set_attribute("error.type", type(call.error).__qualname__)
-            code = getattr(call.error, "sqlite_errorname", None)
-            if code:
-                span.set_attribute("db.response.status_code", code)
             # A message may quote the statement.
             span.set_status(Status(StatusCode.ERROR, str(call.error) if self._sql else None))
         span.end(_nanoseconds(call.began + call.seconds))
+
+
+class _Metrics:
+    """The instruments of one meter."""
+
+    def __init__(self, meter: Meter) -> None:
+        self._duration = meter.create_histogram(
+            "db.client.operation.duration",
+            "s",
+            "Duration of database client operations.",
+            explicit_bucket_boundaries_advisory=_BUCKETS,
+        )
+        self._lock_wait = meter.create_histogram(
+            "rqlite.client.lock.wait_time",
+            "s",
+            "Time that a call took to get its locks, or to give up.",
+            explicit_bucket_boundaries_advisory=_BUCKETS,
+        )
+        self._conflicts = meter.create_counter(
+            "rqlite.client.conflicts",
+            "{conflict}",
+            "Changes by other clients to what a transaction uses.",
+        )
+        self._retries = meter.create_counter(
+            "rqlite.client.retries", "{retry}", "Requests that were sent again after a failure."
+        )
+        self._leader_changes = meter.create_counter(
+            "rqlite.client.leader_changes",
+            "{change}",
+            "Changes of leader that the driver has seen.",
+        )
+
+    def record(self, call: Call) -> None:
+        """Add a call that has ended."""
+        attributes = _attributes(call)
+        self._duration.record(call.seconds, attributes)
+        if call.lock_seconds is not None:
+            self._lock_wait.record(call.lock_seconds, attributes)
+        # Each counter is one series that begins at 0: Prometheus sees no increase in one that begins at 1.
+        self._conflicts.add(call.conflicts, _SYSTEM)
+        self._retries.add(call.retries, _SYSTEM)
+        self._leader_changes.add(call.leader_changes, _SYSTEM)
+
+
+def _attributes(call: Call) -> dict[str, str | int]:
+    """Return the attributes that spans and metrics share. Each has few values, and no private data."""
+    attributes: dict[str, str | int] = {**_SYSTEM}
+    if call.operation:
+        attributes["db.operation.name"] = call.operation
+    node = urlsplit(call.node or "")
+    if node.hostname and node.port:
+        attributes |= {"server.address": node.hostname, "server.port": node.port}
+    if call.error is not None:
+        attributes["error.type"] = type(call.error).__qualname__
+        if code := getattr(call.error, "sqlite_errorname", None):
+            attributes["db.response.status_code"] = code
+    return attributes
 
 
 def _nanoseconds(seconds: float) -> int:

@@ -74,6 +74,7 @@ from pyrqlite.errors import (
     OutcomeUnknownError,
     ProgrammingError,
 )
+from pyrqlite.events import record_retry
 
 T = TypeVar("T")
 # Of one attempt: the results of its statements, or what has ended it.
@@ -517,6 +518,7 @@ class IdempotentWrite:
         self._retries = self._retries or Retries(self._session.cluster.once, self._fault_began)
         self._retries.failed(self._unknown(error))
         yield from self._retries.next()
+        record_retry()
 
     def _in_time(self, attempt: Flow[Answer]) -> Flow[Answer]:
         """Return the attempt; after a fault, with the time that the default policy has left.
