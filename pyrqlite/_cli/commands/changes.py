@@ -17,7 +17,7 @@ def add_commands(commands: Commands) -> None:
     changes = add_url_command(commands, "changes", _changes, "print changed rows as lines of JSON")
     changes.epilog = (
         "It installs triggers on the tables that you name, which log the key of each changed row. "
-        "They stay after the command ends; `connection.admin.untrack()` removes them."
+        "They stay after the command ends; `pyrqlite track --stop URL` removes them."
     )
     changes.add_argument("table", nargs="*", help="the tables (default: all that are tracked)")
     changes.add_argument(

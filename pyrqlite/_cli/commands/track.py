@@ -16,7 +16,7 @@ def add_commands(commands: Commands) -> None:
         "log the changes of tables, also those by other programs",
     )
     track.add_argument("table", nargs="*", help="the tables (default: all, also later ones)")
-    track.add_argument("--stop", action="store_true", help="no longer record it")
+    track.add_argument("--stop", action="store_true", help="stop tracking, and remove the triggers")
 
 
 def _track(options: argparse.Namespace) -> None:
