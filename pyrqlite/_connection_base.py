@@ -13,10 +13,11 @@ Nothing here does I/O. Work for the server is a flow: a generator of requests, w
 from __future__ import annotations
 
 import atexit
+import threading
 import weakref
 from collections import deque
 from collections.abc import Callable
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, suppress
 from logging import LogRecord
 from typing import TYPE_CHECKING, Any, ClassVar, Generic, TypeVar
 
@@ -25,6 +26,7 @@ from pyrqlite._cluster.retry_policies import with_deadline
 from pyrqlite._cursor_base import BaseCursor, StatementOptions
 from pyrqlite._database.delivery.exactly_once import IdempotentWrite
 from pyrqlite._database.state.database import Database
+from pyrqlite._database.state.lock_queue import current_caller
 from pyrqlite._database.state.session import (
     ConnectionState,
     Replica,
@@ -56,15 +58,32 @@ from pyrqlite.row import R, RowFactory
 T = TypeVar("T")
 
 
+def _invalidate_orphans(session: EngineSession) -> Flow[None]:
+    """Keep the interrupted writes of tasks and threads that have ended from being applied after later calls."""
+    for caller, writes in session.interrupted_writes.copy().items():
+        if caller.is_alive() if isinstance(caller, threading.Thread) else not caller.done():
+            continue
+        session.interrupted_writes.pop(caller, None)  # else each concurrent call would do the same
+        try:
+            for key, timeout in writes:
+                if key is not None and key.is_applied is None:
+                    with suppress(OutcomeUnknownError):  # it is not the outcome of this call
+                        yield from IdempotentWrite(session, timeout, is_lost=True).invalidate(key)
+        except BaseException:
+            session.interrupted_writes[caller] = writes
+            raise
+        session.database.record_write(None)
+
+
 def resolve_interrupted_writes(session: EngineSession, flow: Flow[T]) -> Flow[T]:
-    """Find out whether interrupted writes were applied, then run `flow`.
+    """Find out whether the interrupted writes of this task or thread were applied, then run `flow`.
 
     Raises OutcomeUnknownError instead of running `flow` if one was applied, or if that cannot be found out. It is
     raised once: the next call runs. A write with an idempotency key that was not applied never will be.
     """
-    writes = session.interrupted_writes
-    pending_writes.set(tuple(writes))
-    session.interrupted_writes = []
+    yield from _invalidate_orphans(session)
+    writes = session.interrupted_writes.pop(current_caller(), ())
+    pending_writes.set(writes)
     applied = 0
     for key, timeout in writes:
         if key is None:
@@ -79,10 +98,9 @@ def resolve_interrupted_writes(session: EngineSession, flow: Flow[T]) -> Flow[T]
     if not applied:
         return (yield from flow)
     session.database.record_write(None)
-    several = f"{len(writes)} writes were interrupted before their answers came, and {applied} of them were"
-    one = "a write was interrupted before its answer came, and was"
     error = OutcomeUnknownError(
-        f"{one if len(writes) == 1 else several} applied: do not repeat what was. This statement was not run."
+        "a write was interrupted before its answer came, and was applied: do not repeat it. "
+        "This statement was not run."
     )
     error.applied = True
     raise error
@@ -316,9 +334,7 @@ class BaseConnection(Generic[R]):
         """Have the next call find out whether the writes of this one, which was interrupted, were applied."""
         writes = pending_writes.get()
         if writes and self._session is not None:
-            self._session.interrupted_writes = list(
-                dict.fromkeys((*self._session.interrupted_writes, *writes))
-            )
+            self._session.interrupted_writes[current_caller()] = writes
             self._session.database.expire_schema()  # it may have been DDL
             self._session.database.record_write(None)
 

@@ -74,7 +74,7 @@ def _renew_leases(database: Database[Replica], options: Options) -> None:
 def beat(session: Session, known: Set[Ticket]) -> Flow[None]:
     """Send a heartbeat for the `known` tickets that are still renewed, and delete the released ones on the server.
 
-    All released tickets of the process are deleted each time, since a restore may have brought some back.
+    The last released tickets of the process are deleted each time, since a restore may have brought some back.
     """
     queue = session.database.locks
     for ticket in known:

@@ -241,7 +241,7 @@ class Connection(BaseConnection[R]):
         Raises ProgrammingError if the connection is closed.
         """
         with self._logged(), self._lock:
-            self.session.interrupted_writes = []  # in a pool, the next statement is another user's
+            self.session.interrupted_writes.clear()  # in a pool, the next statement is another user's
             rollback(self.session)
             self._release_locks()
 

@@ -71,6 +71,8 @@ _SWALLOWED_SECONDS = 6.0
 _NOTICE_SECONDS = 6.0
 # So many nodes of a cluster of seven may be cut off from its leader.
 _MOST_CUT_OFF = 3
+# Attempts of a read with `freshness`. A busy load balancer may pick the stale node several times in a row.
+_MOST_STALE = 10
 
 
 def send_request(cluster: Cluster, request: Request) -> Flow[Response]:
@@ -94,8 +96,7 @@ def send_request(cluster: Cluster, request: Request) -> Flow[Response]:
         sent, is_forwarded, is_retry = request, False, False
         if failover is not None:
             is_retry = failover.stalled_at is not None
-            if failover.proxy is not None:
-                sent, is_forwarded = _forwarded(request), True
+            sent, is_forwarded = failover.next_request(), failover.proxy is not None
         watchdog = Watchdog(cluster, node, kind, is_forwarded, is_retry)
         password_version = cluster.credentials.version
         try:
@@ -167,6 +168,7 @@ class _Failover:
     def __init__(self, cluster: Cluster, request: Request) -> None:
         # Passes the request on to a leader that cannot be reached from here.
         self.proxy: Node | None = None
+        self._needs_new_socket = False
         # When the first attempt was sent that a watchdog has given up.
         self.stalled_at: float | None = None
         # When the fault began. The time to notice it is part of the wait for a leader.
@@ -207,6 +209,11 @@ class _Failover:
             self.proxy = proxy.node
             return proxy.node
         return (yield from self.next_round())
+
+    def next_request(self) -> Request:
+        """Return the request as the next attempt sends it."""
+        request = self._request if self.proxy is None else _forwarded(self._request)
+        return request._replace(has_own_socket=True) if self._needs_new_socket else request
 
     def has_new_password(self, failed: FailedAttempt, version: int) -> bool:
         """Return whether this was the first 401 of the request, and the password has changed since it was sent."""
@@ -275,6 +282,11 @@ class _Failover:
         self._may_wait |= action is Action.WAIT
         if failure is Failure.GATEWAY and self._is_first_cut(node):
             return node
+        if failure is Failure.STALE and not self._kind.led and len(self._attempts) < _MOST_STALE:
+            # At a load balancer, a new connection may lead to a node that is fresh.
+            another = self._another()
+            self._needs_new_socket = another is None
+            return another or node
         if failure is Failure.LEADERLESS and self._has_other_nodes(node):
             return self._forward_by(node)
         return self._another()
@@ -282,13 +294,13 @@ class _Failover:
     def _has_other_nodes(self, node: Node) -> bool:
         """Count a "leader not found", and return whether to ask the same address again at once.
 
-        If the search has just found a leader at the only known address, that is a load balancer with other nodes
+        If the search has just found a leader at this address, it may be a load balancer with other nodes
         behind it. Searching again would not help: with round robin, the request could meet the same node each
         time.
         """
         has_leader = self._hears_leader(node) or (self._probe and self._probe.leader) == node
         self._leaderless += 1
-        return has_leader and self._nodes.known == [node] and self._leaderless <= _MOST_CUT_OFF
+        return has_leader and self._leaderless <= _MOST_CUT_OFF
 
     def _after_no_response(self, node: Node, origin: TransportError) -> Node | None:
         """Return the node for a request that got no response, and may be sent again."""

@@ -63,7 +63,10 @@ def _leave(session: EngineSession) -> None:
                 )
             )
     # The new cluster cannot tell whether the old one has applied a write.
-    session.interrupted_writes = [
-        write if write.key and write.key.is_applied is not None else PendingWrite(None, None)
-        for write in session.interrupted_writes
-    ]
+    session.interrupted_writes = {
+        caller: tuple(
+            write if write.key and write.key.is_applied is not None else PendingWrite(None, None)
+            for write in writes
+        )
+        for caller, writes in session.interrupted_writes.copy().items()
+    }

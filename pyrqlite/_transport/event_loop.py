@@ -13,11 +13,12 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 import select
 import socket
 import time
 from collections import defaultdict, deque
-from collections.abc import Awaitable, Iterable
+from collections.abc import Awaitable, Collection, Iterable
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from urllib3.util import wait_for_read
@@ -55,6 +56,29 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 # From one event loop to one node. If all are in use, further requests wait.
 MAX_CONNECTIONS = 100
+# A blocked event loop uses up at most so much of a `LoopTimeout`.
+_TICK_SECONDS = 0.1
+
+
+class LoopTimeout:
+    """A time limit that leaves out the time in which the event loop was blocked, which is no fault of a node.
+
+    It ends at `until` (by time.monotonic()) in any case.
+    """
+
+    def __init__(self, seconds: float | None, until: float | None = None) -> None:
+        self._left = math.inf if seconds is None else seconds
+        self._until = math.inf if until is None else until
+
+    async def wait(self, futures: Collection[asyncio.Future[T]]) -> set[asyncio.Future[T]]:
+        """Wait until any of the futures is done, and return those that are; none if the time is over."""
+        while self._left > 0 and (began := time.monotonic()) < self._until:
+            tick = min(self._left, _TICK_SECONDS)
+            done, _ = await asyncio.wait(futures, timeout=tick, return_when=asyncio.FIRST_COMPLETED)
+            self._left -= min(time.monotonic() - began, tick)
+            if done:
+                return done
+        return set()
 
 
 class AsyncioTransport:
@@ -212,7 +236,7 @@ class AsyncioTransport:
         # In older Pythons wait_for() loses a cancellation that comes together with the result.
         working = asyncio.ensure_future(work)
         try:
-            done, _ = await asyncio.wait([working], timeout=seconds)
+            done = await LoopTimeout(seconds, request.until).wait([working])
         except asyncio.CancelledError as error:
             _cancel(working)
             raise error from NotSent("it was cancelled before it was sent")

@@ -14,6 +14,7 @@ from functools import partial
 from typing import TypeVar
 
 from pyrqlite._fork_safety import fork_barrier
+from pyrqlite._transport.event_loop import LoopTimeout
 from pyrqlite._transport.sans_io import (
     Flow,
     Request,
@@ -86,13 +87,11 @@ async def _watch(watch: Callable[[], Flow[bool]], send: AsyncSender) -> bool:
 async def _send_all(step: SendAll, send: AsyncSender) -> list[SendResult]:
     """Send all requests at once, return the results that came in time, and cancel the others."""
     tasks = [asyncio.create_task(_send_timed(one, send)) for one in step.sends]
-    end = time.monotonic() + step.seconds
+    timeout = LoopTimeout(step.seconds)
     waiting, found, enough = set(tasks), list[SendResult](), False
     try:
-        while waiting and not enough and (left := end - time.monotonic()) > 0:
-            done, waiting = await asyncio.wait(
-                waiting, timeout=left, return_when=asyncio.FIRST_COMPLETED
-            )
+        while waiting and not enough and (done := await timeout.wait(waiting)):
+            waiting.difference_update(done)
             for task in done:
                 found.append(task.result())
                 enough = enough or step.enough(found)

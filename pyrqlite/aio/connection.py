@@ -67,8 +67,8 @@ class AsyncConnection(BaseConnection[R]):
     `async with connection` commits at the end, or rolls back after an error. The connection stays open.
 
     If a write or a commit is cancelled after it was sent, the driver finds out whether it was applied. If so, the
-    next statement raises OutcomeUnknownError, once, and does not run. With `exactly_once=False` it raises that
-    in both cases. After `rollback` it is not raised.
+    same task's next statement raises OutcomeUnknownError, once, and does not run. With `exactly_once=False`
+    it raises that in both cases. After `rollback` it is not raised.
     """
 
     _cursor_class = AsyncCursor
@@ -242,7 +242,7 @@ class AsyncConnection(BaseConnection[R]):
 
         Raises ProgrammingError if the connection is closed.
         """
-        self.session.interrupted_writes = []  # in a pool, the next statement is another user's
+        self.session.interrupted_writes.clear()  # in a pool, the next statement is another user's
         rollback(self.session)
         await self._release_locks()
 

@@ -107,7 +107,9 @@ class RqliteConnection(HarlequinConnection):
         try:
             return running.result()
         except CancelledError:
-            raise HarlequinQueryError("You have cancelled it.", title="rqlite") from None
+            raise HarlequinQueryError(
+                "You have cancelled it. A write may have been applied all the same.", title="rqlite"
+            ) from None
         except (Error, OverflowError, UnicodeError) as error:
             raise HarlequinQueryError(
                 str(error), title=f"rqlite: {type(error).__name__}"
@@ -128,7 +130,7 @@ class RqliteConnection(HarlequinConnection):
         return None if cursor.description is None else RqliteCursor(cursor)
 
     def cancel(self) -> None:
-        """Stop waiting for the running statement. A write may have been applied: the next statement tells."""
+        """Stop waiting for the running statement. A write may have been applied."""
         if self._running is not None:
             self._running.cancel()
 

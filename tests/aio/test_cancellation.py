@@ -184,12 +184,21 @@ def test_each_turn_of_the_loop(work: Work, exactly_once: bool, url: str) -> None
 
     async def attempt(turns: int) -> bool:
         connection = await aio.connect(url, autocommit=work.autocommit, exactly_once=exactly_once)
-        task = asyncio.ensure_future(work.run(connection))
-        for _ in range(turns):
-            await asyncio.sleep(0)
-        cancelled = task.cancel()
-        await asyncio.wait([task])
-        assert task.cancelled() is cancelled
+
+        async def expire(timeout: asyncio.Timeout) -> None:
+            for _ in range(turns):
+                await asyncio.sleep(0)
+            timeout.reschedule(0)
+
+        cancelled = False
+        try:
+            async with asyncio.timeout(None) as timeout:
+                expiring = asyncio.ensure_future(expire(timeout))
+                await work.run(connection)
+                expiring.cancel()
+        except TimeoutError:
+            cancelled = True
+        assert timeout.expired() is cancelled
         await judge(connection, work, url, exactly_once, cancelled)
         await connection.close()
         return cancelled
@@ -275,12 +284,15 @@ def test_writes_of_several_tasks_are_all_found_out(applied: tuple[bool, bool], u
             raise asyncio.CancelledError
 
         transport.send = send
-        await asyncio.wait([asyncio.ensure_future(connection.execute(COUNT)) for _ in applied])
-        transport.send = inner
-        said = await told(connection)
-        assert said is not None
-        assert said.applied
-        assert "2 writes were interrupted before their answers came, and 1 of them" in str(said)
+
+        async def write() -> bool:
+            with pytest.raises(asyncio.CancelledError):
+                await connection.execute(COUNT)
+            transport.send = inner
+            said = await told(connection)
+            return said is not None and said.applied
+
+        assert list(await asyncio.gather(write(), write())) == list(applied)
         assert await stored(url) == [(1, 3)]
         await connection.close()
 

@@ -62,11 +62,12 @@ def test_storm_of_cancellations(url: str) -> None:
         for _ in range(rounds):
             began = time.monotonic()
             giver, taker = chance.sample(range(1, accounts + 1), 2)
-            both = asyncio.ensure_future(one_round(connection, own, giver, taker))
-            await asyncio.wait([both], timeout=chance.uniform(0, 2 * span))
-            both.cancel()
-            await asyncio.wait([both])
-            if both.cancelled():
+            try:
+                async with asyncio.timeout(chance.uniform(0, 2 * span)):
+                    await one_round(connection, own, giver, taker)
+            except SerializationError:
+                continue
+            except TimeoutError:
                 told["cancelled"] += 1
                 span *= 1.5  # so that some are done on slow machines too
                 try:
@@ -74,12 +75,10 @@ def test_storm_of_cancellations(url: str) -> None:
                 except OutcomeUnknownError as error:
                     told["found"] += 1
                     certain += error.applied
-            elif both.exception() is None:
+            else:
                 told["done"] += 1
                 certain += 1
                 span = time.monotonic() - began
-            else:
-                assert isinstance(both.exception(), SerializationError)
         async with connection:
             found = (await connection.execute("SELECT n FROM t WHERE id = ?", (own,))).fetchone()
         assert found == (certain,)

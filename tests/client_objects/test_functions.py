@@ -15,6 +15,7 @@ from pyrqlite import sqlite3
 from pyrqlite._plan.conflicts.predicate import Limits
 from tests.facade.conftest import Compare
 from tests.support.servers import RunningServer
+from tests.support.write_queue import write_by_queue
 from tests.transactions.clients import counting
 
 # A split write finds the rows of a table without a key by their rowids.
@@ -171,7 +172,7 @@ def test_the_commit_validates_the_rows(
     connection.execute("INSERT INTO empty VALUES (?)", (name,))
     with closing(pyrqlite.connect(server.url, autocommit=True)) as other:
         sql = "UPDATE customer SET name = 'other' WHERE id = ?"
-        other.execute(sql, (changed,), queue=True, wait=True)  # it ignores the lock
+        write_by_queue(other, sql, (changed,))  # it ignores the lock
     if conflicts:
         with pytest.raises(pyrqlite.SerializationError):
             connection.commit()

@@ -19,6 +19,7 @@ from tests.support.connections import Connect, Files, tls_options
 from tests.support.rqlited import NodeOptions, RqlitedCluster, RqlitedNode, wait_until
 from tests.support.servers import ClusterFactory, NodeFactory, fresh
 from tests.support.worlds import ASYNCIO, SYNC, World
+from tests.support.write_queue import write_by_queue
 
 
 class TestSilence:
@@ -277,7 +278,7 @@ class TestQueue:
         connection = connect(rqlited_node.url)
         connection.execute("CREATE TABLE t (a UNIQUE)")
         for _ in range(2):
-            connection.execute("INSERT INTO t VALUES (1)", queue=True, wait=True)
+            write_by_queue(connection, "INSERT INTO t VALUES (1)")
         assert connection.execute("SELECT count(*) FROM t").fetchone() == (1,)
 
 

@@ -9,6 +9,7 @@ import pytest
 
 import pyrqlite
 from pyrqlite import Connection, IntegrityError, SerializationError
+from tests.support.write_queue import write_by_queue
 from tests.transactions.clients import query
 
 SCHEMA = """
@@ -48,7 +49,7 @@ def test_failed_insert(url: str, other: Connection, level: str, failing: str) ->
         with pytest.raises(IntegrityError):
             one.execute(failing)
         # A queued write ignores the lock.
-        other.execute("INSERT INTO job VALUES (2, 'b', 0)", queue=True, wait=True)
+        write_by_queue(other, "INSERT INTO job VALUES (2, 'b', 0)")
         assert one.execute("UPDATE job SET name = 'c' WHERE id = 2").rowcount == 1
         one.commit()
 
@@ -88,8 +89,8 @@ def test_later_key_was_taken_before_it_was_chosen(url: str, other: Connection, l
         one.execute("BEGIN")
         taken = (one.execute("INSERT INTO job (name) VALUES ('c')").lastrowid or 0) + 1
         # Queued writes ignore the lock.
-        other.execute("INSERT INTO job VALUES (?, 'theirs', 0)", (taken,), queue=True, wait=True)
-        other.execute("INSERT INTO note VALUES (?)", (taken,), queue=True, wait=True)
+        write_by_queue(other, "INSERT INTO job VALUES (?, 'theirs', 0)", (taken,))
+        write_by_queue(other, "INSERT INTO note VALUES (?)", (taken,))
         query(one, "SELECT * FROM job WHERE id = 1")
         with pytest.raises(SerializationError, match="INSERT INTO job"):  # noqa: PT012
             key = one.execute("INSERT INTO job (name) VALUES ('d')").lastrowid

@@ -9,6 +9,7 @@ import pytest
 
 import pyrqlite
 from pyrqlite import Connection, SerializationError
+from tests.support.write_queue import write_by_queue
 from tests.transactions.clients import counting, query
 
 SCHEMA = """
@@ -70,8 +71,8 @@ def test_the_same_for_any_key_that_the_driver_has_chosen(
         one.execute("BEGIN")
         key = one.execute(f"INSERT INTO {table} (n) VALUES (1)").lastrowid
         # Queued writes ignore the lock.
-        other.execute(f"INSERT INTO {table} VALUES (?, 2)", (key,), queue=True, wait=True)
-        other.execute("INSERT INTO note VALUES (?)", (key,), queue=True, wait=True)
+        write_by_queue(other, f"INSERT INTO {table} VALUES (?, 2)", (key,))
+        write_by_queue(other, "INSERT INTO note VALUES (?)", (key,))
         with pytest.raises(SerializationError, match=f"INSERT INTO {table}"):
             query(one, "SELECT * FROM note WHERE about = ?", key)
         one.rollback()
@@ -83,7 +84,7 @@ def test_a_new_row_may_have_the_key_of_one_that_it_has_deleted(url: str, other: 
         one.execute("DELETE FROM team")
         one.execute("DELETE FROM sqlite_sequence")
         assert one.execute("INSERT INTO team (n) VALUES (1)").lastrowid == 1
-        other.execute("UPDATE team SET n = 2 WHERE id = 1", queue=True, wait=True)
+        write_by_queue(other, "UPDATE team SET n = 2 WHERE id = 1")
         assert query(one, "SELECT * FROM note") == []
         one.commit()
     assert query(other, "SELECT * FROM team") == [(1, 1)]

@@ -172,7 +172,7 @@ class Application:
         # In the modes of `sqlite3`, a queued write begins no transaction.
         if self.ways["mode"] in ("SERIALIZABLE", "READ COMMITTED"):
             with pytest.raises(pyrqlite.NotSupportedError, match="queued write"):
-                self.connection.execute(DEPOSIT, queue=True, wait=True)
+                self.connection.execute(DEPOSIT, queue=True)
         else:
             self.connection.execute(DEPOSIT, queue=True, wait=True)
             assert any("queue" in target for target in self.targets(b"balance + 1"))

@@ -28,6 +28,7 @@ from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column
 import pyrqlite
 from pyrqlite import sqlite3
 from tests.support.servers import RunningServer
+from tests.support.write_queue import write_by_queue
 
 
 class Base(DeclarativeBase):
@@ -149,7 +150,7 @@ def fail_a_commit(connection: Connection, url: str) -> None:
     connection.execute(text("INSERT INTO counter VALUES (2, 0)"))
     connection.execute(select(Counter).where(Counter.id == 1))
     with closing(pyrqlite.connect(url, autocommit=True)) as other:
-        other.execute("UPDATE counter SET value = 7", queue=True, wait=True)  # it ignores the lock
+        write_by_queue(other, "UPDATE counter SET value = 7")  # it ignores the lock
     with pytest.raises(OperationalError):
         connection.commit()
 

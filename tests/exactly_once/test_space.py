@@ -83,13 +83,13 @@ def counter(server: RunningServer) -> Iterator[Counter]:
         yield made
 
 
-def test_one_row_for_all_writes_of_a_thread(counter: Counter) -> None:
+def test_one_row_for_each_burst_of_writes_until_it_expires(counter: Counter) -> None:
     for _ in range(2 * KEPT_GENERATIONS):
         counter.add()
         with pytest.raises(pyrqlite.IntegrityError):
             counter.run("UPDATE t SET n = -1")
         counter.now += GENERATION_SECONDS
-    assert (counter.value(), counter.keys()) == (2 * KEPT_GENERATIONS, 1)
+    assert (counter.value(), counter.keys()) == (2 * KEPT_GENERATIONS, KEPT_GENERATIONS)
     assert [measure(counter.add).entries for _ in range(3)] == [2, 1, 1]
 
 

@@ -14,6 +14,7 @@ from pyrqlite import sqlite3
 from pyrqlite._transaction.transaction import Transaction
 from tests.facade.conftest import Compare
 from tests.support.servers import RunningServer
+from tests.support.write_queue import write_by_queue
 
 AUDIT = "CREATE TRIGGER audit AFTER UPDATE ON sale BEGIN INSERT INTO log VALUES (new.price); END"
 TO_VIRTUAL_TABLE = "INSERT INTO search VALUES ('Eve')"
@@ -43,7 +44,7 @@ def test_a_conflict_is_not_seen(
         monkeypatch.undo()
         with closing(pyrqlite.connect(server.url, autocommit=True)) as other:
             # A queued write ignores the lock.
-            other.execute("DELETE FROM sale WHERE number = 2", queue=True, wait=True)
+            write_by_queue(other, "DELETE FROM sale WHERE number = 2")
         return transaction._commit()
 
     connection.execute(AUDIT)

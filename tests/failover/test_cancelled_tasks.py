@@ -36,13 +36,13 @@ class Fickle:
     def __init__(self, transport: Any, chance: random.Random) -> None:
         self.transport = transport
         self._chance = chance
+        self._task = asyncio.current_task()
         self.calm = False
 
     async def send(self, node: Node, request: Request) -> Response:
         if not self.calm and self._chance.random() < 0.1:
-            task = asyncio.current_task()
-            assert task is not None
-            self._cancel(task, self._chance.randrange(12))
+            assert self._task is not None
+            self._cancel(self._task, self._chance.randrange(12))
         response: Response = await self.transport.send(node, request)
         return response
 
@@ -53,7 +53,8 @@ class Fickle:
         loop = asyncio.get_running_loop()
         if turns:
             loop.call_soon(self._cancel, task, turns - 1)
-        else:
+        elif not self.calm:
+            self.calm = True
             task.cancel()
 
 
@@ -82,19 +83,21 @@ class Client:
         self, connection: aio.AsyncConnection, fickle: Fickle, operation: Operation
     ) -> None:
         perform = self._chance.choice((_transact, _script))
-        task = asyncio.ensure_future(perform(connection, operation))
         fickle.calm = False
-        await asyncio.wait([task])
-        fickle.calm = True
-        assert not connection.in_transaction
         tally = self._tally
         try:
-            if task.cancelled():
+            try:
+                await perform(connection, operation)
+            except asyncio.CancelledError:
+                if not fickle.calm:  # the test ends
+                    raise
                 tally.cancelled += 1
                 await self._next(connection)
                 tally.failed.add(operation)
                 return
-            await task
+            finally:
+                fickle.calm = True
+                assert not connection.in_transaction
         except OutcomeUnknownError as error:
             (tally.acknowledged if error.applied else tally.ambiguous).add(operation)
             tally.errors.append(error)

@@ -10,6 +10,7 @@ from pyrqlite._client_objects.python_functions import Function
 from pyrqlite.errors import InvalidStatementError, NotSupportedError
 from tests.model.program import Mode, Outcome, Program, Step, py, rows_as_text
 from tests.support.worlds import ASYNCIO, SYNC
+from tests.support.write_queue import write_by_queue
 
 OPTIONS: dict[Mode, dict[str, Any]] = {
     "serializable": {},
@@ -75,7 +76,7 @@ class Client:
                     for sql in step.sql.split("; "):
                         connection.execute(sql)
             case "queue":
-                connection.execute(step.sql, step.parameters, queue=True, wait=True)
+                write_by_queue(connection, step.sql, step.parameters)
             case "begin" if self._uses_blocks:
                 self.block = ExitStack()
                 self.block.enter_context(connection.transaction())

@@ -207,8 +207,6 @@ def _final_answer(
             raise outcome
         if not request.endpoint.is_queued:
             return _own_results(session, request, outcome)
-        if request.endpoint.waits:
-            session.database.record_write(None)
         return Answer(outcome)
     except OutcomeUnknownError:
         record_commit()

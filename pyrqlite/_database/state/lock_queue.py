@@ -7,6 +7,7 @@ would poll the server and send heartbeats through the Raft log.
 
 from __future__ import annotations
 
+import itertools
 import secrets
 import sys
 import threading
@@ -16,14 +17,22 @@ from concurrent.futures import Future
 from contextlib import suppress
 from dataclasses import dataclass, field
 from time import monotonic
-from typing import Any
+from typing import TYPE_CHECKING, Any, TypeAlias
 
 from pyrqlite._database.system_tables import lock_tickets as tickets
 from pyrqlite._fork_safety import with_lock
 from pyrqlite._protocol.messages import Item
 
+if TYPE_CHECKING:
+    from asyncio import Task
 
-def _caller() -> object:
+Caller: TypeAlias = "Task[Any] | threading.Thread"
+# So many released tickets are deleted again, since a late request or a restore may bring them back. An older one
+# that comes back has no heartbeat, so a waiter evicts it.
+_REMEMBERED_TICKETS = 16
+
+
+def current_caller() -> Caller:
     """Return the running task, or else the thread."""
     if (asyncio := sys.modules.get("asyncio")) is not None:
         with suppress(RuntimeError):  # no loop runs
@@ -45,12 +54,14 @@ class Ticket:
     first_since: float | None = None
     # Resolved when no earlier ticket of this process blocks this one.
     wakeup: Future[None] = field(default_factory=Future)
-    _taker: weakref.ref[object] = field(default_factory=lambda: weakref.ref(_caller()))
+    # Later tickets of this process have larger places.
+    place: int = field(default_factory=itertools.count().__next__)
+    _taker: weakref.ref[object] = field(default_factory=lambda: weakref.ref(current_caller()))
 
     @property
     def is_of_caller(self) -> bool:
         """Whether the running thread or task took this ticket, and so cannot release it while waiting."""
-        return self._taker() is _caller()
+        return self._taker() is current_caller()
 
     @property
     def is_renewed(self) -> bool:
@@ -82,9 +93,7 @@ class LocalQueue:
         for each in self._tickets:
             _all_tickets.pop(each, None)
         self._tickets = {}
-        # Ids count up from a random number, so a range names all tickets that this process has ever had.
-        first = secrets.randbits(62)
-        self._issued = range(first, first)
+        self._released: list[int] = []
         # The server may still have tickets that have left.
         self.has_forgotten = False
         # When a ticket has last left, by monotonic().
@@ -101,9 +110,9 @@ class LocalQueue:
     ) -> Ticket:
         """Return a new ticket at the end of the queue."""
         with self._lock:
-            ticket = Ticket(self._issued.stop, names, is_alive, is_optional)
+            # Copies of a process's snapshot would share any id that follows from its memory.
+            ticket = Ticket(secrets.randbits(62), names, is_alive, is_optional)
             ticket.wakeup.set_running_or_notify_cancel()  # a wait that ends must not cancel it
-            self._issued = range(self._issued.start, ticket.id + 1)
             self._tickets[ticket.id] = _all_tickets[ticket.id] = ticket
             return ticket
 
@@ -118,7 +127,9 @@ class LocalQueue:
     def before(self, ticket: Ticket) -> list[Ticket]:
         """Return the earlier tickets that are in the way of this one."""
         names = tickets.in_the_way(ticket.names)
-        return [e for e in self.tickets() if e.id < ticket.id and not names.isdisjoint(e.names)]
+        return [
+            e for e in self.tickets() if e.place < ticket.place and not names.isdisjoint(e.names)
+        ]
 
     def count(self, names: frozenset[str]) -> int:
         """Return how many tickets have any of these names."""
@@ -130,6 +141,9 @@ class LocalQueue:
             if self._tickets.pop(ticket.id, None) is None:
                 return
             _all_tickets.pop(ticket.id, None)
+            if not self.has_forgotten:
+                del self._released[:-_REMEMBERED_TICKETS]
+            self._released.append(ticket.id)
             self.has_forgotten |= not is_deleted
             self._left_at = monotonic()
             taken: set[str] = set()
@@ -139,10 +153,10 @@ class LocalQueue:
                 taken |= each.names
 
     def forget(self) -> Item:
-        """Return the statement that deletes all tickets that have left. If it fails, set `has_forgotten`."""
+        """Return the statement that deletes the tickets that have left. If it fails, set `has_forgotten`."""
         with self._lock:
             self.has_forgotten = False
-            return tickets.forget(self._issued, self._tickets)
+            return tickets.forget(self._released)
 
     def claim_renewal(self) -> bool:
         """Return whether the caller has to start the lease renewal thread. While it runs, this returns False."""

@@ -19,6 +19,7 @@ from pyrqlite._cluster.cluster import Cluster
 from pyrqlite._cluster.failover import attempt_at, request_error_at, send_request, unknown_outcome
 from pyrqlite._database.group_commit import Coalesced
 from pyrqlite._database.state.database import Database, SharedReplica
+from pyrqlite._database.state.lock_queue import Caller
 from pyrqlite._database.state.outcome import ConnectionState as ConnectionState
 from pyrqlite._database.state.outcome import Outcome as Outcome
 from pyrqlite._database.state.read_your_writes import OwnWrites
@@ -231,7 +232,7 @@ class Session:
     # The lock names that other clients compete for. The next transaction locks them first.
     contended_names: frozenset[str] = frozenset()
     # The writes of interrupted calls, whose outcome has not been reported yet.
-    interrupted_writes: list[PendingWrite] = field(default_factory=list)
+    interrupted_writes: dict[Caller, tuple[PendingWrite, ...]] = field(default_factory=dict)
     # The addresses of the cluster that the last call has used, if its name is followed.
     names: Names | None = None
     # A replica answers only after a poll that has begun after this time, by monotonic().

@@ -1,7 +1,8 @@
 """Idempotency keys, which keep a retried write from being applied twice. They take one row for each writer.
 
 A key is a slot and a sequence number. A process has a slot for each write that it runs at the same time, and uses
-it again when it knows the outcome. The row of a slot has its last key. A write fails unless its number is larger.
+it again when it knows the outcome, unless it was idle for some seconds. The row of a slot has its last key. A write
+fails unless its number is larger.
 
 The rows of processes that have ended must go. So the database counts generations, and each key names the one that
 its process has last heard of. When a generation expires, its rows are deleted and its keys are refused for ever.
@@ -31,6 +32,9 @@ GENERATION_SECONDS = 600
 KEPT_GENERATIONS = 12
 # This ends a generation that a clock from the future has begun.
 MOST_RENEWALS = 10_000
+# A slot that was idle for so long is dropped. The process may have been restored from a snapshot, and its copies
+# would use up each other's keys. Only the wall clock shows such a pause.
+IDLE_SLOT_SECONDS = 5
 
 # The low bits of a generation count. That is enough for 300 years.
 _COUNT_BITS = 24
@@ -146,7 +150,7 @@ class IdempotencyKeys:
     def __init__(self) -> None:
         self.generation = 0
         self._renewed_at: float | None = None
-        self._free: list[IdempotencyKey] = []  # the last key of each
+        self._free: list[tuple[IdempotencyKey, float]] = []  # the last key of each, and its end
         with_lock(self, lambda keys: keys._free.clear())
 
     def needs_renewal(self) -> bool:
@@ -167,7 +171,9 @@ class IdempotencyKeys:
         """Return a new key. If its outcome stays unknown, its slot is never used again."""
         generation = self.generation
         try:
-            last = self._free.pop()
+            last, released_at = self._free.pop()
+            while abs(time.time() - released_at) >= IDLE_SLOT_SECONDS:
+                last, released_at = self._free.pop()
         except IndexError:
             last = None
         if last is None or (last.generation ^ generation) >> _COUNT_BITS:
@@ -182,7 +188,7 @@ class IdempotencyKeys:
     def release(self, key: IdempotencyKey, *, is_applied: bool) -> None:
         """Record the outcome of a write, and free its slot."""
         key.is_applied = is_applied
-        self._free.append(key)
+        self._free.append((key, time.time()))
 
 
 def _random_bits(count: int) -> int:

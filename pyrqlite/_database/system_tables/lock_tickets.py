@@ -126,10 +126,9 @@ def release(tickets: Iterable[int]) -> Item:
     return [f"DELETE FROM {QUEUE} WHERE ticket IN ({','.join('?' * len(found))})", *found]
 
 
-def forget(issued: range, living: Iterable[int]) -> Item:
-    """Return the statement that deletes the tickets that a process has issued, except for the living ones."""
-    text = f"DELETE FROM {QUEUE} WHERE ticket >= ? AND ticket < ? AND ticket NOT {_IN}"
-    return [text, issued.start, issued.stop, _array(living)]
+def forget(released: Iterable[int]) -> Item:
+    """Return the statement that deletes these tickets. Unlike `release`, it takes any number of them."""
+    return [f"DELETE FROM {QUEUE} WHERE ticket {_IN}", _array(released)]
 
 
 def leave(ticket: int) -> list[Item]:

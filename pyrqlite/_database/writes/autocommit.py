@@ -37,6 +37,7 @@ from pyrqlite._database.state.session import (
     Session,
     send_query,
     send_repeatable,
+    send_statements,
 )
 from pyrqlite._database.system_tables import version_table
 from pyrqlite._database.system_tables.capture_triggers import logged_tables, with_drops
@@ -74,7 +75,7 @@ from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import quote_text
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement, StatementKind
-from pyrqlite._transport.sans_io import Flow
+from pyrqlite._transport.sans_io import Flow, RequestKind
 from pyrqlite.errors import DatabaseError, NotSupportedError, OutcomeUnknownError, ProgrammingError
 
 # DDL that has nothing to do need not wait for the database lock. A query can find that out.
@@ -112,6 +113,11 @@ def write(
     """
     if not rows:
         return Outcome(rowcount=0)
+    if options.queue and options.wait:
+        # The queue reports no error, and with -write-queue-tx it drops a whole batch if one write fails.
+        yield from wait_for_queue(session, options.timeout)
+        yield from write(session, statement, rows, replace(options, queue=False, wait=False))
+        return Outcome()
     database, is_schema_new = session.database, False
     for _ in range(MOST_PREPARATIONS):
         try:
@@ -137,6 +143,15 @@ def write(
             database.expire_schema()
             is_schema_new, failure = True, error
     raise failure
+
+
+def wait_for_queue(session: Session, timeout: float | None) -> Flow[None]:
+    """Wait until the node has processed the writes that are in its queue."""
+    endpoint = EXECUTE._replace(is_queued=True, waits=True)
+    yield from send_statements(
+        session, endpoint, ["SELECT 1"], timeout, RequestKind.REPEATABLE_WRITE
+    )
+    session.database.record_write(None)
 
 
 def _may_be_stale_schema(session: Session, error: ProgrammingError) -> bool:
@@ -357,7 +372,6 @@ def _with_options(endpoint: Endpoint, options: CallOptions) -> Endpoint:
     return endpoint._replace(
         pragmas=options.pragmas,
         is_queued=bool(options.queue),
-        waits=bool(options.queue and options.wait),
     )
 
 

@@ -12,6 +12,7 @@ from tests.support.fake_clock import FakeClock
 from tests.support.plain_http import send_once
 from tests.support.servers import RunningServer, empty_database, fresh
 from tests.support.worlds import one_world
+from tests.support.write_queue import write_by_queue
 from tests.transactions.clients import query
 
 world = one_world  # nothing here depends on how requests are carried
@@ -37,7 +38,7 @@ def test_queued_write_with_an_old_schema(one: Connection, other: Connection) -> 
     other.execute("CREATE TABLE another (a)")
     [(found,)] = query(one, "SELECT a FROM t")
     schema.put(*known)  # as it is in a process that has not heard of the new table
-    other.execute("UPDATE t SET a = a - 3", queue=True, wait=True)
+    write_by_queue(other, "UPDATE t SET a = a - 3")
     one.execute("UPDATE t SET a = ?", (found + 1,))
     with pytest.raises(SerializationError):
         one.commit()
@@ -49,7 +50,7 @@ def test_first_write_to_a_database_is_queued(server: RunningServer, one: Connect
     plainly(server.url, "CREATE TABLE made (a)")
     one.session.database.expire_schema()
     one.autocommit = True
-    one.execute("INSERT INTO made VALUES (1)", queue=True, wait=True)
+    write_by_queue(one, "INSERT INTO made VALUES (1)")
     assert one.last_write() > 0
 
 

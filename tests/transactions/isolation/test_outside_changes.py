@@ -18,6 +18,7 @@ from tests.support.fake_clock import FakeClock
 from tests.support.plain_http import PlainClient
 from tests.support.servers import RunningServer
 from tests.support.worlds import one_world
+from tests.support.write_queue import write_by_queue
 from tests.transactions.clients import Connect, query
 from tests.unit.local_node import LocalNode
 
@@ -106,7 +107,7 @@ def test_a_new_default_is_not_left_to_the_nodes(
     elif way == "many":
         client.executemany(insert, [()])
     elif way == "queue":
-        client.execute(insert, queue=True, wait=True)
+        write_by_queue(client, insert)
     elif way == "script":
         client.executescript(insert)
     else:

@@ -12,6 +12,7 @@ import pyrqlite.sqlite3
 from pyrqlite import Connection, NotSupportedError
 from tests.support.servers import RunningServer
 from tests.support.worlds import asyncio_is_slow
+from tests.support.write_queue import write_by_queue
 from tests.transactions.clients import Connect, counting, query
 
 world = asyncio_is_slow
@@ -91,7 +92,7 @@ def test_queued_rows_cannot_fail_on_a_key(
     for n in range(4):
         add(one, n)
     other.execute("INSERT INTO outbox (n) SELECT 4")
-    other.execute(f"{verb} INTO outbox (n) VALUES (5), (6)", queue=True, wait=True)
+    write_by_queue(other, f"{verb} INTO outbox (n) VALUES (5), (6)")
     assert query(other, "SELECT n FROM outbox ORDER BY id") == [(n,) for n in range(7)]
 
 
@@ -197,7 +198,7 @@ def test_an_upsert_does_not_update_the_row_that_took_its_key(
         with pytest.raises(pyrqlite.IntegrityError):
             one.execute("INSERT INTO u (name) VALUES ('first')")
         # A queued write ignores the lock.
-        other.execute("INSERT INTO u (name) VALUES ('other')", queue=True, wait=True)
+        write_by_queue(other, "INSERT INTO u (name) VALUES ('other')")
         with suppress(pyrqlite.SerializationError), one:
             one.execute(
                 "INSERT INTO u (name) VALUES ('one') ON CONFLICT (id) DO UPDATE SET name = 'lost'"

@@ -18,6 +18,7 @@ from pyrqlite import (
 from pyrqlite._transport.sans_io import Request, Response
 from pyrqlite.node import Node
 from tests.support.worlds import SYNC, World, asyncio_is_slow, replace_transport
+from tests.support.write_queue import write_by_queue
 from tests.transactions.clients import Connect, Counting, counting, query
 
 world = asyncio_is_slow
@@ -102,7 +103,7 @@ def test_script_sees_its_own_writes(connect: Connect, other: Connection) -> None
 
 
 def test_nothing_is_known_after_a_queued_write(other: Connection) -> None:
-    cursor = other.execute("INSERT INTO doc VALUES ('a', 1)", queue=True, wait=True)
+    cursor = write_by_queue(other, "INSERT INTO doc VALUES ('a', 1)")
     with pytest.raises(NotSupportedError, match="not known"):
         _ = cursor.lastrowid
     for function in FUNCTIONS:
@@ -255,12 +256,12 @@ def test_total_changes_counts_triggers_as_in_sqlite3(
     connection.execute("INSERT INTO doc VALUES ('a', 1)")
     assert query(connection, "SELECT last_insert_rowid(), total_changes()") == [(1, 3)]
     if is_raced:  # a queued write ignores the lock
-        other.execute("INSERT INTO user VALUES (3, 'cy', 0)", queue=True, wait=True)
+        write_by_queue(other, "INSERT INTO user VALUES (3, 'cy', 0)")
         with pytest.raises(SerializationError):
             connection.commit()
         connection.rollback()
     else:
-        other.execute("UPDATE user SET n = 2", queue=True, wait=True)
+        write_by_queue(other, "UPDATE user SET n = 2")
         connection.commit()
 
 

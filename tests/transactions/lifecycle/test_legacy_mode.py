@@ -17,6 +17,7 @@ from pyrqlite.options import LEGACY_TRANSACTION_CONTROL
 from tests.support.plain_http import PlainClient
 from tests.support.servers import RunningServer
 from tests.support.worlds import asyncio_is_slow
+from tests.support.write_queue import write_by_queue
 from tests.transactions.clients import Connect
 from tests.transactions.waiting import Clock, keep
 
@@ -283,7 +284,7 @@ def test_a_lost_lock_costs_a_conflict_and_no_data(connect: Connect, other: Conne
     other.execute("INSERT INTO t VALUES (1, 5, NULL)")
     one.execute("BEGIN IMMEDIATE")
     (value,) = one.execute("SELECT a FROM t WHERE id = 1").fetchone()
-    other.execute("UPDATE t SET a = 7", queue=True, wait=True)  # it does not wait for the lock
+    write_by_queue(other, "UPDATE t SET a = 7")  # it does not wait for the lock
     one.execute("UPDATE t SET a = ? WHERE id = 1", (value + 1,))
     for _ in range(2):  # a program may repeat only the commit
         with pytest.raises(OperationalError, match="database is locked"):

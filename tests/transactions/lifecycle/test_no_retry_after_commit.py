@@ -9,6 +9,7 @@ import pytest
 
 from pyrqlite import Attempts, Connection, IntegrityError, SerializationError
 from tests.support.worlds import World
+from tests.support.write_queue import write_by_queue
 from tests.transactions.clients import Connect, as_another_client, query
 
 INSERT = "INSERT INTO plain VALUES (1, 1)"
@@ -39,7 +40,7 @@ def test_write_of_another_connection(
         "script": lambda _: other.executescript(INSERT),
         "commit": lambda _: second.execute(INSERT).connection.commit(),
         "helper": lambda _: world.run_transaction(second, lambda each: each.execute(INSERT)),
-        "queue": lambda _: other.execute(INSERT, queue=True, wait=True),
+        "queue": lambda _: write_by_queue(other, INSERT),
     }
     with pytest.raises(SerializationError) as raised:
         world.run_transaction(one, with_conflict(other, writes[way]))

@@ -16,6 +16,7 @@ from pyrqlite._transport.sans_io import Request
 from tests.support.plain_http import send_once
 from tests.support.servers import RunningServer
 from tests.support.worlds import one_world
+from tests.support.write_queue import write_by_queue
 from tests.transactions.clients import Connect, counting, query
 from tests.transactions.waiting import PROCESSES, Clock, keep
 
@@ -99,7 +100,7 @@ def test_queued_writes_and_reservations_do_not_wait(
 ) -> None:
     version = f"SELECT n FROM {VERSIONS} WHERE name = 'k*'"
     before = query(other, version)
-    other.execute("INSERT INTO k VALUES ('a', 1)", queue=True, wait=True)
+    write_by_queue(other, "INSERT INTO k VALUES ('a', 1)")
     assert query(other, version) > before
     assert holder.execute("INSERT INTO u(name) VALUES ('a')").lastrowid
     assert connect(max_redirects=8).execute("INSERT INTO u(name) VALUES ('b')").lastrowid
@@ -201,7 +202,7 @@ def test_a_refused_commit_is_first_again(holder: Connection, other: Connection) 
     def touch_the_row(request: Request) -> None:
         if request.path == "/db/execute":
             sent.before = lambda _: None
-            other.execute("UPDATE t SET a = a WHERE id = 1", queue=True, wait=True)
+            write_by_queue(other, "UPDATE t SET a = a WHERE id = 1")
 
     sent.before = touch_the_row
     holder.commit()

@@ -14,6 +14,7 @@ import pyrqlite
 from pyrqlite import Connection, ProgrammingError
 from tests.support.servers import RunningServer
 from tests.support.worlds import asyncio_is_slow
+from tests.support.write_queue import write_by_queue
 from tests.transactions.clients import Connect, counting, query
 
 world = asyncio_is_slow
@@ -26,7 +27,7 @@ WRITES: dict[str, Callable[[Connection], Any]] = {
     "drop": lambda each: each.execute("DROP TABLE plain"),
     "script": lambda each: each.executescript("DELETE FROM plain; DROP TABLE t"),
     "transaction": lambda each: [each.execute(sql) for sql in ("BEGIN", INSERT, "COMMIT")],
-    "queue": lambda each: each.execute(INSERT, queue=True, wait=True),
+    "queue": lambda each: write_by_queue(each, INSERT),
     "keys off": lambda each: [each.execute(sql) for sql in ("PRAGMA foreign_keys = OFF", INSERT)],
 }
 

@@ -11,10 +11,10 @@ from itertools import cycle, permutations
 import pytest
 
 from pyrqlite._cluster.failover import send_request
-from pyrqlite._transport.sans_io import Request, SendAll, SendResult
+from pyrqlite._transport.sans_io import Request, RequestKind, SendAll, SendResult
 from pyrqlite.node import Node
 from tests.unit.cluster.world import OK, READ, WRITE, Told, World, made
-from tests.unit.nodes import Nodes, Reply, attempts, no_leader, redirect
+from tests.unit.nodes import Nodes, Reply, attempts, failed_request, no_leader, redirect
 
 ROLES = {
     "leader": Told("x", leads=True),
@@ -52,3 +52,30 @@ def test_each_order_of_nodes(sent: Request, discovery: bool) -> None:
         for _ in range(12):
             nodes = Nodes(*[balancer.reply] * 100, together=balancer.together)
             assert nodes.run(send_request(known, sent)).status == 200, order
+
+
+def test_two_balancers() -> None:
+    def run(order: Sequence[str]) -> None:
+        known = made(host="a,b", discovery=False, retry=attempts(20))
+        balancers = {host: Balancer(order) for host in "ab"}
+
+        def reply(node: Node, request: Request) -> Reply:
+            return balancers[node.host].reply(node, request)
+
+        def together(step: SendAll) -> list[SendResult]:
+            return World(
+                {host: ROLES[next(each._roles)] for host, each in balancers.items()}
+            ).together(step)
+
+        for _ in range(12):
+            nodes = Nodes(*[reply] * 100, together=together)
+            assert nodes.run(send_request(known, WRITE)).status == 200, order
+
+    for order in ORDERS:
+        run(order)
+
+
+def test_stale_read_is_sent_again_on_a_new_socket() -> None:
+    nodes = Nodes(failed_request("stale read"), OK)
+    nodes.play(send_request(made(host="a"), READ._replace(kind=RequestKind.ANY_NODE)))
+    assert [sent.request.has_own_socket for sent in nodes.sent] == [False, True]

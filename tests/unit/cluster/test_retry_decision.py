@@ -162,10 +162,11 @@ def asks_elsewhere(kind: Sent, answer: Answering) -> None:
     seen = told(kind, answer)
     assert seen.answered
     assert (seen.nodes.hosts, seen.nodes.slept) == (["a", "b"], [])
-    exhausted = told(kind, *[answer] * 4)
+    most = 10 if answer in FAILURES[Failure.STALE] else 4
+    exhausted = told(kind, *[answer] * most)
     assert type(exhausted.error) in (OperationalError, UnreachableError)
     assert exhausted.nodes.slept == []
-    assert 2 <= len(exhausted.nodes.sent) <= 4
+    assert 2 <= len(exhausted.nodes.sent) <= most
 
 
 def fails(kind: Sent, answer: Answering) -> None:

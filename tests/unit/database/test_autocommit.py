@@ -367,9 +367,6 @@ class TestQueue:
         assert "&queue" in nodes.sent[-1].request.target
         assert "&wait" not in nodes.sent[-1].request.target
         assert (outcome.rowcount, outcome.lastrowid, outcome.changes) == (-1, None, None)
-        _, nodes = wrote("DELETE FROM t", None, *self.REPLIES, queue=True, wait=True)
-        assert "&queue" in nodes.sent[-1].request.target
-        assert "&wait" in nodes.sent[-1].request.target
 
     def test_many_rows(self) -> None:
         rows = [(1, 2), (3, 4)]

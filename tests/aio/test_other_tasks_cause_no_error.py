@@ -1,0 +1,44 @@
+"""A task that is cancelled, or that blocks the event loop, fails no call of another task."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+
+import pytest
+
+from pyrqlite import aio
+from tests.aio.test_cancellation import COUNT, Cancelling, both, stored, told
+
+
+@both
+@pytest.mark.parametrize("has_ended", [False, True])
+def test_cancelled_write(url: str, exactly_once: bool, has_ended: bool) -> None:
+    async def main() -> None:
+        async with aio.connect(url, autocommit=True, exactly_once=exactly_once) as connection:
+            for _ in range(2):
+                await connection.execute(COUNT)
+            with Cancelling(connection, 0, behind=True), pytest.raises(asyncio.CancelledError):
+                await (
+                    asyncio.ensure_future(connection.execute(COUNT))
+                    if has_ended
+                    else connection.execute(COUNT)
+                )
+            await asyncio.ensure_future(connection.execute("INSERT INTO t VALUES (2, 2)"))
+            assert (await told(connection) is None) == has_ended
+        assert await stored(url) == [(1, 3), (2, 2)]
+
+    asyncio.run(main())
+
+
+def test_blocked_loop(url: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def block() -> None:
+        real = time.monotonic
+        monkeypatch.setattr(time, "monotonic", lambda: real() + 6)
+
+    async def main() -> None:
+        async with aio.connect(url, autocommit=True) as connection:
+            assert await told(connection) is None
+            await asyncio.gather(*[connection.execute(f"SELECT {n}") for n in range(5)], block())
+
+    asyncio.run(main())
