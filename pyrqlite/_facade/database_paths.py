@@ -46,15 +46,20 @@ class Target(NamedTuple):
 
 def redirected_path(database: DatabaseName) -> str | None:
     """Return the real path of a file that is redirected; None for any other database."""
-    if not routes:
+    if not routes or (path := real_path(database)) is None:
         return None
+    path = os.path.normcase(path)
+    return next((each for each in [*routes] if os.path.normcase(each) == path), None)
+
+
+def real_path(database: DatabaseName) -> str | None:
+    """Return the real path of a database; None if it is temporary or in memory."""
     name = os.fsdecode(database)
     # Many builds of SQLite read a URI even without uri=True.
     path, options = _split_uri(name) if name.startswith("file:") else (name, {})
     if path in ("", ":memory:") or options.get("mode") == "memory":
         return None
-    path = os.path.normcase(os.path.realpath(path))
-    return next((each for each in [*routes] if os.path.normcase(each) == path), None)
+    return os.path.realpath(path)
 
 
 def open_target(database: DatabaseName, uri: bool) -> Target:

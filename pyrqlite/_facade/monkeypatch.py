@@ -13,6 +13,7 @@ from typing import Any
 
 from pyrqlite._facade.c_base_classes import StandardConnection, StandardCursor, standard_connect
 from pyrqlite._facade.database_paths import DatabaseName, FileState, Route, redirected_path, routes
+from pyrqlite._facade.local_files import watch_local_file
 from pyrqlite._facade.proxy_classes import with_stand_in
 from pyrqlite._facade.proxy_connection import Connection
 from pyrqlite._facade.proxy_cursor import Cursor
@@ -45,6 +46,8 @@ def _connect(database: DatabaseName, *arguments: Any, **options: Any) -> Any:
         factory = options.get("factory", StandardConnection)
     if factory is StandardConnection or redirected_path(database) is not None:
         factory = with_stand_in(factory, Connection)
+    else:  # the stand-in does this itself
+        watch_local_file(database)
     return factory(database, *arguments, **options)
 
 

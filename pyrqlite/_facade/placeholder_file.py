@@ -21,13 +21,16 @@ from pyrqlite._facade.database_paths import FileState, Route, routes
 from pyrqlite._sql.schema import PLACEHOLDER_ID, of_user
 from pyrqlite.errors import NotSupportedError, hides_locals
 
-# One page of the smallest size. A table needs a second one.
-_SIZE = 512
+_PAGE_SIZE = 512  # the smallest
+# Two pages, and a byte that SQLite ignores. So the size tells it from a database, without a read: that would
+# change the time of access, which `is_unchanged` needs.
+_SIZE = 2 * _PAGE_SIZE + 1
 _CONTENT = f"""
-    PRAGMA page_size = {_SIZE};
+    PRAGMA page_size = {_PAGE_SIZE};
     PRAGMA application_id = {PLACEHOLDER_ID};
-    CREATE VIEW placeholder_of_pyrqlite AS
-    SELECT 'This file has no data. The data is on a cluster: use pyrqlite run, or pyrqlite backup.' AS note;
+    CREATE TABLE placeholder_of_pyrqlite AS
+    SELECT 'This file has no data, and a copy of it is no backup. The data is on an rqlite cluster. '
+        || 'To make a backup, run: pyrqlite backup URL FILE' AS note;
 """
 # SQLite only reads a file whose "write version" is above 2. So no program begins anew in it by mistake.
 _WRITE_VERSION, _READ_ONLY = 18, 3
@@ -43,7 +46,7 @@ def make_placeholder(path: str) -> None:
         return
     with closing(apsw.Connection(":memory:")) as database:
         database.execute(_CONTENT)
-        content = bytearray(database.serialize("main"))
+        content = bytearray(database.serialize("main")).ljust(_SIZE, b"\0")
     content[_WRITE_VERSION] = _READ_ONLY
     with suppress(OSError), open(path, "ab", buffering=0) as file:
         with suppress(ImportError, OSError):  # not each system has this lock
@@ -61,7 +64,7 @@ def has_content(path: str) -> bool:
 
 def may_have_data(path: str) -> bool:
     """Return whether the file is more than a placeholder."""
-    return _size_of(path) not in (0, _SIZE)
+    return _size_of(path) not in (0, _PAGE_SIZE, _SIZE)  # one page has no room for a table
 
 
 def _size_of(path: str) -> int:

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 from pyrqlite._facade.c_base_classes import StandardConnection, StandardCursor, init_connection
 from pyrqlite._facade.database_paths import DatabaseName, redirected_path
+from pyrqlite._facade.local_files import watch_local_file
 from pyrqlite._facade.proxy_classes import driver_connection, forwarding
 from pyrqlite._facade.proxy_cursor import Cursor, make_cursor
 from pyrqlite._fork_safety import fork_barrier
@@ -44,6 +45,7 @@ class Connection(StandardConnection, metaclass=ABCMeta):
             self._pyrqlite = _driver().Connection(database, *arguments, **options)
         else:
             self._pyrqlite = None
+            watch_local_file(database)
             super().__init__(database, *arguments, **options)
 
     def cursor(self, factory: Any = Cursor) -> Any:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import atexit
 import json
 import os
+import shutil
 import sys
 import tempfile
 from contextlib import closing, suppress
@@ -17,6 +18,7 @@ from typing import Any, Self
 
 import pyrqlite
 from pyrqlite._facade.database_paths import DatabaseName, Password, Route, redirected_path, routes
+from pyrqlite._facade.local_files import records_folder, warn_if_written
 from pyrqlite._facade.monkeypatch import PASSWORDS, VARIABLE, patch
 from pyrqlite._facade.placeholder_file import (
     DELETED,
@@ -72,6 +74,7 @@ class Redirection:
             state = state_of(self._path)
             hold(self._path, state)
         routes[self._path] = Route(url, password_in_url or password, marker, state)
+        os.mkdir(records_folder(routes[self._path]), 0o700)
         _publish()
         self._owner = os.getpid()
         # It must not end there: other exit handlers may run later, and would write to the file.
@@ -104,6 +107,10 @@ class Redirection:
         is_told = was_refused(route)
         with suppress(OSError):  # it is gone, or the program has become another user
             os.remove(route.marker)
+            folder = records_folder(route)
+            for name in os.listdir(folder):
+                warn_if_written(os.path.join(folder, name))
+            shutil.rmtree(folder)
         if has_marker and noted is None:
             _say(
                 f"warning: the program has never opened {self._path} with sqlite3, so it has not used the "
@@ -135,7 +142,7 @@ def _say(message: str) -> None:
 
 
 def _prepare_file(path: str, connection: pyrqlite.Connection, cluster: str) -> bool:
-    """Give a cluster with tables its placeholder. Return whether there was none.
+    """Give a cluster with tables its placeholder, and the folders of that. Return whether there was none.
 
     Raises OperationalError if the program would begin anew, although its file has data.
     """
@@ -143,7 +150,14 @@ def _prepare_file(path: str, connection: pyrqlite.Connection, cluster: str) -> b
 
     if cluster_has_tables(connection):
         is_missing = not has_content(path)
+        with suppress(OSError):  # the warning follows
+            os.makedirs(os.path.dirname(path), exist_ok=True)
         make_placeholder(path)
+        if not has_content(path):
+            _say(
+                f"warning: cannot create {path}. A program that looks for this file may show no data, or "
+                "set itself up again: let this user write to its folder"
+            )
         return is_missing
     if may_have_data(path) and has_tables(path):
         raise OperationalError(

@@ -54,6 +54,7 @@ def test_it_is_a_database_that_nobody_takes_for_the_data(filled: RunningServer) 
     with pytest.raises(sqlite3.OperationalError, match="readonly"):
         execute("CREATE TABLE IF NOT EXISTS t (a)")
     shutil.copy(FILE, "backup.db")
+    assert execute("SELECT type FROM sqlite_schema", Path("backup.db")) == [("table",)]
     with (
         closing(pyrqlite.connect(filled.url)) as connection,
         pytest.raises(pyrqlite.ProgrammingError, match="placeholder"),
@@ -167,11 +168,11 @@ def test_workers_come_before_the_folder_and_the_tables(server: RunningServer) ->
             elsewhere.execute("CREATE TABLE t AS SELECT 1 AS a")
         path.parent.mkdir()
         assert [*pool.map(work, range(8))] == [[(1,)]] * 8
-    assert path.stat().st_size == 512
+    assert path.stat().st_size == 1025
 
 
 def test_a_folder_that_cannot_be_written(
-    filled: RunningServer, monkeypatch: pytest.MonkeyPatch
+    filled: RunningServer, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     FILE.unlink()
     refuse = Mock(side_effect=PermissionError)
@@ -179,6 +180,14 @@ def test_a_folder_that_cannot_be_written(
     with redirect(FILE, filled.url):
         assert execute() == execute() == [(1,)]
     assert not FILE.exists()
+    assert "cannot create" in capsys.readouterr().err
+
+
+def test_a_new_machine_lacks_the_folders(filled: RunningServer) -> None:
+    path = Path("home/data/app.db")
+    with redirect(path, filled.url):
+        assert path.exists()
+        assert execute(path=path) == [(1,)]
 
 
 @pytest.mark.slow

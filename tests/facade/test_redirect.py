@@ -82,7 +82,9 @@ def test_a_program_and_its_children(server: RunningServer) -> None:
         server.url, "sh", "-c", f'{sys.executable} program.py "$@"', "sh", "--database", "--"
     )
     assert (done.returncode, done.stdout) == (7, "['t'] ['--database', '--']\n"), done.stderr
-    assert done.stderr == f"pyrqlite: {Path('app.db').resolve()} is redirected to {server.url}\n"
+    start, warning = done.stderr.splitlines()
+    assert start == f"pyrqlite: {Path('app.db').resolve()} is redirected to {server.url}"
+    assert f"has written {Path('other.db').resolve()}," in warning
     assert on_cluster(server, "SELECT a FROM t") == [("aiosqlite",), ("spawn",), ("fork",)]
     assert b"placeholder" in Path("app.db").read_bytes()
     assert b"in_file" in Path("other.db").read_bytes()
@@ -283,3 +285,25 @@ def test_the_example_of_the_page(server: RunningServer) -> None:
     [example] = [step.text for step in steps(page) if step.language == "py"]
     exec(example.replace("http://localhost:4001", server.url), {})
     assert on_cluster(server, "SELECT * FROM visit") == []
+
+
+def test_one_warning_for_each_other_file_that_is_written(
+    server: RunningServer, capsys: pytest.CaptureFixture[str]
+) -> None:
+    make_file("read.db")
+    make_file("wal.db")
+    with redirect("app.db", server.url):
+        for number in range(3):
+            for name in ("app.db", "file:often.db?mode=rwc", ":memory:"):
+                with closing(sqlite3.connect(name, uri=True)) as connection:
+                    connection.execute(f"CREATE TABLE t{number} (a)")
+        assert capsys.readouterr().err.count("often.db") == 1
+        reader, writer = sqlite3.connect("read.db"), sqlite3.Connection("wal.db")
+        reader.execute("SELECT * FROM old")
+        writer.execute("CREATE TABLE t (a)")
+        make_file("temporary.db")
+        os.remove("temporary.db")
+    reader.close()
+    writer.close()
+    [warning] = capsys.readouterr().err.splitlines()
+    assert "wal.db" in warning
