@@ -67,18 +67,26 @@ def _availability(survey: Survey) -> Iterator[Finding]:
         yield Finding(
             "leader",
             "The cluster has no leader, so it takes no writes.",
-            "More than half of the voters must run and reach each other. Start those that are missing.",
+            "More than half of the voters must run and reach each other. Start those that are missing. "
+            'If they are gone for good, see "Recover from the loss of two nodes" in the documentation.',
         )
     down = [member for member in survey.members if not member.reachable]
-    if down:
-        yield Finding(
-            "down",
-            f"The cluster cannot reach {_nodes(f'{each.id} ({each.address})' for each in down)}.",
-            "Start rqlited there, or mend the network. If it is gone for good: `pyrqlite remove URL ID`.",
-        )
-    # A node that is down does not tell its address for clients.
+    # A node that is down does not tell its address for clients, so the user's addresses cannot be paired with ids.
     alive = {member.api_address for member in survey.members if member.reachable}
-    if len(survey.silent) > len(down) or alive & {*map(str, survey.silent)}:
+    has_wrong_address = len(survey.silent) > len(down) or bool(alive & {*map(str, survey.silent)})
+    if down:
+        is_in_url = len(survey.silent) == len(down) and not has_wrong_address
+        names = (
+            each.id if is_in_url else f"{each.id} (Raft address {each.address})" for each in down
+        )
+        problem = f"The cluster cannot reach {_nodes(names)}."
+        if survey.silent and not has_wrong_address:
+            problem += f" No node answers at {some(map(str, survey.silent))}."
+        remedy = "Start rqlited there, or mend the network."
+        if not _lacks_leader(survey):
+            remedy += " If it is gone for good: `pyrqlite remove URL ID`."
+        yield Finding("down", problem, remedy)
+    if has_wrong_address:
         reasons = (f"{address} ({reason})" for address, reason in survey.silent.items())
         yield Finding(
             "address",

@@ -73,6 +73,7 @@ def test_no_leader_and_nodes_that_are_down(three: Stage) -> None:
         node.listed = {"reachable": False, "api_addr": ""}
     diagnosis = three.check()
     assert (kinds(diagnosis), diagnosis.tried) == ({"leader": True, "down": True}, ())
+    assert "pyrqlite remove" not in str(diagnosis)
 
 
 def test_nodes_that_are_behind(three: Stage) -> None:

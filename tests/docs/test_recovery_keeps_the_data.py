@@ -1,0 +1,93 @@
+"""The guide for the loss of two nodes, on nodes with the options of the systemd unit."""
+
+from __future__ import annotations
+
+import shutil
+import subprocess
+from contextlib import closing, suppress
+from pathlib import Path
+
+import pytest
+
+import pyrqlite
+from pyrqlite.admin import check
+from tests.docs.pages import Step, reader
+from tests.docs.test_cluster_pages import GUIDES, files, systemd_nodes
+from tests.support.rqlited import free_port, wait_until
+
+DATA = """
+    CREATE TABLE parent (id INTEGER PRIMARY KEY);
+    CREATE TABLE child (id REFERENCES parent ON DELETE CASCADE);
+    INSERT INTO parent VALUES (1), (2);
+    INSERT INTO child VALUES (1), (2);
+    DELETE FROM parent WHERE id = 1;
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.cluster
+@pytest.mark.parametrize("has_restarted", [False, True])
+def test_one_node_is_left(has_restarted: bool, rqlited_binary: Path, tmp_path: Path) -> None:
+    http, raft = free_port(), free_port()
+    addresses = [f"127.0.0.{number}:{http}" for number in (1, 2, 3)]
+    save, list_nodes, verify = files("recover.md", "bash")
+
+    def here(text: str) -> str:
+        text = text.replace(":4001 ", f":{http} ").replace(":4002", f":{raft}")
+        return text.replace("10.0.0.", "127.0.0.")
+
+    def start(index: int) -> subprocess.Popen[bytes]:
+        flags = here(systemd_nodes()[index]).split()[:-1]
+        node = subprocess.Popen([rqlited_binary, *flags, tmp_path / str(index)])
+        operator.stack.callback(node.wait)
+        operator.stack.callback(node.kill)
+        return node
+
+    def connect(index: int) -> closing[pyrqlite.Connection]:
+        url = f"http://{addresses[index]}"
+        return closing(pyrqlite.connect(url, autocommit=True, level="none", discovery=False))
+
+    def has_data(index: int) -> bool:
+        with suppress(pyrqlite.OperationalError), connect(index) as connection:
+            return connection.execute("SELECT id FROM child").fetchall() == [(2,)]
+        return False
+
+    def diagnosis() -> str:
+        return " ".join(str(check(f"http://{','.join(addresses)}", trials=False, wait=2)).split())
+
+    with reader(tmp_path) as operator:
+        operator.ports["4001"] = str(http)
+        nodes = [start(index) for index in range(3)]
+        wait_until(lambda: "3 voters, node" in diagnosis(), what="a leader", seconds=60)
+        with connect(0) as connection:
+            connection.executescript(DATA)
+        wait_until(lambda: has_data(0), what="the data")
+        for index in (1, 2):
+            nodes[index].kill()
+            nodes[index].wait()
+            shutil.rmtree(tmp_path / str(index))
+        if has_restarted:
+            nodes[0].kill()
+            nodes[0].wait()
+            start(0)
+
+        title = (GUIDES / "recover.md").read_text().splitlines()[0].removeprefix("# ")
+        wait_until(lambda: title in diagnosis(), what="the advice to read the guide")
+        said = diagnosis()
+        assert f"No node answers at {addresses[1]}, {addresses[2]}" in said.replace("http://", "")
+        assert "pyrqlite remove" not in said
+
+        operator.follow(Step("", "sh", here(save)))
+        start(1)
+        wait_until(lambda: has_data(1), what="the data on the second node", seconds=60)
+        # Its exit code tells that the third node is still missing.
+        operator.follow(Step("", "sh", f"{here(list_nodes).strip()} || true"))
+        assert "  leader  " in str(operator.printed)
+        start(2)
+        wait_until(lambda: has_data(2), what="the data on the third node", seconds=60)
+        operator.follow(Step("", "sh", here(verify)))
+        with connect(0) as connection:
+            assert connection.execute("DELETE FROM child").rowcount == 1
+            if not has_restarted:
+                connection.admin.load(tmp_path / "rescue.db")
+                wait_until(lambda: has_data(0), what="the data of the saved file")
