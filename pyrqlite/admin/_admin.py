@@ -134,7 +134,6 @@ class Admin:
         file: File,
         *,
         fmt: str = "binary",
-        vacuum: bool = False,
         compress: bool = False,
         tables: Sequence[str] = (),
         progress: Progress | None = None,
@@ -148,7 +147,6 @@ class Admin:
         - file: a path, or an open binary file. A file at this path is replaced only by a complete backup.
           Its `-wal`, `-shm` and `-journal` are removed.
         - fmt: `binary` (a SQLite file), `delete` (a SQLite file that is not in WAL mode) or `sql`.
-        - vacuum: leave out free pages; only for `binary`, and not in WAL mode.
         - compress: compress the backup with gzip.
         - tables: copy only these tables; only for `sql`.
         - progress: is called with the number of bytes so far, and the total or None.
@@ -160,7 +158,7 @@ class Admin:
         - ProgrammingError: one of `tables` does not exist, or a program is using the old file.
         - NotSupportedError: SQL would not restore this database.
         """
-        form = backup_and_load.BackupFormat(fmt, vacuum, compress, tables)
+        form = backup_and_load.BackupFormat(fmt, compress, tables)
         with open_target(file) as target:
             if fmt == "sql":
                 with temporary_file() as copy:

@@ -130,7 +130,6 @@ class AsyncAdmin:
         file: File,
         *,
         fmt: str = "binary",
-        vacuum: bool = False,
         compress: bool = False,
         tables: Sequence[str] = (),
         progress: Progress | None = None,
@@ -141,7 +140,7 @@ class AsyncAdmin:
 
         The arguments, units and errors are those of :meth:`pyrqlite.admin.Admin.backup`.
         """
-        form = backup_and_load.BackupFormat(fmt, vacuum, compress, tables)
+        form = backup_and_load.BackupFormat(fmt, compress, tables)
         async with _in_thread(open_target(file)) as target:
             if fmt == "sql":
                 async with _in_thread(temporary_file()) as copy:

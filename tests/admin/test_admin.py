@@ -138,9 +138,7 @@ class TestNodes:
 
 FORMS: tuple[dict[str, Any], ...] = (
     {},
-    {"vacuum": True},
     {"compress": True},
-    {"vacuum": True, "compress": True},
     {"fmt": "delete"},
     {"fmt": "sql"},
     {"fmt": "sql", "compress": True},

@@ -72,7 +72,7 @@ def test_copies_of_a_schema_that_calls_one() -> None:
             "CREATE TABLE t (e, n AS (vec_length(e)), CHECK (vec_length(e) = 2));"
             "CREATE INDEX i ON t (n); INSERT INTO t VALUES ('[1, 2]')"
         )
-        connection.admin.backup("copy.db", vacuum=True)
+        connection.admin.backup("copy.db")
         connection.execute("DELETE FROM t")
         connection.admin.load("copy.db")
         assert connection.execute("SELECT n FROM t").fetchall() == [(2,)]

@@ -142,12 +142,11 @@ def test_a_search_is_validated(url: str) -> None:
             one.commit()
 
 
-@pytest.mark.parametrize("vacuum", [False, True])
-def test_backups(vacuum: bool, url: str, tmp_path: Path) -> None:
+def test_backups(url: str, tmp_path: Path) -> None:
     with closing(pyrqlite.connect(url, autocommit=True)) as connection:
         connection.executescript(f"{CREATE}; {STATEMENTS[0]}")
         expected = connection.execute(f"{SEARCH} AND k = 3").fetchall()
-        connection.admin.backup(tmp_path / "backup.db", vacuum=vacuum)
+        connection.admin.backup(tmp_path / "backup.db")
         with pytest.raises(pyrqlite.NotSupportedError):
             connection.admin.backup(tmp_path / "backup.sql", fmt="sql")
         connection.execute("DELETE FROM v")

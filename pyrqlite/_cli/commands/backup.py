@@ -19,7 +19,6 @@ def add_commands(commands: Commands) -> None:
     backup.add_argument(
         "--format", choices=("binary", "delete", "sql"), default="binary", help="default: binary"
     )
-    backup.add_argument("--vacuum", action="store_true", help="leave out free pages (binary)")
     backup.add_argument("--compress", action="store_true", help="compress it with gzip")
     backup.add_argument("--table", action="append", default=[], help="only this table (sql)")
     export = add_url_command(
@@ -46,7 +45,6 @@ def _backup(options: argparse.Namespace) -> int:
         size = connection.admin.backup(
             sys.stdout.buffer if options.file == "-" else options.file,
             fmt=options.format,
-            vacuum=options.vacuum,
             compress=options.compress,
             tables=options.table,
             progress=progress,

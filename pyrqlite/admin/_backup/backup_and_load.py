@@ -64,15 +64,12 @@ class BackupFormat:
     """The format of a backup. `tables` limits a backup as SQL to some tables; empty means all."""
 
     fmt: str = "binary"
-    vacuum: bool = False
     compress: bool = False
     tables: Sequence[str] = ()
 
     def __post_init__(self) -> None:
         if self.fmt not in _FORMS:
             raise InterfaceError(f"fmt={self.fmt!r} is not one of {', '.join(_FORMS)}")
-        if self.vacuum and self.fmt != "binary":
-            raise InterfaceError("only binary backups can be vacuumed: use fmt='binary'")
         if self.tables and self.fmt != "sql":
             raise InterfaceError(
                 "only a backup as SQL can be limited to some tables: use fmt='sql'"
@@ -86,7 +83,6 @@ class BackupFormat:
         # backup does not end its answer.
         parameters: dict[str, str | bool] = {
             "fmt": "binary" if self.fmt == "sql" else self.fmt,
-            "vacuum": bool(self.vacuum),
             "noleader": not is_for_leader,
         }
         return Request(

@@ -64,7 +64,7 @@ def test_status(url: str, capsys: pytest.CaptureFixture[str]) -> None:
 
 
 def test_backup_and_load(url: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    for form in ([], ["--vacuum", "--compress"], ["--format", "delete"]):
+    for form in ([], ["--compress"], ["--format", "delete"]):
         file = str(tmp_path / "copy")
         assert main(["backup", url, file, "--yes", *form]) == 0
         assert (
@@ -122,7 +122,7 @@ def test_failures(url: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]) 
     assert main(["load", url, str(tmp_path / "absent"), "--yes"]) == 1
     assert "\nFileNotFoundError: " in capsys.readouterr().err
     assert main(["backup", url, str(tmp_path / "no" / "folder")]) == 1
-    assert main(["backup", url, str(tmp_path / "x"), "--format", "sql", "--vacuum"]) == 1
+    assert main(["backup", url, str(tmp_path / "x"), "--table", "t"]) == 1
     assert sorted(path.name for path in tmp_path.iterdir()) == ["bad.db"]
     assert main(["nodes", "http://127.0.0.1:1"]) == 1
 

@@ -307,8 +307,6 @@ class TestBackup:
         [
             {"fmt": "zip"},
             {"fmt": "BINARY"},
-            {"fmt": "sql", "vacuum": True},
-            {"fmt": "delete", "vacuum": True},
             {"tables": ["t"]},
             {"fmt": "sql", "tables": "t"},
         ],
