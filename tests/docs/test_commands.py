@@ -71,6 +71,7 @@ OTHER_BLOCKS = [
     ("kubernetes.md", "yaml", "test_cluster_pages.py"),
     ("limits.md", "sql", "not run: a statement before and after the driver splits it"),
     ("load-balancers.md", "cfg", "tests/connecting/test_load_balancer.py"),
+    ("logs-and-traces.md", "py", "tests/contrib/test_metrics.py"),
     ("logs-and-traces.md", "text", "not run: an example of a log"),
     ("determinism.md", "sql", "not run: a statement before and after the driver changes it"),
     ("determinism.md", "text", "not run: an example of a report"),

@@ -181,6 +181,8 @@ KNOWN_SEARCHES = {
     "django_rqlite/bindings.py": 5,
     # So are these. They only choose whether to lock: after a wrong guess the commit is validated all the same.
     "django_rqlite/own_blocks.py": 3,
+    # The one fixed text with which Django records a migration.
+    "django_rqlite/migrate_command.py": 1,
     # Django's introspection parses definitions itself, and needs them shorter.
     "django_rqlite/introspection.py": 1,
 }
