@@ -251,7 +251,7 @@ class TestQueue:
         fresh(rqlited_node.url)
         connection = connect(rqlited_node.url)
         connection.execute("CREATE TABLE t (a)")
-        cursor = connection.execute("INSERT INTO t VALUES (?)", ("x'00'",), queue=True, wait=True)
+        cursor = write_by_queue(connection, "INSERT INTO t VALUES (?)", ("x'00'",))
         assert (cursor.rowcount, cursor.description) == (-1, None)
         with pytest.raises(NotSupportedError, match="not known"):
             _ = cursor.lastrowid

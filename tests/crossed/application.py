@@ -174,9 +174,10 @@ class Application:
             with pytest.raises(pyrqlite.NotSupportedError, match="queued write"):
                 self.connection.execute(DEPOSIT, queue=True)
         else:
+            self.connection.execute(DEPOSIT, queue=True)
             self.connection.execute(DEPOSIT, queue=True, wait=True)
             assert any("queue" in target for target in self.targets(b"balance + 1"))
-            self.balances[1] += 1
+            self.balances[1] += 2
         self.commit()
 
     def shared(self) -> None:

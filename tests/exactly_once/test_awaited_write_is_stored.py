@@ -18,3 +18,4 @@ def test_conflict_with_a_queued_write_raises(server: RunningServer) -> None:
             connection.execute("INSERT INTO tag VALUES ('a')", queue=True, wait=True)
         connection.execute("INSERT INTO tag VALUES ('b')", queue=True, wait=True)
         assert connection.execute("SELECT * FROM tag").fetchall() == [("a",), ("b",)]
+        assert connection.execute("SELECT last_insert_rowid(), changes()").fetchone() == (2, 1)

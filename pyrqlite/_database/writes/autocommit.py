@@ -116,8 +116,7 @@ def write(
     if options.queue and options.wait:
         # The queue reports no error, and with -write-queue-tx it drops a whole batch if one write fails.
         yield from wait_for_queue(session, options.timeout)
-        yield from write(session, statement, rows, replace(options, queue=False, wait=False))
-        return Outcome()
+        options = replace(options, queue=False, wait=False)
     database, is_schema_new = session.database, False
     for _ in range(MOST_PREPARATIONS):
         try:
