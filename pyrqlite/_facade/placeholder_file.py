@@ -197,4 +197,5 @@ def hold(path: str, state: FileState) -> None:
 
 def shell_word(text: str) -> str:
     """Quote a path or a URL for a command that the user will copy. cmd.exe knows no single quotes."""
-    return f'"{text}"' if sys.platform == "win32" else shlex.quote(text)
+    quoted = shlex.quote(text)
+    return f'"{text}"' if sys.platform == "win32" and quoted != text else quoted

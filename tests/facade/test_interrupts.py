@@ -64,6 +64,8 @@ def test_the_wait_for_a_lock_ends(connection: sqlite3.Connection, server: Runnin
 
 
 def test_an_interrupted_write_ends_its_transaction(compare: Compare) -> None:
+    # This caches the statement. A newer SQLite would stop while it compiles, and keep the transaction.
+    compare(lambda each: each.execute("DELETE FROM log WHERE what > ''").rowcount)
     compare(lambda each: each.execute("INSERT INTO empty VALUES (1)"))
     compare(lambda each: each.set_progress_handler(lambda: True, 1))
     assert compare(lambda each: each.execute("DELETE FROM log WHERE what > ''"))[1] == "interrupted"

@@ -76,6 +76,7 @@ if __name__ == "__main__":
 
 
 @pytest.mark.slow
+@pytest.mark.skipif(sys.platform == "win32", reason="needs a POSIX shell, and fork")
 def test_a_program_and_its_children(server: RunningServer) -> None:
     Path("program.py").write_text(PROGRAM)
     done = run(
@@ -111,6 +112,7 @@ def test_a_file_with_data_has_to_move_in_first(server: RunningServer) -> None:
     assert (Path("app.db").read_bytes(), os.listdir()) == (before, ["app.db"])
 
 
+@pytest.mark.skipif(sys.platform == "win32", reason="needs POSIX signals")
 def test_signals_reach_the_program(embedded_server: RunningServer) -> None:
     program = """if True:
         import signal
@@ -168,6 +170,7 @@ def test_the_first_connection_to_the_cluster_imports_the_driver(server: RunningS
     assert on_cluster(server, "SELECT a FROM t") == [(1,)]
 
 
+@pytest.mark.skipif(sys.platform == "win32", reason="needs a POSIX shell")
 def test_a_python_without_the_driver_does_not_get_the_file(embedded_server: RunningServer) -> None:
     venv.create("bare")
     only_first = 'PYTHONPATH="${PYTHONPATH%%:*}" exec bare/bin/python -c "$0"'
@@ -222,7 +225,9 @@ def test_a_program_that_becomes_another_user(
 
 def test_every_name_of_the_file(server: RunningServer, capsys: pytest.CaptureFixture[str]) -> None:
     path, before = Path("a b.db").resolve(), (sqlite3.connect, sqlite3.Connection, {**os.environ})
-    Path("link.db").symlink_to(path)
+    alias = b"A B.DB"
+    if sys.platform != "win32":  # there a link needs a privilege
+        os.symlink(path, alias := b"link.db")
     with redirect("a b.db", server.url):
         with closing(sqlite3.dbapi2.connect(path, 1.0)) as connection:
             connection.execute("CREATE TABLE t (a)")
@@ -230,7 +235,7 @@ def test_every_name_of_the_file(server: RunningServer, capsys: pytest.CaptureFix
             assert connection.execute("SELECT file FROM pragma_database_list").fetchall() == [
                 (str(path),)
             ]
-        for name in (b"link.db", "./a b.db", path.as_uri(), "file:a%20b.db?mode=ro"):
+        for name in (alias, "./a b.db", path.as_uri(), "file:a%20b.db?mode=ro"):
             with closing(sqlite3.connect(name, uri=True)) as connection:
                 assert connection.execute("SELECT * FROM t").fetchall() == []
                 if name == "file:a%20b.db?mode=ro":

@@ -23,6 +23,7 @@ def connection(server: RunningServer) -> Iterator[sqlite3.Connection]:
     opened.close()
 
 
+@pytest.mark.filterwarnings("ignore:The default date converter:DeprecationWarning")
 def test_a_program(server: RunningServer) -> None:
     """It uses what `sqlite3` has, and catches the errors of the standard library."""
     connection = sqlite3.connect(
