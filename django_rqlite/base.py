@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import sys
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
@@ -43,6 +44,11 @@ Parameters = Sequence[Any] | Mapping[str, Any]
 
 # For so long after an answer, an open socket counts as evidence that the cluster is there.
 _TRUSTED_SECONDS = 3.0
+# The driver ignores these usual settings of `init_command`, but asks the server for the value to return. That would
+# cost each page of a site several requests.
+_IGNORED_SETTING = re.compile(
+    r"\s*PRAGMA\s+(journal_mode|journal_size_limit|mmap_size|wal_autocheckpoint)\s*=", re.IGNORECASE
+)
 
 # Cursors convert the values of columns with these declared types, as in Django's SQLite backend.
 _CONVERTERS: dict[str, Callable[[str], Any]] = {
@@ -212,7 +218,7 @@ class DatabaseWrapper(SQLiteWrapper):
             if _needs_ping(connection):
                 connection.ping()
             for statement in (self.settings_dict["OPTIONS"].get("init_command") or "").split(";"):
-                if statement.strip():
+                if statement.strip() and not _IGNORED_SETTING.match(statement):
                     connection.execute(statement)
         except BaseException:
             connection.close()

@@ -11,12 +11,13 @@ import math
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import closing, contextmanager
 from contextvars import ContextVar
-from functools import wraps
+from functools import partial, wraps
 from types import FrameType
 from typing import Any
 
 from django.core.management.commands.migrate import Command
 from django.db import OperationalError, connections
+from django.db.migrations.recorder import MigrationRecorder
 
 from django_rqlite.creation import DatabaseCreation
 from django_rqlite.settings import RUNNING
@@ -33,8 +34,10 @@ def _handle(command: Command, *args: Any, **options: Any) -> Any:
     if not _needs_lock(options):
         return _django_handle(command, *args, **options)
     connection = connections[options["database"]]
-    with _fresh_reads(connection), _lock(connection), connection.execute_wrapper(_record_once):
-        return _django_handle(command, *args, **options)
+    with _fresh_reads(connection), _lock(connection):
+        known = set(MigrationRecorder(connection).applied_migrations())
+        with connection.execute_wrapper(partial(_record_once, known)):
+            return _django_handle(command, *args, **options)
 
 
 Command.handle = _handle
@@ -100,9 +103,17 @@ def _fresh_reads(connection: Any) -> Iterator[None]:
 
 
 def _record_once(
-    execute: Callable[..., Any], sql: str, params: Any, many: bool, context: Mapping[str, Any]
+    known: set[tuple[str, str]],
+    execute: Callable[..., Any],
+    sql: str,
+    params: Any,
+    many: bool,
+    context: Mapping[str, Any],
 ) -> Any:
-    """Fail the transaction of a migration that is recorded already. A process that freezes loses its lock."""
+    """Fail the transaction of a migration that another process has recorded. A process that freezes loses its lock.
+
+    `known` has the records from before this command, and its own. Django may repeat those, because of `replaces`.
+    """
     if not many and sql.startswith(
         'INSERT INTO "django_migrations" ("app", "name", "applied") VALUES (%s, %s'
     ):
@@ -111,8 +122,9 @@ def _record_once(
             cursor.execute(
                 "SELECT 1 FROM django_migrations WHERE app = %s AND name = %s", [app, name]
             )
-            if cursor.fetchone():
+            if cursor.fetchone() and (app, name) not in known:
                 raise OperationalError(
                     f"another process has applied the migration {app}.{name} meanwhile: run migrate again"
                 )
+        known.add((app, name))
     return execute(sql, params, many, context)

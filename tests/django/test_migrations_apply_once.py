@@ -136,3 +136,15 @@ def test_the_lock_ends_with_the_command(shop: Any, url: str) -> None:
     with closing(pyrqlite.connect(url, autocommit=False, lock_timeout=0)) as other:
         other.lock(LOCK_NAME)
         call_command("migrate", "sessions", check_unapplied=True, verbosity=0)
+
+
+@pytest.mark.slow
+def test_two_migrations_may_replace_the_same_one(start: Any, tmp_path: Path) -> None:
+    """Django then records the old name twice, which is no sign of another process."""
+    for name, before in (("0001_fill", []), ("0002_more", [("app", "0001_fill")])):
+        (tmp_path / f"app/migrations/{name}.py").write_text(
+            "from django.db import migrations\n"
+            "class Migration(migrations.Migration):\n"
+            f"    dependencies, replaces = {before}, [('old_app', '0001_initial')]\n"
+        )
+    assert start("late_import", str(tmp_path / "site.db")).wait(60) == 0

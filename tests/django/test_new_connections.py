@@ -36,6 +36,17 @@ def test_init_command_runs(url: str) -> None:
         assert connection.cursor().execute("PRAGMA busy_timeout").fetchone() == (1234,)
 
 
+def test_usual_init_command_costs_no_request(url: str, caplog: pytest.LogCaptureFixture) -> None:
+    command = """
+        PRAGMA journal_mode = WAL; PRAGMA synchronous = NORMAL; PRAGMA mmap_size = 134217728;
+        PRAGMA journal_size_limit = 27103364; PRAGMA cache_size = 2000;
+    """
+    pings_of_connecting(url)
+    with caplog.at_level("DEBUG", "pyrqlite"):
+        pings_of_connecting(url, init_command=command)
+    assert "/db/" not in caplog.text
+
+
 def test_is_usable_before_a_query(url: str) -> None:
     with closing(wrapper(NAME=url)) as connection:
         assert connection.is_usable()

@@ -183,6 +183,8 @@ KNOWN_SEARCHES = {
     "django_rqlite/own_blocks.py": 3,
     # The one fixed text with which Django records a migration.
     "django_rqlite/migrate_command.py": 1,
+    # Settings of `init_command` without an effect. One that is not recognized only costs a request.
+    "django_rqlite/base.py": 1,
     # Django's introspection parses definitions itself, and needs them shorter.
     "django_rqlite/introspection.py": 1,
 }
