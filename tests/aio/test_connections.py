@@ -96,7 +96,8 @@ class TestOpening:
         asyncio.run(main())
 
     def test_takes_the_options_of_the_other_connect(self) -> None:
-        assert inspect.signature(aio.connect) == inspect.signature(pyrqlite.connect)
+        ours, theirs = inspect.signature(aio.connect), inspect.signature(pyrqlite.connect)
+        assert ours.parameters == theirs.parameters
         with pytest.raises(InterfaceError):
             aio.connect(timeout=-1)
 
