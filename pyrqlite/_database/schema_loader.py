@@ -19,7 +19,7 @@ from pyrqlite._database.state.session import (
     send_query,
     send_repeatable,
 )
-from pyrqlite._database.system_tables import tracked_tables, version_table
+from pyrqlite._database.system_tables import capture_triggers, tracked_tables, version_table
 from pyrqlite._plan.conflicts.read_write_sets import DEFINITION
 from pyrqlite._plan.conflicts.schema_fingerprint import Fingerprint, fingerprint
 from pyrqlite._protocol.capabilities import CAPABILITIES_QUERY
@@ -64,12 +64,14 @@ def renewed_schema(session: Session) -> Flow[Schema]:
     """Load the schema, in which all tracked tables have intact triggers.
 
     Raises AccessDeniedError if the user may not read it, or may not renew triggers that need it.
+    Raises NotSupportedError if they are of a newer format.
     """
     error = yield from _load_and_renew(session)
     if error is not None:
         raise error
     schema = session.database.schema_cache.schema
     assert schema is not None
+    capture_triggers.check_format(schema)
     return schema
 
 

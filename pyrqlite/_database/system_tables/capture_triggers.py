@@ -22,7 +22,12 @@ from pyrqlite._sql.identifiers import fold, quote_name, quote_text
 from pyrqlite._sql.minify import one_line
 from pyrqlite._sql.schema import INTERNAL_PREFIX, ROWID_NAMES, Index, Schema, Table
 from pyrqlite._sql.statement import Statement
+from pyrqlite.errors import NotSupportedError
 
+# Raise it in each release that changes the SQL or the names of any trigger. A driver leaves a higher format alone:
+# else two releases would replace each other's triggers without end. The names of the log's triggers end with it.
+FORMAT = 1
+_BEFORE_FORMAT = "_format_"
 KEPT_ROWS = 1_000_000
 # The time of the driver's last write request: the same on all nodes, and another one after a restore.
 STAMP = f"(SELECT n FROM {VERSIONS} WHERE name = 'watermark')"
@@ -76,6 +81,20 @@ def has_log(schema: Schema) -> bool:
     return schema.tracked.get(CHANGES, {}).keys() == log_triggers().keys()
 
 
+def has_newer_format(schema: Schema) -> bool:
+    """Return whether a later release of the driver has made the triggers."""
+    numbers = (name.rpartition(_BEFORE_FORMAT)[2] for name in schema.tracked.get(CHANGES, ()))
+    return any(number.isdecimal() and int(number) > FORMAT for number in numbers)
+
+
+def check_format(schema: Schema) -> None:
+    """Raise NotSupportedError if the triggers are too new for this driver to tell whether they log each change."""
+    if has_newer_format(schema):
+        raise NotSupportedError(
+            "a newer release of the driver tracks the tables of this database: upgrade pyrqlite"
+        )
+
+
 def is_intact(schema: Schema, name: str) -> bool:
     """Return whether a table (folded) has the triggers for its present definition, and no younger ones.
 
@@ -104,7 +123,8 @@ def log_triggers() -> Triggers:
             WHERE name IN ('{ANYTHING}', {regions});
         END
     """)
-    return _named([trim, note])
+    suffix = f"{_BEFORE_FORMAT}{FORMAT}"
+    return {name + suffix: sql for name, sql in _named([trim, note], suffix).items()}
 
 
 def add_versions(table: str) -> str:

@@ -17,6 +17,7 @@ from pyrqlite._database.system_tables.capture_triggers import (
     add_versions,
     drop,
     has_log,
+    has_newer_format,
     is_intact,
     key_columns,
     log_triggers,
@@ -127,7 +128,7 @@ def renewal(schema: Schema, names: TrackedNames) -> list[Item]:
     They fail if the schema or the names have changed: SQLite accepts a trigger for an old definition, and then
     refuses every write.
     """
-    if not (names.has_any or schema.tracked):
+    if not (names.has_any or schema.tracked) or has_newer_format(schema):
         return []
     wanted = _wanted(schema, names)
     unwanted = sorted(schema.tracked.keys() - wanted.keys() - {CHANGES})
