@@ -100,8 +100,7 @@ class Copy:
     ) -> bool:
         """Make a replica of a download, whose schema has this version at the leader. False if it has no log."""
         connection = self.connection
-        # After a crash the file is not used.
-        connection.execute("PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF").fetchall()
+        self.skip_journal()
         texts = [connection.execute(text).get for text in SCHEMA_QUERIES]
         texts[1] = json.dumps([version, enforces_keys, *json.loads(texts[1])[2:]])
         try:
@@ -125,6 +124,19 @@ class Copy:
         )
         return True
 
+    def skip_journal(self) -> None:
+        """Write faster. That is for a download, which is not used after a crash."""
+        self.connection.execute("PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF").fetchall()
+
+    def compact_into(self, path: str) -> bool:
+        """Write a new file without the pages of dropped tables. False if that needs an extension of the server."""
+        os.close(open_private(path, os.O_EXCL))
+        try:
+            self.connection.execute("VACUUM INTO ?", (path,))  # a plain VACUUM may change rowids
+        except apsw.SQLError:
+            return False
+        return True
+
     def _can_write(self, table: LoggedTable) -> bool:
         """Return False if a table or its indexes need an extension of the server."""
         marks = ["NULL"] * max(len(table.columns), len(table.key))
@@ -137,6 +149,7 @@ class Copy:
 
     def _drop_all_but(self, kept: Collection[str]) -> None:
         connection = self.connection
+        connection.pragma("secure_delete", True)  # `compact_into` may not be possible
         # DROP TABLE needs the module of a virtual table, and this SQLite may lack it.
         connection.config(apsw.SQLITE_DBCONFIG_DEFENSIVE, 0)
         connection.execute(

@@ -72,6 +72,8 @@ class ReplicaFreshness:
     def _forget_poller(self) -> None:
         self.wake = threading.Event()
         self._has_poller = False
+        # A download is due, but no connection was open; and a read has come since.
+        self.download_awaits_read = self._is_download_requested = False
         # No leader answers, and reads at the level none take the file as it is.
         self.is_cut_off = False
         # Readers wait for the round that runs, or for the next one.
@@ -91,6 +93,18 @@ class ReplicaFreshness:
         with self._lock:
             had_poller, self._has_poller = self._has_poller, True
         return not had_poller
+
+    def request_download(self) -> None:
+        """Let a download begin that has waited for a read."""
+        with self._lock:
+            self.download_awaits_read, self._is_download_requested = False, True
+            self.wake.set()
+
+    def take_download_request(self) -> bool:
+        """Return whether a read has requested a download since the last call."""
+        with self._lock:
+            is_requested, self._is_download_requested = self._is_download_requested, False
+        return is_requested
 
     def retire_poller(self) -> None:
         """Record that there is no poller. The next read starts one, and waits for its first round."""
@@ -202,6 +216,10 @@ class ReplicaFreshness:
             if kind in self._warned or (self._warned and kind in (IS_LATE, NEEDS_DOWNLOAD)):
                 return
             self._warned.add(kind)
+        is_first = not (self.database or self.stored or self.reader.is_damaged)
+        if is_first and kind in (IS_LATE, NEEDS_DOWNLOAD):
+            logger.info("the replica %s is new. The nodes answer until it is downloaded", self.path)
+            return
         others = ", but at the level none they take it as it is" if self.is_cut_off else ""
         logger.warning("the replica %s %s. Reads go to the nodes%s", self.path, problem, others)
 

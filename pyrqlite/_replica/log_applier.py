@@ -7,8 +7,10 @@ a download is caught up before it is copied in   time goes back
 a recent poll of any process serves all          each process polls
 polls and downloads go to the leader             nodes count `schema_version` differently
 the pauses between downloads grow                frequent DDL means downloads without end
-a backlog of a tenth of all rows means a         it costs the leader more than a download
-download
+a download waits for a stable schema             each migration of a run causes one
+a download needs a connection, or a new read     a closed replica undoes `untrack`
+a backlog of a tenth of all rows, and of ten     it costs the leader more than a download
+pages, means a download
 """
 
 from __future__ import annotations
@@ -20,11 +22,12 @@ from time import monotonic
 
 import apsw
 
+from pyrqlite._database.state.database import has_connections
 from pyrqlite._database.state.session import Session
 from pyrqlite._feed import log_reader
 from pyrqlite._feed.log_reader import LogReader, NewSchemaError
 from pyrqlite._plan.conflicts.regions import Region
-from pyrqlite._replica.download import download, temporary_path
+from pyrqlite._replica.download import DownloadLostError, download, leader_schema, temporary_path
 from pyrqlite._replica.file_writer import Copy, CopyState, Origin, OtherFileError, ReplicaFile
 from pyrqlite._replica.freshness import NEEDS_DOWNLOAD, ReplicaFreshness
 from pyrqlite._replica.lock_file import LockFile, Progress, read_marks
@@ -35,6 +38,7 @@ from pyrqlite.errors import (
     AccessDeniedError,
     Error,
     InterfaceError,
+    NotSupportedError,
     PositionLostError,
     ProgrammingError,
 )
@@ -43,8 +47,13 @@ from pyrqlite.errors import (
 POLL_SECONDS = 0.25
 # Between two rounds while the nodes answer.
 RETRY_SECONDS = 0.5
+# A download waits until the schema has stayed the same for so long.
+STABLE_SCHEMA_SECONDS = 2.0
 # The pause after a download doubles, up to so many times its duration, or a second.
 _FIRST_PAUSE_SECONDS, _MOST_PAUSE_FACTOR = 0.1, 10
+# The longest pause after a download whose answer was lost.
+_MOST_LOST_SECONDS = 300.0
+_BACKLOG_PAGES = 10
 # After so long without a download, the pauses begin anew.
 _QUIET_SECONDS = 10.0
 _LOOK_SECONDS = 0.05
@@ -72,6 +81,10 @@ class LogApplier:
         self._mark = b""
         self._origin: Origin | None = None
         self._reader: tuple[int, LogReader] | None = None
+        # The leader's `schema_version` while a download is due, and since when it has been that.
+        self._schema_version: int | None = None
+        self._schema_seen_at = -inf
+        self._is_woken_by_read = False
 
     def close(self) -> None:
         """Close the file."""
@@ -84,6 +97,7 @@ class LogApplier:
         self._wanted_poll = replica.wanted_poll
         if writes != self._writes:
             self._writes, self._writes_seen_at = writes, began
+        self._is_woken_by_read = replica.take_download_request()
         if not self._database:
             self._look()  # first, since it is all that reads have if no node answers
             yield from self._ask_leader()
@@ -177,14 +191,14 @@ class LogApplier:
         found, polled_at = self._check(found), None
         if found is not None and not progress.needs_download and (copy := self._file.open()):
             assert self._origin is not None
-            backlog = max(self._origin.rows // 10, log_reader.PAGE_ROWS)
+            backlog = max(self._origin.rows // 10, _BACKLOG_PAGES * log_reader.PAGE_ROWS)
             polled_at = yield from self._catch_up(copy, found, level, backlog)
         if polled_at is None:
             self._lock_file.write(needs_download=True)
             # A program that has just started waits for a small download. One that runs must not stall.
             if self._replica.database or self._replica.stored:
                 self._wait_for_download()
-            if monotonic() >= progress.downloaded_at + progress.pause:
+            if (yield from self._may_download(progress, found)):
                 polled_at, level = (yield from self._download(progress)), "linearizable"
         if polled_at is None or (found := self._check(self._look())) is None:
             return self._wait_for_download()
@@ -229,9 +243,28 @@ class LogApplier:
             copy.connection.execute("ROLLBACK")
         return None
 
+    def _may_download(self, progress: Progress, found: CopyState | None) -> Flow[bool]:
+        """Return whether to begin the download that is due. `progress` is from before this round."""
+        if monotonic() < progress.downloaded_at + progress.pause:
+            return False
+        version, has_tables = yield from leader_schema(self._session)
+        if version != self._schema_version:
+            if found is not None:
+                is_stable = version == found.position.schema_version
+            else:  # a database without tables is about to get its first migrations
+                is_stable = has_tables and not progress.needs_download
+            self._schema_version, self._schema_seen_at = version, -inf if is_stable else monotonic()
+        if monotonic() < self._schema_seen_at + STABLE_SCHEMA_SECONDS:
+            return False
+        # A program that connects for each request may have no connection whenever this thread looks.
+        is_wanted = self._is_woken_by_read or has_connections(self._session.options)
+        if not is_wanted:
+            self._replica.download_awaits_read = True
+        return is_wanted
+
     def _download(self, progress: Progress) -> Flow[float | None]:
         """Replace the file's content by a download. Return when its last poll began; None if it is unusable."""
-        began = monotonic()
+        began, is_lost = monotonic(), False
         try:
             if self._replica.reader.is_damaged:
                 self._file.remove()
@@ -248,11 +281,16 @@ class LogApplier:
                         self._file.replace_by(copy)
                         self._database = found.database
                     return polled_at
+        except DownloadLostError:
+            is_lost = True
+            raise
         finally:
             now = monotonic()
             is_first = began > progress.downloaded_at + progress.pause + _QUIET_SECONDS
             most = max(1.0, _MOST_PAUSE_FACTOR * (now - began))
             pause = max(_FIRST_PAUSE_SECONDS, 0.0 if is_first else min(2 * progress.pause, most))
+            if is_lost:  # the node may still be making its copy
+                pause = max(pause, min(most, _MOST_LOST_SECONDS))
             self._lock_file.write(downloaded_at=now, pause=pause)
 
     def _wait_for_download(self) -> float:
@@ -264,6 +302,9 @@ class LogApplier:
     def _publish(self, progress: Progress, found: CopyState, writes: int) -> float:
         """Tell the readers how fresh the file is."""
         replica = self._replica
+        if found.clock < replica.time:
+            # After a restore. The reader remembers the later time, and would believe that it has newer writes.
+            replica.reader.close()
         replica.time = found.clock
         replica.reader.resume()
         if progress.confirmed_at >= self._writes_seen_at:
@@ -290,6 +331,8 @@ class LogApplier:
             replica.report(f"is not permitted: {error}", denied)
         elif isinstance(error, InterfaceError):
             replica.report(f"cannot be used: {error}", error)
+        elif isinstance(error, (NotSupportedError, DownloadLostError)):
+            replica.report(f"cannot be downloaded: {error}")
         elif isinstance(error, OtherFileError):
             replica.stored = None
             replica.report(str(error))

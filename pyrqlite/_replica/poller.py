@@ -28,6 +28,8 @@ _FORK_SECONDS = 60.0
 def start_poller(session: Session) -> None:
     """Start the thread for this session's replica, unless it runs."""
     replica = freshness_of(session)
+    if replica.download_awaits_read:
+        replica.request_download()
     if not replica.claim_poller():
         return
     if not start_thread("pyrqlite file", _follow, session.database, replica, session.options):

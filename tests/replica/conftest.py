@@ -30,6 +30,7 @@ def patience(monkeypatch: pytest.MonkeyPatch, fake_clock: FakeClock) -> None:
     monkeypatch.setattr(file_reader, "_MOST_SECONDS_IN_LOOP", 1e6)
     monkeypatch.setattr(file_reader, "_PAUSE_SECONDS", 0.0)
     monkeypatch.setattr(log_applier, "POLL_SECONDS", 1e6)
+    monkeypatch.setattr(log_applier, "STABLE_SCHEMA_SECONDS", 0.0)
     monkeypatch.setattr(log_applier, "RETRY_SECONDS", 0.02)
     monkeypatch.setattr(log_applier, "_FIRST_PAUSE_SECONDS", 0.0)
     monkeypatch.setattr(replica_reads, "WAIT_SECONDS", 60.0)

@@ -13,7 +13,8 @@ from pyrqlite import Connection, OutcomeUnknownError, SerializationError
 from pyrqlite._replica import freshness
 from pyrqlite._transport.sans_io import Request, Response
 from pyrqlite.node import Node
-from tests.replica.sites import from_file
+from tests.replica.sites import Site, from_file, poll_next
+from tests.support.plain_http import send_once
 from tests.support.worlds import one_world
 from tests.transactions.clients import Connect, counting, query
 
@@ -57,6 +58,15 @@ def test_own_writes(late: Connection, connect: Connect, kind: str) -> None:
     else:
         late.execute(WRITE, queue=kind == "queued", wait=kind == "queued")
     assert query(late, READ) == [("new",)]
+
+
+def test_the_clock_of_the_leader_goes_back(late: Connection, site: Site) -> None:
+    """It does if another program loads a backup."""
+    send_once(site.url, "POST", "/db/load", b"UPDATE _pyrqlite_versions SET n = 1 WHERE name = '';")
+    poll_next(late)
+    assert query(late, READ) == [("node",)]
+    late.execute(WRITE)
+    assert from_file(late, READ) == [("new",)]
 
 
 def test_a_vacuum(late: Connection) -> None:

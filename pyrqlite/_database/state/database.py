@@ -267,6 +267,11 @@ def release(options: Options, database: Database[ReplicaT]) -> None:
     _databases.release(options.shared_by(), database, keep=keep)
 
 
+def has_connections(options: Options) -> bool:
+    """Return False if the database of these options is only kept for the next connection."""
+    return options.is_embedded or _databases.users(options.shared_by()) > 0
+
+
 def forget_clusters() -> None:
     """Forget the clusters that have no open connection: other servers may get their addresses."""
     _databases.close_idle()

@@ -1,0 +1,172 @@
+"""A download costs the leader a copy of its database, so only what needs one causes one."""
+
+from __future__ import annotations
+
+import logging
+from contextlib import closing
+from pathlib import Path
+from time import monotonic
+
+import apsw
+import pytest
+
+from pyrqlite import Connection
+from pyrqlite._database.system_tables import capture_triggers
+from pyrqlite._replica import log_applier
+from pyrqlite._transport.sans_io import AnswerLost, Request
+from tests.replica.sites import ROWS, Site, downloads, from_file, poll_next, replica_of
+from tests.support.plain_http import send_once
+from tests.support.rqlited import wait_until
+from tests.transactions.clients import counting, query
+
+
+def some_rounds(connection: Connection) -> None:
+    """Return when the poller has had several occasions to download."""
+    for _ in range(4):
+        replica_of(connection).ask(0).result(60)
+
+
+def test_the_first_key_lock_and_upsert(site: Site) -> None:
+    connection, sent = site.warm()
+    for statement in (
+        *["BEGIN", "INSERT INTO t (n) VALUES (1)", "COMMIT"] * 3,
+        *["BEGIN IMMEDIATE", "UPDATE t SET n = 2", "COMMIT"],
+        "INSERT INTO t VALUES (1, 3) ON CONFLICT DO UPDATE SET n = excluded.n",
+    ):
+        connection.execute(statement)
+    site.assert_same(connection)
+    assert not downloads(sent)
+
+
+def test_some_thousand_changes(any_site: Site) -> None:
+    connection, sent = any_site.warm()
+    any_site.without_driver(
+        "WITH n(i) AS (SELECT 2 UNION ALL SELECT i + 1 FROM n LIMIT 9000) INSERT INTO t SELECT i, i FROM n"
+    )
+    any_site.assert_same(connection)
+    assert not downloads(sent)
+
+
+@pytest.mark.parametrize("is_new", [True, False], ids=["a new database", "a replica in use"])
+def test_a_run_of_migrations(site: Site, monkeypatch: pytest.MonkeyPatch, is_new: bool) -> None:
+    skipped = [0.0]
+    monkeypatch.setattr(log_applier, "STABLE_SCHEMA_SECONDS", 1000.0)
+    monkeypatch.setattr(log_applier, "monotonic", lambda: monotonic() + sum(skipped))
+    connection = site.connect() if is_new else site.warm()[0]
+    sent = counting(connection)
+    connection.execute("DROP TABLE t")
+    query(connection, "SELECT name FROM sqlite_schema")
+    for table in "abt":
+        some_rounds(connection)
+        connection.execute(f"CREATE TABLE {table} (id INTEGER PRIMARY KEY)")
+        assert query(connection, f"SELECT * FROM {table}") == []
+        some_rounds(connection)
+        skipped.append(600)
+    assert not downloads(sent)
+    skipped.append(600)
+    site.assert_same(connection)
+    assert downloads(sent) == 1
+
+
+def test_timeout_does_not_end_it(any_site: Site) -> None:
+    connection = any_site.connect(timeout=20)
+    sent = counting(connection)
+    from_file(connection)
+    assert [each.timeout for each in sent.requests if each.path == "/db/backup"] == [600]
+
+
+def test_a_node_that_may_still_copy_is_not_asked_again(
+    any_site: Site, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def lose_after_a_minute(request: Request) -> None:
+        if request.path == "/db/backup":
+            monkeypatch.setattr(log_applier, "monotonic", lambda: monotonic() + 60)
+            raise AnswerLost("a proxy has closed the connection")
+
+    connection = any_site.connect()
+    sent = counting(connection)
+    sent.before = lose_after_a_minute
+    assert query(connection, ROWS) == [(1, 0)]
+    some_rounds(connection)
+    assert downloads(sent) == 1
+    sent.before = lambda _: None
+    monkeypatch.setattr(log_applier, "monotonic", lambda: monotonic() + 1000)
+    any_site.assert_same(connection)
+
+
+def test_after_the_last_close_only_a_read_causes_one(site: Site) -> None:
+    connection, sent = site.warm()
+    replica = replica_of(connection)
+    connection.close()
+    site.writer.admin.untrack()
+    for _ in range(4):
+        replica.ask(1 << 62).result(60)
+    assert query(site.writer, "SELECT name FROM sqlite_schema WHERE type = 'trigger'") == []
+    assert not downloads(sent)
+
+    def serve_request() -> bool:
+        with closing(site.connect()) as brief:
+            before = replica.reader.answers
+            return query(brief, ROWS) == [(1, 0)] and replica.reader.answers > before
+
+    with pytest.MonkeyPatch.context() as patch:
+        # The poller never happens to look during a request.
+        patch.setattr(log_applier, "has_connections", lambda _: False)
+        wait_until(serve_request, what="the replica answers")
+    assert downloads(sent) == 1
+
+
+def test_triggers_of_a_newer_release(any_site: Site) -> None:
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(capture_triggers, "FORMAT", capture_triggers.FORMAT + 1)
+        any_site.writer.admin.track()
+    connection = any_site.connect(level="none")
+    assert query(connection, ROWS) == [(1, 0)]
+    sent = counting(connection)
+    poll_next(connection)
+    some_rounds(connection)
+    assert "upgrade pyrqlite" in str(replica_of(connection).problem)
+    assert set(sent.paths) == {"/db/query"}
+    assert not any("level=strong" in each.target for each in sent.requests)
+
+
+def test_the_first_one_is_no_fault(
+    any_site: Site, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setattr(log_applier, "STABLE_SCHEMA_SECONDS", 1e6)
+    caplog.set_level(logging.INFO, "pyrqlite")
+    any_site.writer.execute("DROP TABLE t")
+    query(any_site.connect(), "SELECT name FROM sqlite_schema")
+    assert [each.levelname for each in caplog.records if "replica" in each.message] == ["INFO"]
+
+
+def test_an_untracked_table_leaves_nothing_in_the_file(site: Site) -> None:
+    site.writer.executescript("""
+        CREATE TABLE upload (name TEXT PRIMARY KEY, body);
+        CREATE TABLE loose (n);
+    """)
+    site.without_driver("INSERT INTO loose (rowid, n) VALUES (5, 5), (9, 9)")
+    site.writer.admin.track()
+    site.writer.execute("INSERT INTO upload VALUES ('left out', zeroblob(1000000))")
+    site.warm()
+    site.writer.admin.untrack("upload")
+    connection, _ = site.warm()
+    connection.execute("DELETE FROM loose WHERE n = 5")
+    site.assert_same(connection, "SELECT n FROM loose")
+    content = b"".join(map(Path.read_bytes, site.path.parent.iterdir()))
+    assert len(content) < 200_000
+    assert not content.count(b"left out")
+
+
+def test_nor_if_a_kept_table_needs_an_extension(any_site: Site, tmp_path: Path) -> None:
+    with closing(apsw.Connection(str(tmp_path / "source.db"))) as source:
+        source.create_scalar_function("of_server", lambda _: 1, deterministic=True)
+        source.execute("""
+            CREATE TABLE t (id INTEGER PRIMARY KEY, n CHECK (of_server(n)));
+            CREATE TABLE upload AS SELECT 'secret' AS body;
+        """)
+    send_once(any_site.url, "POST", "/db/load", (tmp_path / "source.db").read_bytes())
+    any_site.writer.admin.track()
+    any_site.writer.admin.untrack("upload")
+    any_site.warm()
+    assert not any_site.path.read_bytes().count(b"secret")
