@@ -205,13 +205,17 @@ class Fuzzer:
 
 def fuzz(url: str, seed: int, statements: int) -> Counter[str]:
     """Run on an empty database, with a short log and small pages. Return what was done, and how often."""
-    # Tiny pages cost many requests, and a replica that is more than a page behind downloads.
+    # Tiny pages cost many requests, and a replica that is more than ten pages behind downloads.
     rows, size = [(15, 10_000), (400, 3000), (150, 10_000), (400, 400), (400, 10_000)][seed % 5]
     with (
         mock.patch.object(capture_triggers, "KEPT_ROWS", 200 * (1 + seed % 3)),
         mock.patch.multiple(log_reader, PAGE_ROWS=rows, PAGE_BYTES=size),
         mock.patch.multiple(
-            log_applier, RETRY_SECONDS=0.01, _FIRST_PAUSE_SECONDS=0.0, _QUIET_SECONDS=0.0
+            log_applier,
+            RETRY_SECONDS=0.01,
+            _FIRST_PAUSE_SECONDS=0.0,
+            _QUIET_SECONDS=0.0,
+            STABLE_SCHEMA_SECONDS=0.0,
         ),
         warnings.catch_warnings(action="ignore"),
         closing(pyrqlite.connect(url, autocommit=True)) as connection,

@@ -28,6 +28,7 @@ _PATIENCE = {
     "log_applier.POLL_SECONDS": 1e6,
     "log_applier.RETRY_SECONDS": 0.02,
     "log_applier._FIRST_PAUSE_SECONDS": 0.0,
+    "log_applier.STABLE_SCHEMA_SECONDS": 0.0,
 }
 
 

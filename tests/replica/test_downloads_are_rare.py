@@ -160,10 +160,11 @@ def test_an_untracked_table_leaves_nothing_in_the_file(site: Site) -> None:
 
 def test_nor_if_a_kept_table_needs_an_extension(any_site: Site, tmp_path: Path) -> None:
     with closing(apsw.Connection(str(tmp_path / "source.db"))) as source:
-        source.create_scalar_function("of_server", lambda _: 1, deterministic=True)
+        source.create_collation("of_server", lambda *_: 0)
         source.execute("""
-            CREATE TABLE t (id INTEGER PRIMARY KEY, n CHECK (of_server(n)));
-            CREATE TABLE upload AS SELECT 'secret' AS body;
+            CREATE TABLE t (id INTEGER PRIMARY KEY, n);
+            CREATE TABLE sorted (id INTEGER PRIMARY KEY, word COLLATE of_server);
+            CREATE TABLE upload AS SELECT replace(hex(zeroblob(50000)), '00', 'secret') AS body;
         """)
     send_once(any_site.url, "POST", "/db/load", (tmp_path / "source.db").read_bytes())
     any_site.writer.admin.track()
