@@ -23,6 +23,7 @@ import pyrqlite
 from pyrqlite.errors import hides_locals
 from sqlalchemy_rqlite.batch_mode import is_step, mark_migration, step
 from sqlalchemy_rqlite.reflection import Reflection
+from sqlalchemy_rqlite.snapshots import keep_snapshot_if_begun, watch_sessions
 from sqlalchemy_rqlite.urls import MEMORY, connect_arguments
 
 if TYPE_CHECKING:
@@ -152,6 +153,11 @@ class RqliteExecutionContext(SQLiteExecutionContext):
         cursor: DBAPICursor = self.create_default_cursor().with_streams()
         return cursor
 
+    def pre_exec(self) -> None:
+        """Let a `begin()` block read one snapshot of the replica."""
+        if isinstance(self.dialect, RqliteDialect) and self.dialect._has_replica:
+            keep_snapshot_if_begun(self.root_connection)
+
     def post_exec(self) -> None:
         """Keep SQLAlchemy from fetching after a statement without rows, if the connection has `stream_results`."""
         if self.execution_options.get("stream_results") and self.cursor.description is None:
@@ -204,6 +210,7 @@ class RqliteDialect(Reflection):
         SQLiteDialect.colspecs,
         {sqltypes.Date: DriverDate, sqltypes.TIMESTAMP: DriverTimestamp},
     )
+    _has_replica = False
 
     def __init__(self, dbapi: ModuleType | None = None, **options: Any) -> None:
         # SQLite's dialect would read the version of the SQLite library from the driver's module. This dialect needs
@@ -236,7 +243,11 @@ class RqliteDialect(Reflection):
         if self._in_memory is None and arguments and str(arguments[0]).startswith(MEMORY):
             self._in_memory = pyrqlite.connect(arguments[0], embedded=options.get("embedded"))
             weakref.finalize(self, self._in_memory.close)
-        return super().connect(*arguments, **options)
+        connection = super().connect(*arguments, **options)
+        if self.get_driver_connection(connection).options.replica:
+            self._has_replica = True
+            watch_sessions()
+        return connection
 
     @classmethod
     def engine_created(cls, engine: Engine) -> None:

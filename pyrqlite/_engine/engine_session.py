@@ -162,6 +162,11 @@ class EngineSession(Session):
                 self.see_writes(of_machine=True)
         return transaction
 
+    def ask_for_snapshot(self) -> None:
+        """Have the implicit transaction of the next query, if there is one, keep one snapshot of the replica."""
+        if not self.mode.rules.begins_at_first_write and (transaction := self.for_statement()):
+            transaction.ask_for_snapshot()
+
     def drop_refused(self) -> Transaction | None:
         """Discard the transaction if its commit was refused, and return the one that is still open, or None.
 

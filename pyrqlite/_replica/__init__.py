@@ -18,6 +18,7 @@ To change what the replica may answer:
     optimistic_reads   reads in a transaction, which the leader validates at the commit
     eligibility        decide whether the client's SQLite gives the server's result
     file_reader        the read-only connection to the file
+    file_snapshot      further connections, which keep one state for a report or a long query
     freshness          the state that reading threads share with the poller
     poller             the background thread
     log_applier        one round of that thread: poll the change log, or download
@@ -74,5 +75,8 @@ class FileReplica:
         own = self.freshness
         found = replica_reads.read_replica(session, own, query, options)
         if found is None and (yield from replica_reads.refresh_for(session, own, query, options)):
-            return replica_reads.read_replica(session, own, query, options)
+            found = replica_reads.read_replica(session, own, query, options)
+        # At the level none there may be no node that could take over a long query.
+        if found is None and not options.read_kind.led:
+            return (yield from replica_reads.read_without_limit(session, query, options))
         return found

@@ -5,8 +5,8 @@ the connection is read-only, but not           an immutable file is read without
 `immutable`
 the file is opened only if it has its WAL,     SQLite creates the missing files as ours, and the owner of the
 and never by a user who could block its owner  replica cannot write any more
-one connection for each file in a process      SQLite keeps one index of the WAL for a process: an old
-                                               connection spoils it for new ones
+all connections of a process to a file are     SQLite keeps one index of the WAL for a process: an old
+closed together                                connection spoils it for new ones
 the connection is closed before a fork         the child inherits SQLite's record of locks that it lacks
 a change of the schema closes the connection   a cached query reports its old columns
 a read ends after 50 ms, in an event loop 5    it blocks the other threads, or the loop
@@ -24,6 +24,7 @@ from functools import partial
 from math import inf
 from time import monotonic
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+from weakref import WeakSet
 
 from pyrqlite._database.system_tables import version_table
 from pyrqlite._fork_safety import before_fork, with_lock
@@ -100,7 +101,7 @@ class FileAnswer:
 
 
 class ReplicaReader:
-    """The one connection of this process that reads a replica. The tables that it lacks are not in its schema."""
+    """The connection to a replica that all threads share. The tables that the file lacks are not in its schema."""
 
     _lock: Any
 
@@ -121,9 +122,17 @@ class ReplicaReader:
         self._retry_at = 0.0
         # The deadline of the running read, 0 before its first check; and the calls of the progress handler.
         self._until, self._ticks = 0.0, 0
-        with_lock(
-            self, ReplicaReader.close
-        )  # it is still open if the fork has not run `_before_fork`
+        # The readers that `file_snapshot` has made from this one, and those of them that nobody uses.
+        self.snapshots: WeakSet[ReplicaReader] = WeakSet()
+        self.idle_snapshots: list[ReplicaReader] = []
+        self._inode = 0
+        with_lock(self, ReplicaReader._close_in_child)
+
+    def _close_in_child(self) -> None:
+        """Close what is still open after a fork that has not run `_close_files`."""
+        for snapshot in self.snapshots:
+            with_lock(snapshot)  # a thread of the parent may hold the old one
+        self.close()
 
     # Reads. Each returns None if a node has to answer.
 
@@ -134,9 +143,12 @@ class ReplicaReader:
         found = self.queries.get(query.original.text) or self._run(
             self._find_query, query.original, opens=True
         )
-        if found is not None and found.paused_until and monotonic() < found.paused_until:
+        if found is not None and found.paused_until and self._is_paused(found):
             return None
         return found
+
+    def _is_paused(self, query: FileQuery) -> bool:
+        return monotonic() < query.paused_until
 
     def read_of(self, text: str, values: Sequence[Value]) -> FileRead:
         """Return a query of the driver for `read_together`."""
@@ -207,7 +219,10 @@ class ReplicaReader:
         if results is None:
             return None
         self.answers += 1
-        return FileAnswer(state, results, self._ticks * _STEPS)
+        return FileAnswer(state, results, self._steps())
+
+    def _steps(self) -> int:
+        return self._ticks * _STEPS
 
     def _rows(self, connection: apsw.Connection, query: FileQuery, values: Sequence[Value]) -> Rows:
         if query.generation != self.generation:
@@ -270,13 +285,13 @@ class ReplicaReader:
             self._until, self._ticks = 0.0, 0
             try:
                 result = work(connection, *arguments)
-            except _errors_of_queries():  # the server has to say what is wrong
+            except errors_of_queries():  # the server has to say what is wrong
                 result, self._until = None, inf
                 if connection.in_transaction:
                     connection.execute("ROLLBACK")
             if self._has_compiled:
                 self._check_schema(connection)
-        except _errors_of_files() as error:
+        except errors_of_files() as error:
             self._fail(error)
             return None
         except BaseException:  # an interrupt must not leave a transaction open
@@ -298,25 +313,39 @@ class ReplicaReader:
         """Let the next read open the file, although an earlier one could not."""
         self._retry_at = 0.0
 
-    def _open(self) -> apsw.Connection:
+    def _connect(self) -> apsw.Connection:
         import apsw
 
         check_access(self.path)
         os.stat(f"{self.path}-wal")
+        self._inode = os.stat(self.path).st_ino
         self._connection = connection = apsw.Connection(
             self.path, apsw.SQLITE_OPEN_READONLY, statementcachesize=_KEPT_STATEMENTS
         )
+        connection.execute("PRAGMA query_only = 1")
+        return connection
+
+    def _open(self) -> apsw.Connection:
+        connection = self._connect()
         self.generation += 1
-        connection.execute("PRAGMA query_only = 1; BEGIN")
+        connection.execute("BEGIN")
         texts = [connection.execute(text).get for text in SCHEMA_QUERIES]
         connection.execute("COMMIT")
         self._schema = schema_from_rows(texts, self._schema)
+        self._install_hooks(connection)
+        return connection
+
+    def _install_hooks(self, connection: apsw.Connection) -> None:
+        import apsw
+
         plain = apsw.Connection(":memory:")
         for name in CHECKED_FUNCTIONS:
             connection.create_scalar_function(name, partial(_call, plain, name), deterministic=True)
-        connection.set_progress_handler(self._on_tick, _STEPS)
+        self._limit_time(connection)
         connection.set_authorizer(self._on_compile)
-        return connection
+
+    def _limit_time(self, connection: apsw.Connection) -> None:
+        connection.set_progress_handler(self._on_tick, _STEPS)
 
     def _on_compile(self, *_: object) -> int:
         """Record that SQLite compiles a statement, as it does again after the schema has changed."""
@@ -329,9 +358,35 @@ class ReplicaReader:
             raise OSError("the schema has changed, and perhaps the columns of the query")
         self._has_compiled = False
 
-    def close(self) -> None:
-        """Close the connection. The next read opens it again."""
+    def close_if_replaced(self) -> None:
+        """Close the connection if the path has another file now, or the file another download."""
+
+        def is_same(connection: apsw.Connection) -> bool:
+            self._check_schema(connection)
+            return os.stat(self.path).st_ino == self._inode
+
         with self._lock:
+            if self.is_damaged or not self._run(is_same):
+                self.close()
+
+    def has_snapshots(self) -> bool:
+        """Return whether a snapshot is in use."""
+        with self._lock:
+            opened = sum(each._connection is not None for each in self.snapshots)
+            return opened > len(self.idle_snapshots)
+
+    def end_snapshots(self) -> None:
+        """Close the connections of all snapshots."""
+        with self._lock:
+            for snapshot in self.snapshots:
+                snapshot.close()
+            self.idle_snapshots.clear()
+
+    def close(self) -> None:
+        """Close the connection, and end the snapshots. The next read opens it again."""
+        with self._lock:
+            if self.snapshots:
+                self.end_snapshots()
             connection, self._connection = self._connection, None
             self._state, self._data_version = _NO_STATE, -1
             self.queries = {}
@@ -340,14 +395,14 @@ class ReplicaReader:
                 connection.close()
 
 
-def _errors_of_queries() -> tuple[type[Exception], ...]:
+def errors_of_queries() -> tuple[type[Exception], ...]:
     import apsw
 
     errors = apsw.SQLError, apsw.InterruptError, apsw.MismatchError, apsw.TooBigError
     return NeedsServer, UnicodeError, *errors
 
 
-def _errors_of_files() -> tuple[type[Exception], ...]:
+def errors_of_files() -> tuple[type[Exception], ...]:
     import apsw
 
     return apsw.Error, OSError, UnicodeError

@@ -39,6 +39,8 @@ _ORIGIN = f"{INTERNAL_PREFIX}origin"
 _POSITION_COLUMNS = ", ".join(Position._fields)
 _POSITION_MARKS = ", ".join("?" for _ in Position._fields)
 _BUSY_MILLISECONDS = 5000
+# A read outside of a snapshot ends within this time.
+_READ_MILLISECONDS = 60
 # A download leaves a WAL of its own size.
 _MOST_WAL_BYTES = 1 << 22
 _Writer = Callable[[LoggedTable, Sequence[str]], str]
@@ -271,8 +273,16 @@ class ReplicaFile:
             copy = self._create(page_size)
         with copy.connection.backup("main", download.connection, "main") as backup:
             backup.step()
-        with suppress(apsw.BusyError):  # a later commit does it
-            copy.connection.wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_TRUNCATE)
+        self.empty_wal()
+
+    def empty_wal(self) -> None:
+        """Move the WAL of the open file into it, unless a snapshot needs it. A later commit or call then does."""
+        if self._copy is not None:
+            connection = self._copy.connection
+            connection.set_busy_timeout(_READ_MILLISECONDS)
+            with suppress(apsw.BusyError):
+                connection.wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_TRUNCATE)
+            connection.set_busy_timeout(_BUSY_MILLISECONDS)
 
     def _create(self, page_size: int) -> Copy:
         self.remove()

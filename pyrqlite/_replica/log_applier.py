@@ -28,6 +28,7 @@ from pyrqlite._feed import log_reader
 from pyrqlite._feed.log_reader import LogReader, NewSchemaError
 from pyrqlite._plan.conflicts.regions import Region
 from pyrqlite._replica.download import DownloadLostError, download, leader_schema, temporary_path
+from pyrqlite._replica.file_snapshot import has_large_wal
 from pyrqlite._replica.file_writer import Copy, CopyState, Origin, OtherFileError, ReplicaFile
 from pyrqlite._replica.freshness import NEEDS_DOWNLOAD, ReplicaFreshness
 from pyrqlite._replica.lock_file import LockFile, Progress, read_marks
@@ -98,6 +99,9 @@ class LogApplier:
         if writes != self._writes:
             self._writes, self._writes_seen_at = writes, began
         self._is_woken_by_read = replica.take_download_request()
+        if has_large_wal(replica.path):
+            replica.reader.end_snapshots()
+            self._file.empty_wal()
         if not self._database:
             self._look()  # first, since it is all that reads have if no node answers
             yield from self._ask_leader()
@@ -136,6 +140,7 @@ class LogApplier:
             found = None if copy is None or replica.reader.is_damaged else copy.state()
             if copy and found and not (self._origin and self._origin.download == found.download):
                 self._origin, replica.stored = copy.origin(), None
+                replica.reader.close_if_replaced()
         except _DAMAGE:
             self._file.close()
             replica.reader.is_damaged, found = True, None
@@ -149,7 +154,7 @@ class LogApplier:
 
     def _on_other_file(self) -> None:
         reader = self._replica.reader
-        reader.close()
+        reader.close_if_replaced()
         reader.is_damaged = False
 
     def _addresses(self) -> set[str]:

@@ -10,6 +10,9 @@
 A probe asks the leader whether earlier reads still hold. Instead, the replica runs these reads again: if they
 return the same rows, the transaction's snapshot moves forward.
 
+A transaction that the program has begun needs neither while it only reads from the file: it keeps a `FileSnapshot`,
+so all its steps have one time. They are logged like any others, so the snapshot may end at any moment.
+
 A step is an entry in the transaction's log. Making one takes longer than the read, so a transaction that only
 reads defers it until another statement or the commit needs the log.
 """
@@ -27,8 +30,9 @@ from pyrqlite._plan.conflicts.regions import ANYTHING, Region
 from pyrqlite._plan.plan import ReadPlan
 from pyrqlite._protocol.messages import Item, Result, Rows, item, parts_of
 from pyrqlite._replica.file_reader import FileAnswer, FileQuery, FileRead
+from pyrqlite._replica.file_snapshot import FileSnapshot
 from pyrqlite._replica.freshness import ReplicaFreshness, freshness_of
-from pyrqlite._replica.replica_reads import file_query, read_together, refresh_for
+from pyrqlite._replica.replica_reads import file_query, read_together, refresh_for, take_snapshot
 from pyrqlite._sql.statement import Query
 from pyrqlite._transaction.log.digest import encode, size_of
 from pyrqlite._transaction.log.statement_log import Log
@@ -65,6 +69,9 @@ class TransactionReads:
         # Deferred reads, not in the log yet, each with its rows and its time; and their bytes.
         self.waiting: list[tuple[FileRead, Rows, int]] = []
         self._waiting_size = 0
+        # The state of the file that its reads see. After `end_snapshot` it takes no other.
+        self._snapshot: FileSnapshot | None = None
+        self._may_keep_snapshot = True
 
     def read(
         self,
@@ -76,18 +83,63 @@ class TransactionReads:
         options: CallOptions,
         *,
         needs_one_time: bool,
+        keeps_snapshot: bool,
     ) -> Flow[Outcome | None]:
+        # The commit has to be able to run it again.
+        if plan.is_volatile or ANYTHING in rw_sets.read_set:
+            return None
         ask = partial(
             read_file, session, log, plan, query, rw_sets, options, needs_one_time=needs_one_time
         )
-        outcome, replica = ask(), freshness_of(session)
+        replica = freshness_of(session)
+        if keeps_snapshot and self._may_keep_snapshot:
+            kept = yield from self._kept_snapshot(session, log, query, options)
+            if kept and (outcome := (yield from ask(kept))):
+                return outcome
+            self.end_snapshot()
+        outcome = yield from ask(None)
         if outcome is None and (yield from refresh_for(session, replica, query, options)):
-            return ask()
-        return outcome
+            outcome = yield from ask(None)
+        # At the level none there may be no node that could take over a long query.
+        if outcome or options.read_kind.led or not (own := take_snapshot(session, options)):
+            return outcome
+        try:
+            if needs_one_time and not _reaches(session, log, own, options):
+                return None
+            return (yield from ask(own))
+        finally:
+            own.release()
+
+    def _kept_snapshot(
+        self, session: Session, log: Log, query: Query, options: CallOptions
+    ) -> Flow[FileSnapshot | None]:
+        """Return the transaction's snapshot if it can answer. Only a new one has to be fresh."""
+        replica = freshness_of(session)
+        self._snapshot = self._snapshot or take_snapshot(session, options)
+        if self._snapshot is None:
+            # It also waits for a query that is too slow for the shared reader.
+            may_answer = replica.reader.queries.get(query.original.text, True) is not None
+            yield from refresh_for(session, replica, None if may_answer else query, options)
+            if self._may_keep_snapshot:  # another task may have rolled back meanwhile
+                self._snapshot = take_snapshot(session, options)
+        kept = self._snapshot
+        if kept is None or not kept.shows(replica.database, options.at_least or 0):
+            return None
+        return kept if _reaches(session, log, kept, options) else None
+
+    def end_snapshot(self) -> None:
+        self._may_keep_snapshot = False
+        self.release_snapshot()
+
+    def release_snapshot(self) -> None:
+        snapshot, self._snapshot = self._snapshot, None
+        if snapshot is not None:
+            snapshot.release()
 
     def fetch(
         self, session: Session, log: Log, fetches: Sequence[Item], options: CallOptions
     ) -> Flow[tuple[int, list[Result]] | None]:
+        self.end_snapshot()
         replica = freshness_of(session)
         return fetch_from_file(session, replica, log, fetches, options)
 
@@ -112,6 +164,13 @@ class TransactionReads:
         self.waiting, self._waiting_size = [], 0
 
 
+def _reaches(session: Session, log: Log, snapshot: FileSnapshot, options: CallOptions) -> bool:
+    """Return whether all earlier steps hold in a snapshot. Those from before it may have to run again."""
+    if not log.read_set.holds_at(snapshot.time):
+        ask_file(session, freshness_of(session), log, (), options, needs_one_time=True)
+    return log.read_set.holds_at(snapshot.time)
+
+
 def read_file(
     session: Session,
     log: Log,
@@ -119,15 +178,13 @@ def read_file(
     query: Query,
     rw_sets: ReadWriteSets,
     options: CallOptions,
+    snapshot: FileSnapshot | None,
     *,
     needs_one_time: bool,
-) -> Outcome | None:
+) -> Flow[Outcome | None]:
     """Return the rows of a query, and add it to the log; None if the file cannot answer it."""
     replica = freshness_of(session)
-    # The commit has to be able to run it again.
-    if plan.is_volatile or ANYTHING in rw_sets.read_set:
-        return None
-    if not (planned := file_query(session, replica, query)):
+    if not (planned := file_query(session, replica, query, snapshot)):
         return None
     reads: list[FileRead] = [(planned, query.values)]
     if rw_sets.keys is not None:
@@ -137,7 +194,10 @@ def read_file(
     whole_row = _whole_row_read(replica, plan, query) if log.writes else None
     if whole_row:
         reads.append(whole_row)
-    answer = ask_file(session, replica, log, reads, options, needs_one_time=needs_one_time)
+    if snapshot is None:
+        answer = ask_file(session, replica, log, reads, options, needs_one_time=needs_one_time)
+    elif answer := (yield from snapshot.answer(reads)):
+        _record(session, log, reads, answer)
     if answer is None:
         return None
     rows, keys = answer.results[0], answer.results[1] if rw_sets.keys is not None else []
@@ -300,10 +360,15 @@ def ask_file(
             return None
         log.read_set.move_to(answer.state.time)
         answer = FileAnswer(answer.state, answer.results[: len(reads)], 0)
+    _record(session, log, reads, answer)
+    return answer
+
+
+def _record(session: Session, log: Log, reads: Sequence[FileRead], answer: FileAnswer) -> None:
+    """Tell the transaction that the file has answered, and at which time."""
     _remember(log, reads, answer.results, answer.steps)
     log.mark_follower_read()
     take_time(session, log, answer.state.time, answer.state.schema_version, is_of_leader=False)
-    return answer
 
 
 def _remember(log: Log, reads: Sequence[FileRead], results: Sequence[Rows], steps: int) -> None:

@@ -47,8 +47,8 @@ def _follow(database: Database[Replica], replica: ReplicaFreshness, options: Opt
         while not replica.closed.is_set():
             if replica.is_used:
                 replica.is_used, used_at = False, monotonic()
-            elif monotonic() - used_at > _IDLE_SECONDS:
-                break
+            elif monotonic() - used_at > _IDLE_SECONDS and not replica.reader.has_snapshots():
+                break  # with a snapshot it stays, to end that if the WAL gets too large
             try:
                 with fork_barrier():  # it may import the transport
                     send = database.cluster.open_transport().send

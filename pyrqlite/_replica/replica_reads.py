@@ -25,6 +25,7 @@ from pyrqlite._plan.sandboxing.old_sqlite import check_for_old_server
 from pyrqlite._protocol.capabilities import CAPABILITIES_QUERY
 from pyrqlite._protocol.messages import Result
 from pyrqlite._replica.file_reader import FileAnswer, FileQuery, FileRead
+from pyrqlite._replica.file_snapshot import FileSnapshot
 from pyrqlite._replica.freshness import ReplicaFreshness, freshness_of
 from pyrqlite._replica.offline_metadata import SERVER_QUERIES, StoredDatabase
 from pyrqlite._sql.schema import Schema
@@ -97,6 +98,30 @@ def read_replica(
     return None if rows is None else Outcome(planned.columns, rows, len(rows))
 
 
+def take_snapshot(session: Session, options: CallOptions) -> FileSnapshot | None:
+    """Return a snapshot of the replica, which the caller has to release; None if it cannot answer now."""
+    replica = freshness_of(session)
+    if (time := _least_time(session, replica, options)) is None:
+        return None
+    return FileSnapshot.take(replica.reader, replica.database, time)
+
+
+def read_without_limit(
+    session: Session, query: Query, options: CallOptions
+) -> Flow[Outcome | None]:
+    """Return the rows of a query from the replica, however long it takes; None if a node has to answer."""
+    if (snapshot := take_snapshot(session, options)) is None:
+        return None
+    try:
+        planned = file_query(session, freshness_of(session), query, snapshot)
+        if not planned or not (answer := (yield from snapshot.answer([(planned, query.values)]))):
+            return None
+    finally:
+        snapshot.release()
+    [rows] = answer.results
+    return Outcome(planned.columns, rows, len(rows))
+
+
 def read_together(
     session: Session, replica: ReplicaFreshness, reads: Sequence[FileRead], options: CallOptions
 ) -> FileAnswer | None:
@@ -118,9 +143,11 @@ def _least_time(session: Session, replica: ReplicaFreshness, options: CallOption
     return time if options.at_least is None else max(time, options.at_least)
 
 
-def file_query(session: Session, replica: ReplicaFreshness, query: Query) -> FileQuery | None:
+def file_query(
+    session: Session, replica: ReplicaFreshness, query: Query, snapshot: FileSnapshot | None = None
+) -> FileQuery | None:
     """Return the form in which the file runs a query; None if these servers might give another answer."""
-    planned = replica.reader.query_for(query)
+    planned = (snapshot or replica.reader).query_for(query)
     capabilities = session.database.capabilities
     if planned is None or (capabilities.has_exact_json_reals and not capabilities.overridden):
         return planned

@@ -108,6 +108,8 @@ class Transaction:
 
     # The connection's sandbox, once the transaction has used TEMP objects or attached files there.
     joined: Participant | None = None
+    # It is implicit here, but the program has begun it in a framework that sends no BEGIN.
+    _is_begun_elsewhere = False
 
     def __init__(
         self,
@@ -162,6 +164,11 @@ class Transaction:
 
     def _leave(self, status: Status) -> None:
         self.takes_statements, self._status = False, status
+        self._end_snapshot()
+
+    def _end_snapshot(self) -> None:
+        if self.log.replica_reads is not None:
+            self.log.replica_reads.end_snapshot()
 
     @property
     def is_open(self) -> bool:
@@ -318,6 +325,7 @@ class Transaction:
 
     def begin_again(self) -> None:
         """Forget the first statement, whose result the program has not seen. Locks and savepoints stay."""
+        self._end_snapshot()
         self._close_workspace()
         replica: TransactionReplica | None = self._session.database.replica  # type: ignore[assignment]
         self.log = self.log.without_statements(None if replica is None else replica.begin())
@@ -389,6 +397,8 @@ class Transaction:
         """Remove a savepoint and those after it. If it has begun the transaction, commit."""
         with self._failing_if_interrupted():
             self.log.release(name)
+        if self.log.replica_reads is not None and not self.keeps_snapshot():
+            self.log.replica_reads.release_snapshot()  # a block in an implicit transaction has ended
         if self._ends_with_release and not self.log.savepoints:
             yield from self.commit()
 
@@ -450,6 +460,14 @@ class Transaction:
         """
         return (self.is_explicit or bool(self.log.savepoints)) and self.log.is_serializable
 
+    def ask_for_snapshot(self) -> None:
+        """Have an implicit transaction keep one snapshot of a replica, as an explicit one does."""
+        self._is_begun_elsewhere = True
+
+    def keeps_snapshot(self) -> bool:
+        """Return whether the program has begun it, so that its reads stay at one state of a replica."""
+        return self._is_begun_elsewhere or self.shows_one_state()
+
     def accepts_file(self) -> bool:
         """Return whether a replica may answer reads. The commit validates them, and may conflict."""
         return (
@@ -466,6 +484,7 @@ class Transaction:
             and self.log.replica_reads is not None
             and self.log.has_only_reads
             and not (self.is_explicit or self.migration or session.contended_names)
+            and not self._is_begun_elsewhere
             and self.accepts_file()
         )
 
@@ -499,6 +518,7 @@ class Transaction:
     def lock_name(self, name: str) -> Flow[None]:
         """Wait for a lock that the program has named."""
         self.is_explicit = True  # else a block would replace the transaction, and lose the lock
+        self._end_snapshot()
         yield from self.abort_on_conflict(self.lock.acquire(named_lock(name)))
 
     def begin_migration(self) -> None:
@@ -519,6 +539,7 @@ class Transaction:
         """Append a write."""
         if not self.takes_statements:
             self.check_usable()
+        self._end_snapshot()
         self.log.add_write(write)
         if write.definition is not None:
             if self.schema is not None:

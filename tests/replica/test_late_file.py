@@ -174,6 +174,7 @@ def test_a_file_that_moves_needs_no_versions(late: Connection, copy: apsw.Connec
     move += "UPDATE _pyrqlite_versions SET n = n + 1 WHERE name = ''"
     late.execute("BEGIN")
     assert query(late, READ) == [("file",)]
+    late.execute("UPDATE t SET size = 1 WHERE id = 1")  # after a write it keeps no snapshot
     sent = counting(late)
     copy.execute(f"INSERT INTO line VALUES (1, 1, 1); {move}")
     assert query(late, "SELECT n FROM line") == [(1,)]

@@ -99,8 +99,18 @@ class ReplicaReads(Protocol):
         options: CallOptions,
         *,
         needs_one_time: bool,
+        keeps_snapshot: bool,
     ) -> Flow[Outcome | None]:
-        """Answer a query from the replica, and add it to the log."""
+        """Answer a query from the replica, and add it to the log.
+
+        With `keeps_snapshot`, later queries see the same state of the replica, until `end_snapshot`.
+        """
+
+    def release_snapshot(self) -> None:
+        """Give up the snapshot. A later read may keep another one."""
+
+    def end_snapshot(self) -> None:
+        """Let all further reads see the latest state of the replica."""
 
     def fetch(
         self, session: Session, log: Log, fetches: Sequence[Item], options: CallOptions

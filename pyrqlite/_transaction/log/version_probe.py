@@ -20,6 +20,7 @@ def take_clock(session: Session, log: Log, clock: Result, *, is_of_leader: bool 
     """Record the result of `version_table.CLOCK`, and return its time; 0 if there is no version table."""
     if log.replica_reads is not None:
         log.replica_reads.stop_revalidating()  # the next step rests on a node
+        log.replica_reads.end_snapshot()
     if clock.error is not None:  # there is no version table yet
         return 0
     [[time, version]] = clock.values

@@ -177,6 +177,7 @@ class _Read:
             self._rw_sets,
             options,
             needs_one_time=needs_one_time,
+            keeps_snapshot=self._transaction.keeps_snapshot(),
         )
 
     def _ask_server(self, options: CallOptions) -> Flow[Outcome | None]:

@@ -1,0 +1,188 @@
+"""Keep one state of the replica for a report or a long query: a read transaction on a connection of its own.
+
+rule                                             without it
+a query that takes long runs again in a thread   it blocks an event loop, and no deadline can end it
+snapshots close with the shared connection       they outlive a fork, or the file that they have opened
+while the WAL is too large, all snapshots end    SQLite cannot reuse a WAL that somebody reads, so reports that
+and none begins                                  overlap fill the disk
+a connection that was closed stays closed        a transaction goes on in a later state without noticing
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Sequence
+from concurrent.futures import Future
+from math import inf
+from time import monotonic
+from typing import TYPE_CHECKING, TypeVar
+
+from pyrqlite._fork_safety import start_thread
+from pyrqlite._replica.file_reader import (
+    FileAnswer,
+    FileQuery,
+    FileRead,
+    ReplicaReader,
+    errors_of_files,
+    errors_of_queries,
+)
+from pyrqlite._transport.sans_io import Flow, Sleep
+
+if TYPE_CHECKING:
+    import apsw
+
+T = TypeVar("T")
+
+MOST_WAL_BYTES = 64 << 20
+# Each connection takes two file descriptors, and up to 2 MB for its cache.
+_MOST_OPEN, _MOST_IDLE = 100, 16
+# Each check whether to stop waits for Python's global lock, so a thread runs many instructions between two.
+_STEPS_IN_THREAD = 1_000_000
+_WAIT_SECONDS = 0.1
+
+
+class FileSnapshot(ReplicaReader):
+    """A reader that stays at one state from `take` to `release`. Once it has ended, its reads return None."""
+
+    def __init__(self, shared: ReplicaReader) -> None:
+        """The caller holds the lock of `shared`, which is open."""
+        super().__init__(shared.path)
+        # With one schema and generation, the shared reader can run the queries of this one again.
+        self._shared, self._schema, self.generation = shared, shared._schema, shared.generation
+        self._is_closing = self._is_in_thread = False
+        shared.snapshots.add(self)
+        self._install_hooks(self._connect())
+
+    @classmethod
+    def take(cls, shared: ReplicaReader, database: int, time: int) -> FileSnapshot | None:
+        """Return a snapshot of the file as it is now; None unless that is of `database`, and has reached `time`."""
+        if has_large_wal(shared.path):
+            return None
+        try:
+            snapshot: ReplicaReader | None = shared.idle_snapshots.pop()
+        except IndexError:
+            with shared._lock:
+                if sum(each._connection is not None for each in shared.snapshots) >= _MOST_OPEN:
+                    return None
+                snapshot = shared._run(lambda _: cls(shared), opens=True)
+        if not isinstance(snapshot, FileSnapshot):
+            return None
+        snapshot._run(snapshot._begin)
+        if snapshot.shows(database, time):
+            return snapshot
+        snapshot.release()
+        return None
+
+    def _begin(self, connection: apsw.Connection) -> None:
+        self._until = inf
+        connection.execute("BEGIN")
+        self._check_schema(connection)
+        self._look(connection)
+
+    @property
+    def time(self) -> int:
+        """The clock of the version table in this snapshot."""
+        return self._state.time
+
+    def shows(self, database: int, time: int) -> bool:
+        """Return whether it still lasts, is of this database, and has reached this time."""
+        return not self._is_closing and self._state.database == database and self.time >= time
+
+    def _is_paused(self, query: FileQuery) -> bool:
+        return False  # `answer` runs such a query in a thread
+
+    def answer(self, reads: Sequence[FileRead]) -> Flow[FileAnswer | None]:
+        """Return the rows of queries, however long they take; None if a node has to answer."""
+        if not _are_slow(reads):
+            found = self._run(self._answer, reads)
+            if found is not None or not _are_slow(reads):
+                return found
+        done, result = Future[None](), Future[FileAnswer | None]()
+        done.set_running_or_notify_cancel()  # now no runner can cancel it
+
+        def work() -> None:
+            try:
+                result.set_result(self._run(self._answer_without_limit, reads))
+            except BaseException as error:  # the flow raises it
+                result.set_exception(error)
+            done.set_result(None)
+
+        self._is_in_thread = True
+        try:
+            if not start_thread("pyrqlite query", work):
+                work()
+            while not done.done():
+                yield Sleep(_WAIT_SECONDS, done)
+        except BaseException:  # a cancellation or a deadline stops the query too
+            self.close()
+            raise
+        self._is_in_thread = False
+        return result.result()
+
+    def _answer(self, connection: apsw.Connection, reads: Sequence[FileRead]) -> FileAnswer | None:
+        if not connection.in_transaction:  # SQLite rolls back after some errors
+            return None
+        results = [self._rows(connection, query, values) for query, values in reads]
+        self._shared.answers += 1
+        return FileAnswer(self._state, results, self._steps())
+
+    def _answer_without_limit(
+        self, connection: apsw.Connection, reads: Sequence[FileRead]
+    ) -> FileAnswer | None:
+        self._until = inf
+        connection.set_progress_handler(lambda: self._is_closing, _STEPS_IN_THREAD)
+        try:
+            found = self._answer(connection, reads)
+        finally:
+            self._limit_time(connection)
+        return found and FileAnswer(found.state, found.results, _STEPS_IN_THREAD)
+
+    def _run(
+        self, work: Callable[..., T | None], *arguments: object, opens: bool = False
+    ) -> T | None:
+        """Return `work(connection, *arguments)`; None if it fails. A failed query does not end the snapshot."""
+        with self._lock:
+            if self._connection is None:
+                return None
+            self._until, self._ticks = 0.0, 0
+            try:
+                return work(self._connection, *arguments)
+            except errors_of_queries():
+                return None
+            except errors_of_files() as error:
+                self._fail(error)
+                self._shared.is_damaged |= self.is_damaged
+                return None
+            except BaseException:
+                self.close()
+                raise
+
+    def release(self) -> None:
+        """End the snapshot, and keep its connection for another one. The caller must not use it again."""
+        idle = self._shared.idle_snapshots
+        if self._is_in_thread or len(idle) >= _MOST_IDLE or not self._run(self._become_idle):
+            self.close()
+
+    def _become_idle(self, connection: apsw.Connection) -> bool:
+        self._until = inf
+        connection.execute("ROLLBACK")
+        self._shared.idle_snapshots.append(self)
+        return True
+
+    def close(self) -> None:
+        """Stop a query that is running, and close the connection. Any thread may call this."""
+        self._is_closing = True
+        super().close()
+
+
+def _are_slow(reads: Sequence[FileRead]) -> bool:
+    now = monotonic()
+    return any(now < query.paused_until for query, _ in reads)
+
+
+def has_large_wal(path: str) -> bool:
+    """Return whether the WAL of a replica has outgrown the bound for snapshots."""
+    try:
+        return os.path.getsize(f"{path}-wal") > MOST_WAL_BYTES
+    except OSError:
+        return False

@@ -1,0 +1,85 @@
+"""In a snapshot, and at the level none, the file answers a query however long it takes."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from pathlib import Path
+
+import pytest
+
+from pyrqlite import OperationalError, aio
+from pyrqlite._replica import file_reader
+from rqlite_embedded import EmbeddedServer, Options
+from tests.replica.sites import ROWS, Site, from_file, replica_of
+from tests.support.rqlited import wait_until
+from tests.support.worlds import World
+from tests.transactions.clients import counting, query
+
+LONG = (
+    "WITH RECURSIVE c (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM c WHERE i < ?) "
+    "SELECT max(i + n) FROM t, c"
+)
+
+
+@pytest.fixture(autouse=True)
+def no_time(patience: None, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A query is late when the reader first looks at the clock."""
+    monkeypatch.setattr(file_reader, "_STEPS", 20_000)
+    monkeypatch.setattr(file_reader, "_MOST_SECONDS", -1)
+    monkeypatch.setattr(file_reader, "_MOST_SECONDS_IN_LOOP", -1)
+
+
+def is_running() -> bool:
+    return any(thread.name == "pyrqlite query" for thread in threading.enumerate())
+
+
+def test_in_a_report(site: Site, world: World) -> None:
+    other, _ = site.warm()
+    connection = site.connect(world.connect)
+    assert query(connection, LONG, 9000) == [(9000,)]  # from a node
+    with connection.transaction():
+        assert query(connection, LONG, 9000) == [(9000,)]
+        other.execute("UPDATE t SET n = 1")
+        from_file(other)
+        sent = counting(connection)
+        assert query(connection, f"{LONG} LIMIT 1", 9000) == [(9000,)]
+        assert query(connection, ROWS) == [(1, 0)]
+    assert sent.paths == []
+
+
+@pytest.mark.parametrize("autocommit", [True, False])
+def test_without_a_node(tmp_path: Path, world: World, autocommit: bool) -> None:
+    with EmbeddedServer(None, Options()) as server:
+        site = Site(server.url, tmp_path)
+        site.warm()
+        connection = site.connect(world.connect, level="none", autocommit=autocommit, deadline=10)
+        query(connection, ROWS)
+    with site:
+        assert [query(connection, LONG, 9000) for _ in range(2)] == [[(9000,)]] * 2
+        assert not replica_of(connection).reader.has_snapshots()
+        connection.commit()
+
+
+def test_a_deadline_stops_it(site: Site) -> None:
+    site.warm()
+    connection = site.connect(level="none", deadline=0.2)
+    with pytest.raises(OperationalError, match="deadline"):
+        query(connection, LONG, 10**9)
+    wait_until(lambda: not is_running(), what="the query stops")
+
+
+def test_the_loop_goes_on_and_can_cancel_it(site: Site) -> None:
+    async def main() -> None:
+        async with aio.connect(site.url, replica=site.path, autocommit=True) as connection:
+            await connection.execute("BEGIN")
+            task = asyncio.ensure_future(connection.execute(LONG, (10**8,)))
+            await asyncio.to_thread(wait_until, is_running, what="the query runs")
+            task.cancel()
+            with pytest.raises(asyncio.CancelledError):
+                await task
+            wait_until(lambda: not is_running(), what="the query stops")
+            assert (await connection.execute(ROWS)).fetchall() == [(1, 0)]
+
+    site.warm()
+    asyncio.run(main())

@@ -1,0 +1,217 @@
+"""A transaction that the program has begun reads one snapshot of the replica, until it needs more than the file."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import subprocess
+import sys
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import pytest
+from sqlalchemy import create_engine, text
+from sqlalchemy.ext.asyncio import async_sessionmaker, create_async_engine
+from sqlalchemy.orm import sessionmaker
+
+from pyrqlite import Connection, SerializationError
+from pyrqlite._replica import file_snapshot
+from tests.replica.sites import Site, from_file, replica_of, without_polls
+from tests.support.worlds import World
+from tests.transactions.clients import counting, query
+
+N = "SELECT n FROM t WHERE id = 1"
+Change = Callable[[], None]
+
+
+@pytest.fixture
+def change(site: Site) -> Change:
+    """Adds 1 to the row, and returns when the file has that."""
+    other, _ = site.warm()
+
+    def add_one() -> None:
+        other.execute("UPDATE t SET n = n + 1 WHERE id = 1")
+        from_file(other)
+
+    return add_one
+
+
+@pytest.fixture
+def report(site: Site, world: World, change: Change) -> Connection:
+    """A connection that has begun a transaction, and has read the row."""
+    connection = site.connect(world.connect)
+    connection.execute("BEGIN")
+    assert query(connection, N) == [(0,)]
+    return connection
+
+
+def test_it_sees_one_state_and_commits_without_a_request(
+    report: Connection, change: Change
+) -> None:
+    change()
+    sent = counting(report)
+    with report.transaction():
+        assert all(query(report, N) == [(0,)] for _ in range(250))
+    assert query(report, "SELECT sum(n) FROM t") == [(0,)]
+    report.commit()
+    assert sent.paths == []
+    assert not replica_of(report).reader.has_snapshots()
+    with report.transaction():
+        assert query(report, N) == [(1,)]
+
+
+def test_each_has_its_own(site: Site, report: Connection, change: Change) -> None:
+    change()
+    second = site.connect(discovery=True)  # with other options it has a poller of its own
+    with second.transaction():
+        assert query(second, N) == [(1,)]
+        change()
+        assert (query(report, N), query(second, N)) == ([(0,)], [(1,)])
+
+
+@pytest.mark.parametrize("is_changed", [False, True])
+@pytest.mark.parametrize(
+    "sql", ["INSERT INTO t VALUES (2, 0)", f"{N} FOR UPDATE", "SELECT sqlite_version() FROM t"]
+)
+def test_after_more_than_the_file_it_is_validated(
+    report: Connection, change: Change, sql: str, is_changed: bool
+) -> None:
+    def go_on() -> None:
+        report.execute(sql)
+        assert not replica_of(report).reader.has_snapshots()
+        report.commit()
+
+    assert replica_of(report).reader.has_snapshots()
+    if is_changed:
+        change()
+        with pytest.raises(SerializationError):
+            go_on()
+    else:
+        go_on()
+
+
+@pytest.mark.parametrize(
+    "end", [lambda it: it.rollback(), lambda it: it.close(), lambda it: it.lock("name")]
+)
+def test_calls_that_end_it(report: Connection, end: Callable[[Connection], None]) -> None:
+    reader = replica_of(report).reader
+    assert reader.has_snapshots()
+    end(report)
+    assert not reader.has_snapshots()
+
+
+def test_a_download_ends_it(site: Site, report: Connection, change: Change) -> None:
+    site.writer.execute("CREATE TABLE other (id INTEGER PRIMARY KEY)")
+    from_file(site.connect(), "SELECT * FROM other")
+    assert not replica_of(report).reader.has_snapshots()
+    assert query(report, N) == [(0,)]
+    change()
+    with pytest.raises(SerializationError):
+        query(report, N)
+
+
+def test_a_large_wal_ends_it(
+    site: Site, report: Connection, change: Change, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(file_snapshot, "MOST_WAL_BYTES", 100_000)
+    change()
+    assert query(report, N) == [(0,)]
+    site.writer.execute("INSERT INTO t VALUES (2, zeroblob(200000))")
+    change()
+    change()
+    assert os.path.getsize(f"{site.path}-wal") < 100_000
+    with pytest.raises(SerializationError):
+        query(report, N)
+
+
+def test_a_fork_ends_it(report: Connection, change: Change) -> None:
+    reader = replica_of(report).reader
+    if not (child := os.fork()):
+        os._exit(reader.has_snapshots())
+    assert os.waitpid(child, 0)[1] == 0
+    change()
+    with pytest.raises(SerializationError):
+        query(report, N)
+
+
+def test_an_implicit_transaction_has_one_only_in_a_block(site: Site, change: Change) -> None:
+    connection = site.connect(autocommit=False)
+    query(connection, "SELECT id FROM t")
+    change()
+    with connection.transaction():
+        assert query(connection, N) == [(1,)]
+        change()
+        assert query(connection, N) == [(1,)]
+    assert query(connection, N) == [(2,)]
+    with pytest.raises(SerializationError):
+        connection.commit()
+
+
+def test_it_is_at_least_as_new_as_a_read_asks_for(site: Site, report: Connection) -> None:
+    site.writer.execute("INSERT INTO t VALUES (2, 7)")
+    at_least, sent = site.writer.last_write(), counting(report)
+    assert report.execute("SELECT n FROM t WHERE id = 2", at_least=at_least).fetchall() == [(7,)]
+    report.commit()
+    assert without_polls(sent) == []
+
+
+def test_sqlalchemy(site: Site, change: Change) -> None:
+    def growth(block: Any) -> int:
+        before: int = block.scalar(text(N))
+        change()
+        return int(block.scalar(text(N))) - before
+
+    address = f"{site.url.removeprefix('http')}/?replica={site.path}"
+    engine = create_engine(f"rqlite{address}")
+    sessions, seen = sessionmaker(engine), []
+    for begin in (sessions.begin, engine.begin, sessions, engine.connect):
+        with begin() as block:
+            seen.append(growth(block))
+    engine.dispose()
+
+    async def main() -> None:
+        engine = create_async_engine(f"rqlite+aiopyrqlite{address}")
+        sessions = async_sessionmaker(engine)
+        for begin in list[Any]([sessions.begin, engine.begin, sessions, engine.connect]):
+            async with begin() as block:
+                seen.append(await block.run_sync(growth))
+        await engine.dispose()
+
+    asyncio.run(main())
+    assert seen == [0, 0, 1, 1] * 2
+
+
+DJANGO = """
+import sys, django, pyrqlite
+from django.conf import settings
+from django.db import connection, models, transaction
+from pyrqlite._replica import replica_reads
+from tests.replica.sites import from_file
+
+_, url, path = sys.argv
+replica_reads.WAIT_SECONDS = 60
+settings.configure(DATABASES={"default": {"ENGINE": "django_rqlite", "NAME": url, "OPTIONS": {"replica": path}}})
+django.setup()
+
+class T(models.Model):
+    n = models.IntegerField()
+    class Meta:
+        app_label, db_table = "app", "t"
+
+other = pyrqlite.connect(url, replica=path, autocommit=True)
+from_file(other)
+with transaction.atomic():
+    print(T.objects.get(pk=1).n)
+    other.execute("UPDATE t SET n = 5")
+    from_file(other)
+    print(T.objects.aggregate(n=models.Sum("n"))["n"], T.objects.filter(n=5).count())
+print(T.objects.get(pk=1).n)
+"""
+
+
+@pytest.mark.slow
+def test_django(site: Site) -> None:
+    command = [sys.executable, "-c", DJANGO, site.url, str(site.path)]
+    output = subprocess.check_output(command, cwd=Path(__file__).parents[2], timeout=120)
+    assert output.split() == [b"0", b"0", b"0", b"5"]
