@@ -61,11 +61,7 @@ def make_app(url: str) -> FastAPI:
     async def events() -> StreamingResponse:
         async def stream() -> AsyncIterator[str]:
             database, shown = app.state.database, None
-            # A new feed begins with all rows. One query serves for them, so only its position is needed.
-            async with database.changes(tables=["message"], follow=False) as feed:
-                async for _ in feed:
-                    pass
-            async with database.changes(after=feed.position, tables=["message"]) as feed:
+            async with database.changes(after="now", tables=["message"]) as feed:
                 while True:
                     rows = (await database.execute(LATEST)).fetchall()
                     if rows != shown:

@@ -156,9 +156,10 @@ class Connection(BaseConnection[R]):
     ) -> Feed:
         """Return an iterator of the latest state of each changed row, at least once.
 
-        It goes on `after` the position of a change. Without one, it tracks the `tables`, and begins with a reset
-        and all rows of each. If `tables` is None, it has all tracked tables. At the end it waits for more changes,
-        unless `follow` is False. It reads outside of transactions.
+        It resumes `after` the position of a change. Without one, it tracks the `tables`, and begins with a reset
+        and all rows of each, in their order. With `after="now"` it tracks them, and gives only what changes after
+        this call. If `tables` is None, it follows all tracked tables, and begins with the parents of foreign keys.
+        At the end it waits for more changes, unless `follow` is False. It reads outside of transactions.
 
         Raises, at once or in the iteration:
 

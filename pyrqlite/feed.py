@@ -29,17 +29,27 @@ class Feed(BaseFeed):
     ) -> None:
         super().__init__(after, tables, follow)
         self._connection = connection
+        session = connection.session
+        run(self._begin(session), session.cluster.transport.send)
 
     def __iter__(self) -> Self:
         return self
 
     def __next__(self) -> Change:
-        while (change := self._take()) is None:
-            if not self._may_have_more:
-                raise StopIteration
-            session = self._connection.session
-            run(self._read(session), session.cluster.transport.send)
+        if (change := self._take() or self.poll(None)) is None:
+            raise StopIteration
         return change
+
+    def poll(self, timeout: float | None) -> Change | None:
+        """Return the next change; None if none comes within `timeout` seconds, or if the feed is `closed`.
+
+        After None, `position` is up to date and safe to save. With 0 it asks the leader, but does not wait for
+        a change; with None it waits without a limit. The connection's own `timeout` limits each request.
+        """
+        for pause in self._pauses(timeout):
+            session = self._connection.session
+            run(self._read(session, pause), session.cluster.transport.send)
+        return self._take()
 
     def close(self) -> None:
         """End the iteration. Any thread may call it; one that waits for a change notices it within a second."""

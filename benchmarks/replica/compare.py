@@ -25,7 +25,7 @@ from benchmarks.ratios import Ratio, times_faster
 from benchmarks.replica.picture import draw
 from benchmarks.replica.proxy import far_away
 from benchmarks.servers import rqlited
-from pyrqlite._database.state.session import Session
+from pyrqlite._database.state.session import Session, send_query
 from pyrqlite._feed import log_reader
 from pyrqlite._replica.freshness import ReplicaFreshness
 from pyrqlite.events import Call, listeners
@@ -41,7 +41,7 @@ def round_trips(work: Work) -> int:
     calls: list[Call] = []
     awaited: dict[object, Future[None]] = {}
     polls = 0
-    ask, read_with_head = ReplicaFreshness.ask, log_reader.read_with_head
+    ask = ReplicaFreshness.ask
 
     def note_wait(replica: ReplicaFreshness, time: int, polled_after: float) -> Future[None]:
         with replica._lock:  # the follower begins its round after this
@@ -52,13 +52,13 @@ def round_trips(work: Work) -> int:
         nonlocal polls
         future = awaited.get(session.database.replica.freshness)
         polls += future is not None and not future.done()
-        return read_with_head(session, *arguments)
+        return send_query(session, *arguments)
 
     listeners.append(calls.append)
     try:
         with (
             mock.patch.object(ReplicaFreshness, "ask", note_wait),
-            mock.patch.object(log_reader, "read_with_head", note_poll),
+            mock.patch.object(log_reader, "send_query", note_poll),
         ):
             work()
     finally:

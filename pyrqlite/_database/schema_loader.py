@@ -60,13 +60,13 @@ def current_schema(session: Session) -> Flow[Schema | None]:
     return cache.schema
 
 
-def renewed_schema(session: Session) -> Flow[Schema]:
-    """Load the schema, in which all tracked tables have intact triggers.
+def renewed_schema(session: Session, level: str = "strong") -> Flow[Schema]:
+    """Load the schema, in which all tracked tables have intact triggers. `level` is strong or linearizable.
 
     Raises AccessDeniedError if the user may not read it, or may not renew triggers that need it.
     Raises NotSupportedError if they are of a newer format.
     """
-    error = yield from _load_and_renew(session)
+    error = yield from _load_and_renew(session, level)
     if error is not None:
         raise error
     schema = session.database.schema_cache.schema
@@ -94,7 +94,7 @@ def _confirm(session: Session) -> Flow[bool]:
     return cache.is_fresh()
 
 
-def _load(session: Session) -> Flow[list[Item]]:
+def _load(session: Session, level: str) -> Flow[list[Item]]:
     """Put the schema in the cache. Return the statements that renew the triggers of tracked tables."""
     cache = session.database.schema_cache
     changes = Changes(cache.schema)
@@ -105,8 +105,8 @@ def _load(session: Session) -> Flow[list[Item]]:
             answer = yield from send_query(session, items)
         else:
             # All threads miss the schema at the same time, and each of these reads is an entry of the Raft log.
-            share = coalesce_identical(session, dumps(items))
-            answer = yield from send_query(session, items, "strong", share)
+            share = coalesce_identical(session, dumps(items)) if level == "strong" else None
+            answer = yield from send_query(session, items, level, share)
     except AccessDeniedError:
         cache.put(None)
         raise
@@ -125,11 +125,11 @@ def _load(session: Session) -> Flow[list[Item]]:
     return tracked_tables.renewal(schema, tracked)
 
 
-def _load_and_renew(session: Session) -> Flow[DatabaseError | None]:
+def _load_and_renew(session: Session, level: str = "strong") -> Flow[DatabaseError | None]:
     """Put the schema in the cache, and renew the triggers that need it. Return what has prevented that."""
     try:
         for _ in range(_MOST_RENEWALS):
-            if not (renewal := (yield from _load(session))):
+            if not (renewal := (yield from _load(session, level))):
                 return None
             # Other programs may have written while the triggers were missing.
             clock = session.database.clock

@@ -31,7 +31,7 @@ from pyrqlite._database.schema_loader import (
     schema_after,
 )
 from pyrqlite._database.state.session import CallOptions, Outcome
-from pyrqlite._database.system_tables.capture_triggers import with_drops
+from pyrqlite._database.system_tables.tracked_tables import with_tracking
 from pyrqlite._database.writes.autocommit import change_database, send_with_versions
 from pyrqlite._database.writes.feature_gate import admit_write
 from pyrqlite._database.writes.key_reservation import with_next_key_in_text
@@ -350,7 +350,7 @@ class _ScriptRequest:
         cached = self._session.database.schema_cache.schema
         is_current = self._after_ddl is not None or not self._defined
         self.counters.add(planned, cached, is_current=is_current)
-        self.items.append(item(with_drops(prepared.statement), prepared.values))
+        self.items.append(item(with_tracking(prepared.statement), prepared.values))
 
 
 def _attempt(

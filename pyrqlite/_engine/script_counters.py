@@ -12,6 +12,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from pyrqlite._database.state.outcome import ConnectionState, Outcome
+from pyrqlite._database.system_tables.tracked_tables import reset_before
 from pyrqlite._plan.determinism.freeze import ConnectionValues, unknown_state
 from pyrqlite._plan.effects.change_counters import (
     NO_ROWID,
@@ -74,6 +75,9 @@ class ScriptCounters:
             self._counts.append(writes_internally(plan.statement, schema, has_keys_off=is_off))
             if self._counts[-1]:
                 self.values = replace(self.values, changes=None, total_changes=None)
+            elif self.values.changes == "changes()" and reset_before(plan.statement):
+                # The server's count is now that of the driver's own UPDATE.
+                self.values = replace(self.values, changes=None)
 
     def record(self, results: Sequence[Result]) -> None:
         """Remember the counts, or raise the error of a statement. `results` begin with those of `lead`."""

@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 
 from pyrqlite._database.delivery.exactly_once import MOST_PREPARATIONS
 from pyrqlite._database.schema_loader import renewed_schema
-from pyrqlite._database.state.session import Session, send_query
+from pyrqlite._database.state.session import Session
 from pyrqlite._database.system_tables.capture_triggers import (
     LoggedTable,
     has_log,
@@ -22,8 +22,8 @@ from pyrqlite._database.system_tables.capture_triggers import (
     logged_tables,
 )
 from pyrqlite._feed.enable_tracking import track
-from pyrqlite._feed.initial_snapshot import in_copy_order, read_copy
-from pyrqlite._feed.log_reader import LAST_ROW, LogReader, NewSchemaError, Page, Position
+from pyrqlite._feed.initial_snapshot import in_copy_order, parents_first, read_copy
+from pyrqlite._feed.log_reader import LogReader, NewSchemaError, Page, read_end, skip_trimmed
 from pyrqlite._feed.position import Copy, FeedPosition
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import Schema, Table
@@ -33,6 +33,8 @@ from pyrqlite.row import Row
 
 # A client that changes the schema renews the triggers next. A read-only user waits for that, in these seconds.
 _RENEWAL_PAUSES = (0.1, 0.4, 1.5, 3.0)
+# In place of a position: begin at the end of the log, without the rows that exist.
+NOW = "now"
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,13 +89,16 @@ class FeedReader:
     """Reads a feed in batches. If a read fails or is interrupted, the next one goes on without a gap."""
 
     def __init__(self, after: str | None, tables: Sequence[str] | None) -> None:
-        self._names = None if tables is None else tuple(sorted({*map(fold, tables)}))
+        self._names = None if tables is None else tuple(dict.fromkeys(map(fold, tables)))
         self._tables: dict[str, _FeedTable] = {}
         # None until the schema is loaded, and when it has changed.
         self._log: LogReader | None = None
         # The schema was loaded after the reset with this `seq`.
         self._known_reset = 0
-        self.position = None if after is None else self._continued(FeedPosition.parse(after))
+        self.begins_now = after == NOW
+        self.position = (
+            None if after is None or self.begins_now else self._continued(FeedPosition.parse(after))
+        )
 
     def _continued(self, position: FeedPosition) -> FeedPosition:
         had, names = position.tables, self._names
@@ -102,7 +107,12 @@ class FeedReader:
                 f"the position is of a feed that follows only {', '.join(had)}, so it lacks the rows of other "
                 "tables. Name the same tables, or begin again without a position"
             )
-        return position._replace(tables=names)
+        has_same_tables = {*(had or ())} == {*(names or ())}
+        return position._replace(tables=names, anchor=position.anchor if has_same_tables else None)
+
+    def begin(self, session: Session) -> Flow[None]:
+        """Track the tables, and give a new feed its position. `read` does so too if it is needed."""
+        self.position, self._log = yield from self._follow_schema(session)
 
     def read(self, session: Session) -> Flow[tuple[list[Change], bool]]:
         """Return the next changes, perhaps none, and whether the log has no more."""
@@ -112,9 +122,13 @@ class FeedReader:
                     self.position, self._log = yield from self._follow_schema(session)
                 position = self.position
                 if position.copy is None and position.may_be_renumbered:
-                    position = FeedPosition(position.log, self._names, Copy("", "without key"))
+                    position = position._replace(
+                        copy=Copy("", "without key"), may_be_renumbered=False, handled=0
+                    )
                 if position.copy is None:
-                    page = yield from self._log.read_page(session, position.log)
+                    page = yield from self._log.read_page(
+                        session, position.log, subset=position.subset
+                    )
                     changes, self.position = self._changes_in(page, position)
                     has_more = self.position.copy is not None or self.position.log != page.position
                     return changes, page.is_end and not has_more
@@ -122,7 +136,21 @@ class FeedReader:
                 return changes, False
             except NewSchemaError:
                 self._log = None
+            except PositionLostError:
+                if not (yield from self._skip_other_tables(session)):
+                    raise
+                return [], False
         raise OperationalError("the schema changes too often to read the feed: try again later")
+
+    def _skip_other_tables(self, session: Session) -> Flow[bool]:
+        """Move past what the log has dropped, if none of it was about our tables. Return whether that was so."""
+        position = self.position
+        if position is None or position.subset is None:
+            return False
+        log = yield from skip_trimmed(session, position.log, position.subset)
+        if log is not None:
+            self.position = position._replace(log=log)
+        return log is not None
 
     def _follow_schema(self, session: Session) -> Flow[tuple[FeedPosition, LogReader]]:
         """Load the schema. Return the position for that, and a reader of its tables."""
@@ -132,9 +160,10 @@ class FeedReader:
             for name in self._names or ():
                 if name not in logged_tables(schema):
                     schema = yield from track(session, name)
-            position = FeedPosition(
-                (yield from _end(session, schema)), self._names, Copy("", "all")
-            )
+            _check_has_log(schema)
+            end, anchor = yield from read_end(session, schema.version, self._names)
+            copy = None if self.begins_now else Copy("", "all")
+            position = FeedPosition(end, self._names, copy, anchor=anchor)
         logged = logged_tables(schema)
         for name in self._names or ():
             if name in schema.tables and name not in logged:
@@ -143,15 +172,17 @@ class FeedReader:
                 )
         self._tables = {
             name: _FeedTable(schema.tables[name])
-            for name in sorted(logged)
-            if self._names is None or name in self._names
+            for name in self._names or parents_first(schema, logged)
+            if name in logged
         }
         if position.log.schema_version != schema.version:
             copy = position.copy
             if copy and copy.table in self._tables and self._tables[copy.table].is_copied_by_rowid:
                 copy = copy._replace(after=None)
             log = position.log._replace(schema_version=schema.version)
-            position = FeedPosition(log, self._names, copy, may_be_renumbered=True)
+            position = FeedPosition(
+                log, self._names, copy, may_be_renumbered=True, anchor=position.anchor
+            )
         return position, LogReader({name: each.logged for name, each in self._tables.items()})
 
     def _check_resets(self, resets: Mapping[str, int]) -> None:
@@ -179,7 +210,9 @@ class FeedReader:
         )
 
         def at(seq: int, handled: int = 0) -> FeedPosition:
-            return before._replace(log=page.position._replace(seq=seq), handled=handled)
+            return before._replace(
+                log=page.position._replace(seq=seq), handled=handled, anchor=page.anchor
+            )
 
         after = at(stop)
         if resets and resets[0][0] == stop:
@@ -207,48 +240,56 @@ class FeedReader:
         self, session: Session, before: FeedPosition, copy: Copy
     ) -> Flow[tuple[list[Change], FeedPosition]]:
         """Return the next rows of the tables that are being copied, and the position after them."""
-        name = next(self._to_copy(copy), None)
-        if name is None:
+        names = self._to_copy(copy)
+        if copy != copy.with_done(
+            names[: copy.done]
+        ):  # in the new order, going on might skip a table
+            copy = Copy("", copy.which)
+        if copy.done == len(names):
             return [], before._replace(copy=None)
+        name = names[copy.done]
         table, after = self._tables[name], copy.after if name == copy.table else None
-        head, rows, is_end = yield from read_copy(session, before.log, table.order, after or ())
+        head, rows, is_end = yield from read_copy(
+            session, before.log, table.order, after or (), before.subset
+        )
         self._check_resets(head.resets)
         log = head.end._replace(seq=before.log.seq)
 
-        def at(table: str, after: tuple[Any, ...] | None) -> FeedPosition:
-            return before._replace(log=log, copy=Copy(table, copy.which, after))
+        def at(key: tuple[Any, ...] | None, state: Copy = copy) -> FeedPosition:
+            return before._replace(
+                log=log, copy=state._replace(table=name, after=key), anchor=head.anchor
+            )
 
-        following = at(f"{name}\0", None)
+        following = at(None, copy.with_done(names[: copy.done + 1]))
         if name in map(fold, head.resets):  # it is copied when the feed gets there
             return [], following
-        changes = [_Entry(table.name).at(at(name, ()))] if after is None else []
-        changes += (table.entry(row).at(at(name, _key_in(row, table.order))) for row in rows)
-        return changes, following if is_end else at(name, _key_in(rows[-1], table.order))
+        changes = [_Entry(table.name).at(at(()))] if after is None else []
+        changes += (table.entry(row).at(at(_key_in(row, table.order))) for row in rows)
+        return changes, following if is_end else at(_key_in(rows[-1], table.order))
 
-    def _to_copy(self, copy: Copy) -> Iterator[str]:
-        for name, table in self._tables.items():
-            is_included = copy.which == "all" or (copy.which == "without key" and not table.has_key)
-            if name == copy.table or (name > copy.table and is_included):
-                yield name
+    def _to_copy(self, copy: Copy) -> list[str]:
+        if copy.which == "one":
+            return [copy.table] if copy.table in self._tables else []
+        return [
+            name for name, table in self._tables.items() if copy.which == "all" or not table.has_key
+        ]
 
 
 def _schema_with_triggers(session: Session) -> Flow[Schema]:
+    """Load the schema without a Raft entry: a program may open a feed for each poll."""
     for pause in _RENEWAL_PAUSES:
         try:
-            return (yield from renewed_schema(session))
+            return (yield from renewed_schema(session, "linearizable"))
         except AccessDeniedError as error:
             if error.permission != "execute":
                 raise
         yield Sleep(pause)
-    return (yield from renewed_schema(session))
+    return (yield from renewed_schema(session, "linearizable"))
 
 
-def _end(session: Session, schema: Schema) -> Flow[Position]:
-    """Return the position at the end of the log."""
+def _check_has_log(schema: Schema) -> None:
     if not has_log(schema):
         raise ProgrammingError(
             "no table is tracked: name the tables that you want to follow, or track all by `admin.track()` or "
             "`pyrqlite track`"
         )
-    [result] = (yield from send_query(session, [LAST_ROW], "linearizable")).results
-    return Position.at_end(result.check().values[0], schema.version)

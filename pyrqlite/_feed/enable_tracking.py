@@ -12,7 +12,6 @@ from pyrqlite._database.delivery.write_request import WriteForm
 from pyrqlite._database.schema_loader import renewed_schema
 from pyrqlite._database.state.session import Session, call_options
 from pyrqlite._database.system_tables import tracked_tables, version_table
-from pyrqlite._database.system_tables.capture_triggers import triggers_of
 from pyrqlite._database.writes.autocommit import check_all, send_with_versions
 from pyrqlite._plan.conflicts.read_write_sets import DEFINITION
 from pyrqlite._protocol.messages import Item
@@ -32,7 +31,7 @@ def track(session: Session, table: str | None = None) -> Flow[Schema]:
         found = schema.table(table)
         if found is None and schema.view(table) is None:
             raise ProgrammingError(f"no such table: {table}")
-        if found is None or not triggers_of(found):
+        if found is None or not tracked_tables.can_track(schema, found):
             raise ProgrammingError(
                 f"{table} cannot be tracked: that needs an ordinary table with a primary key or a rowid. "
                 "For a view or a virtual table, track the tables from which it gets its rows"

@@ -7,7 +7,9 @@ a program which saves it skips none.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from math import inf
+from time import monotonic
 
 from pyrqlite._database.state.transaction_mode import Mode
 from pyrqlite._engine.cluster_switch import on_one_cluster
@@ -30,7 +32,7 @@ class BaseFeed:
         self._reader = FeedReader(after, names)
         self._follows = follow
         self._changes: deque[Change] = deque()
-        self._position = after
+        self._position = None if self._reader.begins_now else after
         self._pause = 0.0
         self._is_closed = self._has_ended = False
 
@@ -41,6 +43,11 @@ class BaseFeed:
         It also moves on while only other tables change, so it is newer than that of the last change.
         """
         return self._position
+
+    @property
+    def closed(self) -> bool:
+        """Whether no more changes will come: the feed was closed, or has reached the end with `follow=False`."""
+        return self._is_closed or (self._has_ended and not self._changes)
 
     def _take(self) -> Change | None:
         """Return the next change if it was read already."""
@@ -55,20 +62,38 @@ class BaseFeed:
         if not self._changes and self._reader.position is not None:
             self._position = self._reader.position.text()
 
-    @property
-    def _may_have_more(self) -> bool:
-        return not (self._is_closed or self._has_ended)
+    def _begin(self, shared: EngineSession) -> Flow[None]:
+        """Fix the moment that `after="now"` means."""
+        if self._reader.begins_now and self._position is None:
+            session = _outside_of_transaction(shared)
+            yield from on_one_cluster(session, self._reader.begin(session))
+            self._catch_up()
 
-    def _read(self, shared: EngineSession) -> Flow[None]:
-        """Wait if the last read has reached the end. Then read once, outside of the connection's transaction."""
-        if self._pause:
-            yield Sleep(self._pause)
-        session = EngineSession(
-            shared.database, shared.cluster, shared.options, shared.state, Mode(autocommit=True)
-        )
+    def _pauses(self, timeout: float | None) -> Iterator[float]:
+        """Yield the seconds to sleep before each read, until a change has come or the time is up."""
+        if timeout is not None and not timeout >= 0:
+            raise ProgrammingError(f"the time limit must be 0 or more seconds, not {timeout}")
+        deadline = inf if timeout is None else monotonic() + timeout
+        while not (self._changes or self.closed):
+            yield max(0.0, min(self._pause, deadline - monotonic()))
+            is_at_end = self._pause > 0
+            if is_at_end and monotonic() >= deadline:
+                return
+
+    def _read(self, shared: EngineSession, pause: float) -> Flow[None]:
+        """Sleep for `pause` seconds, and then read once."""
+        if pause:
+            yield Sleep(pause)
+        session = _outside_of_transaction(shared)
         changes, is_end = yield from on_one_cluster(session, self._reader.read(session))
         self._changes += changes
         self._catch_up()
         self._has_ended = is_end and not self._follows
         longer = _FIRST_PAUSE if changes else max(2 * self._pause, _FIRST_PAUSE)
         self._pause = min(longer, _LONGEST_PAUSE) if is_end else 0.0
+
+
+def _outside_of_transaction(shared: EngineSession) -> EngineSession:
+    return EngineSession(
+        shared.database, shared.cluster, shared.options, shared.state, Mode(autocommit=True)
+    )

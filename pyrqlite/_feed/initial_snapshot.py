@@ -6,19 +6,19 @@ that changes meanwhile is also in the log, which is read afterwards.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import NamedTuple
 
 from pyrqlite._database.state.session import Session
 from pyrqlite._database.system_tables.capture_triggers import LoggedTable, key_columns, logged_table
 from pyrqlite._feed import log_reader
-from pyrqlite._feed.log_reader import Head, Position
+from pyrqlite._feed.log_reader import Head, Position, Subset
 from pyrqlite._plan.binding.result_columns import EXACT, HEX
 from pyrqlite._plan.packing.packed_query import WrongForm
 from pyrqlite._protocol.messages import Rows
 from pyrqlite._sql.identifiers import quote_name
 from pyrqlite._sql.literals import real_literal, text_literal
-from pyrqlite._sql.schema import Table
+from pyrqlite._sql.schema import Schema, Table
 from pyrqlite._transport.sans_io import Flow
 from pyrqlite.types import Value
 
@@ -31,6 +31,26 @@ class CopyPage(NamedTuple):
     is_end: bool
 
 
+def parents_first(schema: Schema, names: Collection[str]) -> list[str]:
+    """Order tables (folded) so that each follows those that it refers to, as far as cycles allow.
+
+    Otherwise the oldest comes first, so that a new table does not disturb a snapshot that is under way.
+    """
+    stack = sorted(names, key=lambda name: schema.objects[name][0].place, reverse=True)
+    unseen = {*names}
+    ordered: dict[str, None] = {}
+    while stack:
+        unseen.discard(stack[-1])
+        parents = [
+            key.parent for key in schema.tables[stack[-1]].foreign_keys if key.parent in unseen
+        ]
+        if parents:
+            stack.append(parents[0])
+        else:
+            ordered[stack.pop()] = None
+    return [*ordered]
+
+
 def in_copy_order(table: Table) -> LoggedTable:
     """Return a table with the key by which it is copied. That is the rowid if the primary key may have a NULL."""
     logged = logged_table(table)
@@ -40,7 +60,11 @@ def in_copy_order(table: Table) -> LoggedTable:
 
 
 def read_copy(
-    session: Session, position: Position, table: LoggedTable, after: Sequence[Value]
+    session: Session,
+    position: Position,
+    table: LoggedTable,
+    after: Sequence[Value],
+    subset: Subset | None,
 ) -> Flow[CopyPage]:
     """Return the rows after a key, or the first ones if it is empty. The limits and errors are those of a page."""
     packing = EXACT
@@ -48,7 +72,7 @@ def read_copy(
         sent = log_reader.packing_for(session, packing)
         query = _query(table, after, sent)
         head, [result] = yield from log_reader.read_with_head(
-            session, position, position.seq, [query]
+            session, position, position.seq, [query], subset=subset
         )
         if sent != log_reader.packing_for(session, packing):
             continue  # only this answer has shown that a node is old

@@ -2,6 +2,14 @@
 
 Each request also checks that the log continues the reader's position. Otherwise a reader would silently miss
 changes after the log was trimmed or the database was restored.
+
+rule                                                without it
+a reader that expects nothing asks only for the     the leader compiles a large query for each table in each poll
+end of the log
+after a write, or while others write, it asks for   a poll takes two round trips
+the rows at once
+a reader of some tables keeps their newest row of   many changes of other tables end its feed, or hide a restore
+the log, its *anchor*
 """
 
 from __future__ import annotations
@@ -13,10 +21,11 @@ from time import monotonic
 from typing import Any, NamedTuple
 
 from pyrqlite._database.state.session import Session, send_query
-from pyrqlite._database.system_tables import version_table
+from pyrqlite._database.system_tables import capture_triggers, version_table
 from pyrqlite._database.system_tables.capture_triggers import LoggedTable, key_columns
 from pyrqlite._plan.binding.result_columns import EXACT, HEX, with_long_reals
-from pyrqlite._plan.binding.system_table_names import CHANGES
+from pyrqlite._plan.binding.system_table_names import CHANGES, VERSIONS
+from pyrqlite._plan.conflicts.regions import ANYTHING
 from pyrqlite._plan.packing.packed_query import WrongForm, unpack_columns
 from pyrqlite._protocol.messages import Item, Result, Rows
 from pyrqlite._sql.identifiers import fold, quote_name, quote_text
@@ -28,6 +37,8 @@ PAGE_ROWS = 5000
 PAGE_BYTES = 1 << 22
 # A table that has changed within this time is fetched with each page, so that one request is enough.
 _RECENT_SECONDS = 10.0
+# So many polls look for an announced write. The first may overtake it.
+_EAGER_POLLS = 2
 # What tells a row of the log from one with the same number after a restore. The text of a REAL may vary.
 _MARK = "quote(stamp) || name || iif(typeof(k0) = 'real', '', substr(hex(k0), 1, 80))"
 # Its one row is for `Position.at_end`. It also runs on a downloaded file.
@@ -35,7 +46,7 @@ LAST_ROW = f"SELECT seq, {_MARK} AS mark FROM {CHANGES} ORDER BY seq DESC LIMIT 
 _HEAD = one_line(f"""
     SELECT last.*, schema_version, clock.*,
         (SELECT {_MARK} FROM {CHANGES} WHERE seq = ?3),
-        (SELECT min(seq) FROM {CHANGES}),
+        (SELECT count(*) FROM {CHANGES} WHERE seq > ?1 AND seq <= ?2),
         (SELECT json_group_array(DISTINCT name) FROM {CHANGES} WHERE seq > ?1 AND seq <= ?2 AND reset IS NULL),
         (
             SELECT json_group_object(reset, seq)
@@ -43,6 +54,35 @@ _HEAD = one_line(f"""
         )
     FROM ({LAST_ROW}) AS last, pragma_schema_version, ({version_table.DATABASE_AND_CLOCK}) AS clock
 """)
+# Most polls send only this, and compiling it is most of their cost. The mark is that of the row with max(seq).
+_PROBE = one_line(f"""
+    SELECT max(seq) AS s, {_MARK} AS m, json_group_array(name) AS t, schema_version,
+        (SELECT n FROM {VERSIONS} WHERE name = '{ANYTHING}') AS n
+    FROM pragma_schema_version CROSS JOIN {CHANGES} WHERE seq BETWEEN ? AND ?
+""")
+
+
+class Anchor(NamedTuple):
+    """The newest row of the log, up to `Position.last`, that is about the tables of a reader. Trimming keeps it."""
+
+    seq: int
+    mark: int
+
+
+class Subset(NamedTuple):
+    """The tables of a reader that does not follow all, by folded names, and their anchor if it is known."""
+
+    names: Sequence[str]
+    anchor: Anchor | None
+
+    def rows_after(self, seq: int) -> str:
+        """Return the query for their rows in the log. The log's own first row counts, so there is an anchor."""
+        names = ", ".join(map(quote_text, [CHANGES, *self.names]))
+        return f"SELECT seq, {_MARK} AS mark FROM {CHANGES} WHERE seq > {seq} AND name IN ({names})"
+
+    def newest_after(self, seq: int) -> str:
+        """Return the query for the last of `rows_after`."""
+        return f"{self.rows_after(seq)} ORDER BY seq DESC LIMIT 1"
 
 
 class Position(NamedTuple):
@@ -82,6 +122,7 @@ class Page(NamedTuple):
     resets: Mapping[str, int]
     # By the folded name of the table, in the order of `seq`. A key with a NULL comes once for each of its rows.
     changes: Mapping[str, Sequence[ChangedKey]]
+    anchor: Anchor | None = None
 
 
 class NewSchemaError(Exception):
@@ -95,16 +136,60 @@ class LogReader:
         """`tables` are some of `logged_tables`, of the schema that the positions have."""
         self.tables = tables
         self._changed_at: dict[str, float] = {}
+        self._was_quiet = False  # the last poll has found no change
+        # So many of the next polls ask for rows at once.
+        self._eager_polls = 0
+        # What a poll returns if nothing has happened since the last one. None if that did not reach the end.
+        self._empty_page: Page | None = None
 
     def expect(self, names: Iterable[str]) -> None:
-        """Have the next pages ask for the rows of these tables, which have changed or are about to."""
-        self._changed_at.update(dict.fromkeys(names, monotonic()))
+        """Announce a write to these tables, so that the next poll asks for their rows at once."""
+        self._note_changes(names)
+        self._eager_polls = _EAGER_POLLS
 
-    def read_page(self, session: Session, position: Position, level: str = "weak") -> Flow[Page]:
+    def _note_changes(self, names: Iterable[str]) -> None:
+        self._changed_at.update(dict.fromkeys(self.tables.keys() & names, monotonic()))
+
+    def read_page(
+        self,
+        session: Session,
+        position: Position,
+        level: str = "weak",
+        subset: Subset | None = None,
+    ) -> Flow[Page]:
         """Return the changes after a position: at most PAGE_ROWS, and about PAGE_BYTES.
 
         Raises PositionLostError if the log does not continue it, NewSchemaError if `schema_version` is another one.
         """
+        page = None if self._eager_polls else self._empty_page
+        if not (
+            page
+            and page.position == position
+            and (yield from self._is_current(session, page, level))
+        ):
+            page = yield from self._fetch(session, position, level, subset)
+            self._empty_page = page._replace(resets={}, changes={}) if page.is_end else None
+        if page.changes:  # after two such polls in a row, the next probably finds changes too
+            self._eager_polls = 0 if self._was_quiet else 1
+        elif self._eager_polls:
+            self._eager_polls -= 1
+        self._was_quiet = not page.changes
+        return page
+
+    def _is_current(self, session: Session, page: Page, level: str) -> Flow[bool]:
+        """Ask whether the log, the schema and the clock are still those of a page. Note the changed tables."""
+        end = page.position
+        probe: Item = [_PROBE, end.seq, end.seq + PAGE_ROWS]
+        [result] = (yield from send_query(session, [probe], level)).results
+        if result.error is not None or result.values[0][0] is None:
+            return False  # `read_with_head` finds out why
+        *last, names, version, clock = result.values[0]
+        self._note_changes(json.loads(names)[1:])
+        return (Position.at_end(last, version), clock) == (end, page.clock)
+
+    def _fetch(
+        self, session: Session, position: Position, level: str, subset: Subset | None
+    ) -> Flow[Page]:
         packing, stop = EXACT, position.seq + PAGE_ROWS
         while True:
             now = monotonic()
@@ -115,9 +200,11 @@ class LogReader:
                 [_changes_query(self.tables[name], packed), position.seq, stop, budget]
                 for name in asked
             ]
-            head, results = yield from read_with_head(session, position, stop, queries, level)
+            head, results = yield from read_with_head(
+                session, position, stop, queries, level, subset
+            )
             changed = self.tables.keys() & head.changed
-            self.expect(changed)
+            self._note_changes(changed)
             if not changed.issubset(asked) or packed != packing_for(session, packing):
                 continue
             try:
@@ -141,8 +228,18 @@ class LogReader:
             ]
             if keys:
                 changes[name] = sorted(keys, key=lambda each: each.seq)
+        if head.anchor is not None and head.anchor.seq <= seq:  # the rest is about other tables
+            seq = head.end.seq
         position = head.end._replace(seq=seq)
-        return Page(position, seq == head.end.seq, head.database, head.clock, head.resets, changes)
+        return Page(
+            position,
+            seq == head.end.seq,
+            head.database,
+            head.clock,
+            head.resets,
+            changes,
+            head.anchor,
+        )
 
 
 class Head(NamedTuple):
@@ -153,22 +250,31 @@ class Head(NamedTuple):
     clock: int
     changed: Sequence[str]
     resets: Mapping[str, int]
+    anchor: Anchor | None
 
 
 def read_with_head(
-    session: Session, position: Position, stop: int, queries: Sequence[Item], level: str = "weak"
+    session: Session,
+    position: Position,
+    stop: int,
+    queries: Sequence[Item],
+    level: str = "weak",
+    subset: Subset | None = None,
 ) -> Flow[tuple[Head, Sequence[Result]]]:
     """Run queries in a snapshot whose log continues a position. `Head.changed` is about its rows up to `stop`.
 
     Raises PositionLostError if the log does not continue the position, NewSchemaError if the schema has changed.
     """
     items = [[_HEAD, position.seq, stop, position.last], *queries]
+    if subset is not None:
+        items.append(subset.newest_after(position.last if subset.anchor else 0))
     while True:
         first, *results = (yield from send_query(session, items, level)).results
         why = "the log is gone: the tables were untracked, or the database was replaced"
         if not (first.error or "").startswith("no such table") and first.check().values:
-            *last, version, database, clock, mark, oldest, changed, resets = first.values[0]
-            if oldest > position.seq + 1 or oldest > position.last:
+            *last, version, database, clock, mark, count, changed, resets = first.values[0]
+            has_gap = count < min(stop, last[0]) - position.seq
+            if has_gap or (mark is None and position.last < last[0]):
                 why = "the log has dropped the changes after it"
             elif mark is None or _digest(mark) != position.mark:
                 why = "the database was restored, or it is another one"
@@ -185,7 +291,49 @@ def read_with_head(
     ):
         raise NewSchemaError
     end = Position.at_end(last, version)
-    return Head(end, database, clock, json.loads(changed), json.loads(resets)), results
+    anchor = None if subset is None else _anchor_in(results.pop()) or subset.anchor
+    return Head(end, database, clock, json.loads(changed), json.loads(resets), anchor), results
+
+
+def read_end(
+    session: Session, schema_version: int, names: Sequence[str] | None
+) -> Flow[tuple[Position, Anchor | None]]:
+    """Return the position at the end of the log, and the anchor of some tables (folded) there."""
+    queries = [LAST_ROW] if names is None else [LAST_ROW, Subset(names, None).newest_after(0)]
+    last, *newest = (yield from send_query(session, queries, "linearizable")).results
+    return Position.at_end(last.check().values[0], schema_version), _anchor_in(
+        newest[0]
+    ) if newest else None
+
+
+def skip_trimmed(session: Session, position: Position, subset: Subset) -> Flow[Position | None]:
+    """Return a position after the trimmed part of the log; None unless that part was only about other tables.
+
+    The anchor must still be there, or a restore has undone changes that the reader has seen.
+    """
+    if (anchor := subset.anchor) is None:
+        return None
+    row = f"SELECT seq, {_MARK} AS mark FROM {CHANGES} WHERE seq ="
+    first_kept = f"(SELECT max(seq) + 1 - {capture_triggers.KEPT_ROWS} FROM {CHANGES})"
+    unread = f"{subset.rows_after(min(position.seq, anchor.seq))} ORDER BY seq LIMIT 1"
+    # Stop right before the next change of these tables: the start of the log may soon be trimmed again.
+    target = f"coalesce((SELECT seq - 1 FROM ({unread})), (SELECT max(seq) FROM {CHANGES}))"
+    queries = [
+        f"{row} {anchor.seq}",
+        f"{row} {target} AND seq >= {first_kept} AND {position.seq} < {first_kept}",
+    ]
+    results = (yield from send_query(session, queries, "linearizable")).results
+    if any(each.error for each in results):
+        return None
+    found, reached = map(_anchor_in, results)
+    if found != anchor or reached is None:
+        return None
+    # The reader's rows may be as new as its anchor, so later requests must not check an older row.
+    return Position(reached.seq, *max(reached, anchor), position.schema_version)
+
+
+def _anchor_in(result: Result) -> Anchor | None:
+    return next((Anchor(seq, _digest(mark)) for seq, mark in result.check().values), None)
 
 
 def _digest(mark: str) -> int:

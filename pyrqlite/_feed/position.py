@@ -8,9 +8,10 @@ from __future__ import annotations
 import base64
 import json
 import zlib
+from collections.abc import Sequence
 from typing import Literal, NamedTuple
 
-from pyrqlite._feed.log_reader import Position
+from pyrqlite._feed.log_reader import Anchor, Position, Subset
 from pyrqlite.errors import ProgrammingError
 from pyrqlite.types import Value
 
@@ -20,11 +21,18 @@ _FORMAT = "1"
 class Copy(NamedTuple):
     """The tables whose rows come before the next change of the log."""
 
-    # A folded name. Tables are copied in the order of their names, from this one on.
+    # The folded name of the table that `after` is about.
     table: str
     which: Literal["one", "all", "without key"]
     # The key of the last row; empty after the reset, and None before it.
     after: tuple[Value, ...] | None = None
+    # So many tables are complete. The digest of their names shows whether they are still the first in the order.
+    done: int = 0
+    digest: int = 0
+
+    def with_done(self, names: Sequence[str]) -> Copy:
+        """Return the state in which these tables are complete."""
+        return self._replace(done=len(names), digest=zlib.crc32("\0".join(sorted(names)).encode()))
 
 
 class FeedPosition(NamedTuple):
@@ -38,6 +46,12 @@ class FeedPosition(NamedTuple):
     may_be_renumbered: bool = False
     # The next row of the log may give several changes. So many of them were handled.
     handled: int = 0
+    anchor: Anchor | None = None
+
+    @property
+    def subset(self) -> Subset | None:
+        """The tables that it follows; None for all."""
+        return None if self.tables is None else Subset(self.tables, self.anchor)
 
     def text(self) -> str:
         """Return it as letters, digits, `.`, `-` and `_`."""
@@ -50,17 +64,23 @@ class FeedPosition(NamedTuple):
         """Return the position of `text`. Raises ProgrammingError for anything else."""
         try:
             data = base64.urlsafe_b64decode(text.split(".")[1] + "==")
-            log, tables, copy, may_be_renumbered, handled = json.loads(data)
+            log, tables, copy, may_be_renumbered, handled, anchor = json.loads(data)
             if copy is not None:
-                table, which, after = copy
-                copy = Copy(str(table), which, None if after is None else (*map(_value, after),))
+                table, which, after, done, digest = copy
+                key = None if after is None else (*map(_value, after),)
+                copy = Copy(str(table), which, key, int(done), int(digest))
             names = None if tables is None else tuple(map(str, tables))
-            found = cls(Position(*map(int, log)), names, copy, may_be_renumbered, int(handled))
+            anchor = None if anchor is None else Anchor(*map(int, anchor))
+            found = cls(
+                Position(*map(int, log)), names, copy, may_be_renumbered, int(handled), anchor
+            )
         except (AttributeError, LookupError, TypeError, ValueError):
             found = None
         # The text has a checksum: a damaged one might skip changes.
         if found is None or found.text() != text.strip():
-            raise ProgrammingError(f"{text!r} is not a position: pass the `position` of a change")
+            raise ProgrammingError(
+                f"{text!r} is not a position: pass the `position` of a change, or 'now'"
+            )
         return found
 
 

@@ -33,8 +33,8 @@ _LEAD = re.compile(
 )
 _TRIGGER = re.compile(rb"CREATE(\s+TEMP|\s+TEMPORARY)?\s+TRIGGER", re.IGNORECASE)
 _ABOUT_OWN_TABLE = re.compile(
-    rb"""\s*(?:CREATE\s+TABLE|INSERT\s+INTO|CREATE TRIGGER "\w+" AFTER INSERT ON)\s+["'`\[]?(%s\w+)"""
-    % INTERNAL_PREFIX.encode(),
+    rb"""\s*(?:CREATE\s+TABLE|INSERT\s+INTO|CREATE TRIGGER "\w+" AFTER INSERT ON|CREATE INDEX \w+ ON)"""
+    rb"""\s+["'`\[]?(%s\w+)""" % INTERNAL_PREFIX.encode(),
     re.IGNORECASE,
 )
 _INSERT = re.compile(rb"""\s*INSERT\s+INTO\s+(?:(?:"[^"]*")+|\w+)(?=[\s(])""", re.IGNORECASE)

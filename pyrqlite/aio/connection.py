@@ -196,7 +196,8 @@ class AsyncConnection(BaseConnection[R]):
     ) -> AsyncFeed:
         """Return an iterator of the latest state of each changed row, at least once, for `async for`.
 
-        The arguments and errors are those of `Connection.changes`.
+        The arguments and errors are those of `Connection.changes`. `after="now"` means the moment at which
+        `async with` enters the feed, or else that of its first read.
         """
         with fork_barrier():
             from pyrqlite.aio.feed import AsyncFeed

@@ -36,18 +36,28 @@ class AsyncFeed(BaseFeed):
         return self
 
     async def __anext__(self) -> Change:
-        while (change := self._take()) is None:
-            if not self._may_have_more:
-                raise StopAsyncIteration
-            session = self._connection.session
-            await self._run(session, self._read(session))
+        if (change := self._take() or await self.poll(None)) is None:
+            raise StopAsyncIteration
         return change
+
+    async def poll(self, timeout: float | None) -> Change | None:
+        """Return the next change; None if none comes within `timeout` seconds, or if the feed is `closed`.
+
+        After None, `position` is up to date and safe to save. With 0 it asks the leader, but does not wait for
+        a change; with None it waits without a limit. The connection's own `timeout` limits each request.
+        """
+        for pause in self._pauses(timeout):
+            session = self._connection.session
+            await self._run(session, self._read(session, pause))
+        return self._take()
 
     async def aclose(self) -> None:
         """End the iteration. A task that waits for a change notices it within a second."""
         self._is_closed = True
 
     async def __aenter__(self) -> Self:
+        session = self._connection.session
+        await self._run(session, self._begin(session))
         return self
 
     async def __aexit__(self, *_: object) -> None:

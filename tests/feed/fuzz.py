@@ -49,6 +49,8 @@ class Fuzzer:
         self.url, self.connection, self.random = url, connection, Random(seed)
         self.statements = Statements(self.random)
         self.consumer = Consumer(connection)
+        # Only restores may end this one: no random statement names its table.
+        self.of_quiet = Consumer(connection, ["quiet"])
         self.counts: Counter[str] = Counter()
         # What was done since the last comparison.
         self.history: list[str] = []
@@ -59,11 +61,13 @@ class Fuzzer:
     def run(self, statements: int) -> None:
         """Run so many statements. Raises AssertionError at the first difference."""
         self.connection.execute("CREATE TABLE counter AS SELECT 0 AS n")
+        self.connection.execute("CREATE TABLE quiet (id INTEGER PRIMARY KEY)")
         self.connection.admin.track()
         actions = {
             self.write_outside: 30,
             self.write_by_driver: 10,
             self.migrate: self.random.choice([1, 5]),
+            self.migrate_and_undo: 3,
             self.read_some: 8,
             self.poll: 20,
             self.compare: 10,
@@ -119,6 +123,11 @@ class Fuzzer:
             outside(self.url, *self._record("outside", statements), may_fail=True)
         self._list_objects(download(self.url))
 
+    def migrate_and_undo(self) -> None:
+        self.counts["undone migrations"] += 1
+        self._by_driver(self.statements.undone_migration())
+        self._list_objects(download(self.url))
+
     def _list_objects(self, file: bytes) -> None:
         with opened(file) as database:
             objects = list[Any](database.execute(_OBJECTS))
@@ -139,7 +148,7 @@ class Fuzzer:
             self._read(None)  # only a saved position tells that a consumer has seen later rows
             assert send_once(self.url, "POST", "/db/load", backup).status == 200
             self.connection.admin.track()  # the log gets another stamp
-        self._was_restored = True
+        self._was_restored, self.of_quiet.position = True, None
         self._list_objects(backup)
 
     def read_some(self) -> None:
@@ -175,8 +184,11 @@ class Fuzzer:
 
     def _is_trimmed(self) -> bool:
         with opened(download(self.url)) as database:
-            oldest: int = database.execute("SELECT min(seq) FROM _pyrqlite_changes").get
-        return oldest > FeedPosition.parse(self.consumer.position or "").log.seq
+            last: int = database.execute("SELECT max(seq) FROM _pyrqlite_changes").get
+        return (
+            last - capture_triggers.KEPT_ROWS
+            >= FeedPosition.parse(self.consumer.position or "").log.seq
+        )
 
     def poll(self) -> None:
         """Keep the replica near the end of the log. Else it would download more often than apply changes."""
@@ -185,6 +197,8 @@ class Fuzzer:
         self.replica.connection.execute("SELECT n FROM counter")
 
     def compare(self) -> None:
+        if self.random.random() < 0.3:
+            outside(self.url, *self._record("outside", ["INSERT INTO quiet VALUES (NULL)"]))
         # After either, no read may lack what was written before.
         if self.random.random() < 0.5:
             self.history.append("own write")
@@ -196,7 +210,9 @@ class Fuzzer:
         if is_replica_first := self.random.random() < 0.5:
             self.replica.check(file)
         self._read(None)
-        self.consumer.check(tables_in(file))
+        self.consumer.check(tables := tables_in(file))
+        self.of_quiet.read()
+        self.of_quiet.check({"quiet": tables["quiet"]})
         if not is_replica_first:
             self.replica.check(file)
         self.counts["comparisons"] += 1

@@ -77,8 +77,21 @@ class Statements:
         shape = self.random.choice(SHAPES).format(parent=self.random.choice([*self.tables, name]))
         return f"CREATE TABLE {name} {shape}"
 
+    def undone_migration(self) -> list[str]:
+        """Return DDL that may change rows, and ends with the same definitions. Only the driver's is noticed."""
+        table, name = self.random.choice(self.tables), self._name("n")
+        replace = f"REPLACE INTO {table} (k, a, b) VALUES {self._row()}"
+        ignore = f"AFTER INSERT ON {table} BEGIN SELECT RAISE(IGNORE); END"
+        return self.random.choice(
+            [
+                [f"ALTER TABLE {table} DROP COLUMN b", f"ALTER TABLE {table} ADD COLUMN b"],
+                [f"CREATE UNIQUE INDEX {name} ON {table} (b)", replace, f"DROP INDEX {name}"],
+                [f"CREATE TRIGGER {name} {ignore}", replace, f"DROP TRIGGER {name}"],
+            ]
+        )
+
     def migration(self) -> list[str]:
-        """Return DDL. No name is used twice, since the feed cannot notice DDL that ends with the same texts."""
+        """Return DDL. No name is used twice, so that other programs may send it too."""
         if len(self.tables) < 4:
             return [self.new_table()]
         choice, name = self.random.choice, self._name("n")

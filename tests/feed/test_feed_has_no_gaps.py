@@ -83,7 +83,7 @@ def test_a_vacuum_during_a_copy(url: str, consumer: Consumer) -> None:
         url, TABLE, ROWS, "CREATE TABLE plain AS SELECT a FROM t", "DELETE FROM plain WHERE a = 'x'"
     )
     consumer.connection.admin.track()
-    consumer.read(2)
+    assert consumer.read(6)[-1].row == ("y",)
     outside(url, "VACUUM")
     catch_up(url, consumer)
 

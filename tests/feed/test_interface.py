@@ -84,6 +84,57 @@ def test_asyncio(url: str, is_in_process: bool) -> None:
     assert asyncio.run(follow()) == [(1,)]
 
 
+def test_it_begins_now_and_polls(url: str, connection: Connection) -> None:
+    outside(url, TABLE, ROW)
+    feed = connection.changes(after="now", tables=["article"])
+    outside(url, "INSERT INTO article (id) VALUES (2)")
+    assert getattr(feed.poll(0), "key", None) == (2,)
+    assert (feed.poll(0.001), feed.closed) == (None, False)
+    outside(url, "INSERT INTO article (id) VALUES (3)")
+    resumed = connection.changes(after=feed.position, tables=["article"], follow=False)
+    assert [change.key for change in resumed] == [(3,)]
+    assert (resumed.poll(None), resumed.closed) == (None, True)
+    with pytest.raises(ProgrammingError, match="0 or more seconds"):
+        feed.poll(-1)
+
+
+def test_it_begins_now_and_polls_with_asyncio(url: str) -> None:
+    async def follow() -> list[object]:
+        async with (
+            aio.connect(url, autocommit=True) as connection,
+            connection.changes(after="now", tables=["article"]) as feed,
+        ):
+            await connection.execute("INSERT INTO article (id) VALUES (2)")
+            return [getattr(await feed.poll(0), "key", None) for _ in range(2)]
+
+    outside(url, TABLE, ROW)
+    assert asyncio.run(follow()) == [(2,), None]
+
+
+def test_the_command_gives_its_position(url: str, capsys: pytest.CaptureFixture[str]) -> None:
+    outside(url, TABLE, ROW)
+    assert main(["changes", url, "article", "--after", "now"]) == 0
+    position = json.loads(capsys.readouterr().out)["position"]
+    outside(url, "DELETE FROM article")
+    assert main(["changes", url, "article", "--after", position, "--heartbeat", "9"]) == 0
+    change, last = map(json.loads, capsys.readouterr().out.splitlines())
+    assert (change["key"], [*last]) == ([1], ["position"])
+
+
+@pytest.mark.slow
+def test_the_command_has_a_heartbeat(url: str) -> None:
+    outside(url, TABLE, ROW)
+    command = [sys.executable, "-m", "pyrqlite", "changes", url, "article", "-f", "--after=now"]
+    with subprocess.Popen([*command, "--heartbeat=0.01"], stdout=subprocess.PIPE) as process:
+        assert process.stdout is not None
+        try:
+            assert [[*json.loads(process.stdout.readline())] for _ in range(2)] == [
+                ["position"]
+            ] * 2
+        finally:
+            process.kill()
+
+
 def test_wrong_tables(connection: Connection) -> None:
     with pytest.raises(ProgrammingError, match="no table is tracked"):
         next(connection.changes())

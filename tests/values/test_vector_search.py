@@ -153,3 +153,16 @@ def test_backups(url: str, tmp_path: Path) -> None:
         connection.admin.load(tmp_path / "backup.db")
         connection.execute("VACUUM")
         assert connection.execute(f"{SEARCH} AND k = 3").fetchall() == expected
+
+
+def test_the_feed_leaves_out_inner_tables() -> None:
+    with (
+        EmbeddedServer(None, Options(extensions_path=LIBRARY)) as server,
+        closing(pyrqlite.connect(server.url, autocommit=True)) as connection,
+    ):
+        connection.execute(CREATE.replace("year INTEGER", "year INTEGER, tag TEXT"))
+        connection.execute("CREATE TABLE v_notes (id INTEGER PRIMARY KEY)")
+        connection.admin.track()
+        assert [change.table for change in connection.changes(follow=False)] == ["v_notes"]
+        with pytest.raises(pyrqlite.ProgrammingError, match="cannot be tracked"):
+            connection.admin.track("v_vector_chunks00")

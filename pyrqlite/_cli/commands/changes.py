@@ -21,16 +21,30 @@ def add_commands(commands: Commands) -> None:
     )
     changes.add_argument("table", nargs="*", help="the tables (default: all that are tracked)")
     changes.add_argument(
-        "--after", metavar="POSITION", help="go on after the line with this position"
+        "--after",
+        metavar="POSITION",
+        help="resume after the line with this position; `now` skips the existing rows",
     )
     changes.add_argument("-f", "--follow", action="store_true", help="wait for more changes")
+    changes.add_argument(
+        "--heartbeat",
+        type=float,
+        metavar="SECONDS",
+        help="print a line with only the position after so long without a change, and at the end",
+    )
 
 
 def _changes(options: argparse.Namespace) -> None:
     with connect(options.url) as connection:
         tables = options.table or None
-        for change in connection.changes(after=options.after, tables=tables, follow=options.follow):
-            print(_line(change), flush=options.follow)
+        feed = connection.changes(after=options.after, tables=tables, follow=options.follow)
+        while True:
+            while change := feed.poll(options.heartbeat):
+                print(_line(change), flush=options.follow)
+            if options.heartbeat is not None or options.after == "now":
+                print(json.dumps({"position": feed.position}), flush=True)
+            if feed.closed:
+                return
 
 
 def _line(change: pyrqlite.Change) -> str:

@@ -21,7 +21,6 @@ from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold, quote_name, quote_text
 from pyrqlite._sql.minify import one_line
 from pyrqlite._sql.schema import INTERNAL_PREFIX, ROWID_NAMES, Index, Schema, Table
-from pyrqlite._sql.statement import Statement
 from pyrqlite.errors import NotSupportedError
 
 # Raise it in each release that changes the SQL or the names of any trigger. A driver leaves a higher format alone:
@@ -111,7 +110,11 @@ def log_triggers() -> Triggers:
     regions = ", ".join(f"new.name || {quote_text(region)}" for region in _write_set(""))
     trim = one_line(f"""
         AFTER INSERT ON {CHANGES} WHEN new.seq % {min(KEPT_ROWS, 1024)} = 0
-        BEGIN DELETE FROM {CHANGES} WHERE seq <= new.seq - {KEPT_ROWS}; END
+        BEGIN
+            DELETE FROM {CHANGES} WHERE seq <= new.seq - {KEPT_ROWS}
+            -- The newest old row of each table stays. It shows a feed whether its tables have lost any change.
+            AND seq NOT IN (SELECT max(seq) FROM {CHANGES} WHERE seq <= new.seq - {KEPT_ROWS} GROUP BY name);
+        END
     """)
     # The server compiles it for each write, also for those of the driver. An upsert would take twice as long.
     note = one_line(f"""
@@ -144,18 +147,6 @@ def _write_set(table: str) -> tuple[Region, ...]:
 def key_columns(count: int) -> list[str]:
     """Return the columns of the log that hold a key of so many values."""
     return [f"k{number}" for number in range(count)]
-
-
-def with_drops(statement: Statement) -> str:
-    """Return the SQL to send for a statement. Before DROP INDEX, it drops the triggers that search this index.
-
-    They would scan the table, and SQLite would refuse to drop a column that they name.
-    """
-    if statement.verb == "DROP":
-        match statement.tree:
-            case tree.Drop(kind="index", name=name):
-                return "; ".join([*map(drop, _lookup_names(name.name.text)), statement.text])
-    return statement.text
 
 
 def drop(trigger: str) -> str:
@@ -193,7 +184,7 @@ def _named(bodies: Sequence[str], *others: str) -> dict[str, str]:
     return {f"{INTERNAL_PREFIX}{digest}_{n}": body for n, body in enumerate(bodies)}
 
 
-def _lookup_names(index: str) -> list[str]:
+def lookup_names(index: str) -> list[str]:
     """Return the names of the triggers that search an index. DROP INDEX has to know them without a schema."""
     return [f"{INTERNAL_PREFIX}{event}_lookup_{fold(index)}" for event in ("insert", "update")]
 
@@ -227,7 +218,7 @@ class _TriggerWriter:
         of_indexes: dict[str, str] = {}
         for index in sorted(table.unique_indexes, key=lambda index: index.name):
             if index.sql:
-                names = _lookup_names(index.name)
+                names = lookup_names(index.name)
                 of_indexes.update(zip(names, self._lookups([index]), strict=True))
         return _named(bodies, table.sql, *of_indexes.values()) | of_indexes
 

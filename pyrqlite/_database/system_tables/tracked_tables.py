@@ -22,21 +22,27 @@ from pyrqlite._database.system_tables.capture_triggers import (
     key_columns,
     log_triggers,
     logged_table,
+    lookup_names,
     triggers_of,
 )
 from pyrqlite._fork_safety import cached_property
 from pyrqlite._plan.binding.system_table_names import CHANGES, VERSIONS, create
 from pyrqlite._plan.conflicts.schema_fingerprint import Fingerprint, fingerprint
 from pyrqlite._protocol.messages import Item, Result
+from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold, quote_name, quote_text
 from pyrqlite._sql.schema import INTERNAL_PREFIX, Schema, Table
+from pyrqlite._sql.statement import Statement
 
 _ROW = f"{INTERNAL_PREFIX}tracked "
 _IS_ROW = f"name GLOB '{_ROW}*'"
 # No table that can be tracked has this name.
 _ALL = f"{INTERNAL_PREFIX}all"
 # The states of a name. LOGGED says that readers may have rows of a table with exactly this name.
-_UNTRACKED, _WANTED, _LOGGED = -1, 0, 1
+# RESET says the same, and that DDL has made these rows invalid.
+_UNTRACKED, _WANTED, _LOGGED, _RESET = -1, 0, 1, 2
+# sqlite-vec does not declare all of its shadow tables, and writes them by blob I/O, which fires no trigger.
+_INSIDE_OF_VEC0 = ("_vector_chunks", "_metadatachunks", "_metadatatext")  # a number follows
 _NAMES = f"json_group_object(substr(name, {len(_ROW) + 1}), n) FROM {VERSIONS} WHERE {_IS_ROW}"
 CLOCK_AND_NAMES = f"{version_table.TIME}, {_NAMES}"
 
@@ -97,6 +103,63 @@ def untrack(table: str | None) -> list[Item]:
     ]
 
 
+def can_track(schema: Schema, table: Table) -> bool:
+    """Return whether triggers can log all changes of a table."""
+    stem = table.name.rstrip("0123456789")
+    for suffix in filter(stem.endswith, _INSIDE_OF_VEC0):
+        owner = schema.table(stem.removesuffix(suffix))
+        match owner and owner.definition:
+            case tree.CreateVirtualTable(module=module) if module.folded == "vec0":
+                return False
+    return bool(triggers_of(table))
+
+
+def with_tracking(statement: Statement) -> str:
+    """Return the SQL to send for a statement: DDL comes after what the change log needs in the same transaction.
+
+    That depends on no cached schema, since another client may have just begun to track the table.
+    """
+    if statement.verb == "DROP":
+        match statement.tree:
+            case tree.Drop(kind="index", name=index):
+                # These triggers would scan the table, and SQLite would refuse to drop a column that they name.
+                return "; ".join([*map(drop, lookup_names(index.name.text)), statement.text])
+    reset = reset_before(statement)
+    return statement.text if reset is None else f"{reset}; {statement.text}"
+
+
+def reset_before(statement: Statement) -> str | None:
+    """Return the UPDATE that precedes DDL by which rows may change without being logged; else None."""
+    if statement.verb in ("ALTER", "CREATE", "DROP"):
+        match statement.tree:
+            case tree.AlterTable(name=table) | tree.Drop(kind="table", name=table):
+                return _record_reset(table.name.text)
+            case tree.CreateIndex(is_unique=True) as index:
+                return _record_reset(index.table.text, _is_missing("index", index))
+            case tree.CreateTrigger() as trigger:
+                return _record_reset(trigger.table.name.text, _is_missing("trigger", trigger))
+    return None
+
+
+def _record_reset(table: str, condition: str = "1") -> str:
+    """Return the statement that records the reset of a table, if it is tracked.
+
+    Comparing definitions is not enough: a column that is dropped and added again leaves the same text, and other
+    rows. The change log may not exist, so the reset waits in the version table until `renewal` moves it there. No
+    feed reads past DDL without a renewal.
+    """
+    return (
+        f"UPDATE {VERSIONS} SET n = {_RESET}"
+        f" WHERE {_IS_ROW} AND {_rows_of(table)} AND n = {_LOGGED} AND {condition}"
+    )
+
+
+def _is_missing(kind: str, new: tree.Create) -> str:
+    """Return the condition that a CREATE has an effect. Programs repeat IF NOT EXISTS at each start."""
+    name = quote_text(new.name.name.text)
+    return f"NOT EXISTS (SELECT 1 FROM sqlite_schema WHERE type = '{kind}' AND name = {name} COLLATE NOCASE)"
+
+
 def _row(name: str) -> str:
     return quote_text(_ROW + name)
 
@@ -155,7 +218,7 @@ def _wanted(schema: Schema, names: TrackedNames) -> dict[str, Table]:
     return {
         name: table
         for name, table in sorted(schema.tables.items())
-        if names.includes(name, schema) and triggers_of(table)
+        if names.includes(name, schema) and can_track(schema, table)
     }
 
 
@@ -174,7 +237,9 @@ def _gone(names: TrackedNames, wanted: dict[str, Table]) -> list[str]:
     """Return the names that were logged, and that no `wanted` table has now: it was dropped or renamed."""
     present = {table.name for table in wanted.values()}
     return [
-        name for name, state in names.states.items() if state == _LOGGED and name not in present
+        name
+        for name, state in names.states.items()
+        if state in (_LOGGED, _RESET) and name not in present
     ]
 
 
@@ -208,6 +273,8 @@ def _prepare_log(schema: Schema, key_length: int) -> Iterator[str]:
     if not has_log(schema):
         yield from map(drop, schema.tracked.get(CHANGES, ()))
         yield f"INSERT INTO {CHANGES} (stamp, name) VALUES ({STAMP}, '{CHANGES}')"  # a position needs a row
+        # Each page asks for all later resets. Without the index, that reads the whole rest of the log.
+        yield f"CREATE INDEX IF NOT EXISTS {CHANGES}_resets ON {CHANGES} (seq, reset) WHERE reset NOT NULL"
         yield from _create(log_triggers())
 
 

@@ -40,8 +40,8 @@ from pyrqlite._database.state.session import (
     send_statements,
 )
 from pyrqlite._database.system_tables import version_table
-from pyrqlite._database.system_tables.capture_triggers import logged_tables, with_drops
-from pyrqlite._database.system_tables.tracked_tables import log_resets
+from pyrqlite._database.system_tables.capture_triggers import logged_tables
+from pyrqlite._database.system_tables.tracked_tables import log_resets, with_tracking
 from pyrqlite._database.writes.key_reservation import (
     KeyTakenError,
     avoid_reserved_keys,
@@ -282,7 +282,7 @@ def change_database(session: Session, prepared: Prepared, options: CallOptions) 
         lock = Lock(session)
         yield from lock.release_after(_vacuum(session, lock, statement.text))
         return Outcome()
-    items = [item(with_drops(statement), prepared.values)]
+    items = [item(with_tracking(statement), prepared.values)]
     form = WriteForm(session.database.schema_cache.schema, begins_with_write=False)
     answer = yield from send_with_versions(
         session, items, options, DEFINITION, None, form, unless=no_effect_query(statement)

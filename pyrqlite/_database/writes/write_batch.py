@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 from pyrqlite._database.prepare import Prepared, Rows
 from pyrqlite._database.state.session import CallOptions, Outcome, Session
-from pyrqlite._database.system_tables.capture_triggers import with_drops
+from pyrqlite._database.system_tables.tracked_tables import with_tracking
 from pyrqlite._database.writes.returning import returned, returning_text
 from pyrqlite._plan.keys.key_injection import UnkeyedInsert
 from pyrqlite._plan.packing import bulk_insert
@@ -79,7 +79,7 @@ def make_batch(
     if statement.has_returning and not (options.queue or session.is_pipelined):
         text, packed = yield from returning_text(session, plan)
         return Batch([item(text, prepared.values)], packed=packed)
-    text = with_drops(statement)
+    text = with_tracking(statement)
     return Batch([item(text, prepared.values)], statement.is_dml, completed.makes_rowid)
 
 

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 from pyrqlite._database.prepare import PlainRow, Prepared, Rows
 from pyrqlite._database.state.outcome import PendingRowid
 from pyrqlite._database.state.session import CallOptions, Outcome, Session
-from pyrqlite._database.system_tables.capture_triggers import with_drops
+from pyrqlite._database.system_tables.tracked_tables import with_tracking
 from pyrqlite._database.writes.key_reservation import KeyedRows, check_key_taken
 from pyrqlite._database.writes.write_batch import Batch, make_batch
 from pyrqlite._plan.conflicts.read_write_sets import DEFINITION, ReadWriteSets
@@ -189,7 +189,10 @@ def _define(
         schema = (yield from transaction.own_schema()) if is_later else workspace.schema
         _check_overrides(workspace, prepared.completed.of(write.definition, schema))
     yield from workspace.define(write)
-    write.items, write.rw_sets = [item(with_drops(write.definition), prepared.values)], DEFINITION
+    write.items, write.rw_sets = (
+        [item(with_tracking(write.definition), prepared.values)],
+        DEFINITION,
+    )
     write.is_local = write.has_complete_read_set = True
     write.is_volatile = False
     transaction.add(write)

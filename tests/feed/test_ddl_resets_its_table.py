@@ -1,0 +1,69 @@
+"""DDL of the driver resets its table, also if the definitions are the same afterwards."""
+
+from __future__ import annotations
+
+import pytest
+
+from pyrqlite import Connection, NotSupportedError
+from tests.feed.consumer import Consumer, begin, catch_up, outside, resets_in
+from tests.transactions.clients import query
+
+TABLE = "CREATE TABLE Item (id INTEGER PRIMARY KEY, a)"
+SETUP = (TABLE, "INSERT INTO item VALUES (1, 'x')", "CREATE TABLE other (id INTEGER PRIMARY KEY)")
+INDEX = "CREATE UNIQUE INDEX IF NOT EXISTS i ON item (a)"
+TRIGGER = "CREATE TRIGGER IF NOT EXISTS g AFTER INSERT ON item BEGIN SELECT RAISE(IGNORE); END"
+WRITE = "REPLACE INTO item VALUES (2, 'x')"
+
+
+@pytest.mark.parametrize("is_script", [False, True])
+@pytest.mark.parametrize(
+    "statements",
+    [
+        ["ALTER TABLE main.ITEM DROP COLUMN a", "ALTER TABLE [item] ADD COLUMN a"],
+        [INDEX, WRITE, "DROP INDEX i"],
+        [TRIGGER, WRITE, "DROP TRIGGER g"],
+    ],
+)
+def test_undone_ddl(url: str, consumer: Consumer, statements: list[str], is_script: bool) -> None:
+    begin(url, consumer, *SETUP)
+    if is_script:
+        consumer.connection.executescript(";".join(statements))
+    else:
+        with consumer.connection.transaction():
+            for each in statements:
+                consumer.connection.execute(each)
+    assert resets_in(catch_up(url, consumer)) == ["Item"]
+
+
+def test_a_rebuild_that_copies_the_triggers(url: str, consumer: Consumer) -> None:
+    begin(url, consumer, *SETUP)
+    texts = query(consumer.connection, "SELECT sql FROM sqlite_schema WHERE tbl_name = 'Item'")
+    consumer.connection.executescript(";".join(["DROP TABLE item", *(sql for (sql,) in texts)]))
+    assert resets_in(catch_up(url, consumer)) == ["Item"]
+
+
+def test_harmless_ddl_resets_nothing(url: str, consumer: Consumer) -> None:
+    begin(url, consumer, *SETUP, INDEX, TRIGGER)
+    consumer.connection.executescript(f"{INDEX}; {TRIGGER}; CREATE INDEX plain ON item (a)")
+    for each in ("BEGIN", "ALTER TABLE item ADD COLUMN b", "ROLLBACK"):
+        consumer.connection.execute(each)
+    assert catch_up(url, consumer) == []
+
+
+def test_a_script_never_gets_the_count_of_the_reset(connection: Connection) -> None:
+    connection.execute(TABLE)
+    with pytest.raises(NotSupportedError, match="changes"):
+        connection.executescript(f"{WRITE}; {INDEX}; INSERT INTO item VALUES (3, changes())")
+    assert query(connection, "SELECT * FROM item") == []
+
+
+@pytest.mark.parametrize("way", ["autocommit", "transaction", "script"])
+def test_the_first_write_of_any_driver(url: str, connection: Connection, way: str) -> None:
+    outside(url, *SETUP, "DROP TABLE IF EXISTS _pyrqlite_versions")
+    alter = "ALTER TABLE item ADD COLUMN b"
+    if way == "script":
+        connection.executescript(f"{alter}; UPDATE item SET b = (SELECT b FROM item LIMIT 1)")
+    else:
+        for each in [alter] if way == "autocommit" else ["BEGIN", alter, "COMMIT"]:
+            connection.execute(each)
+    assert query(connection, "SELECT b FROM item") == [(None,)]

@@ -1,0 +1,61 @@
+"""A feed that is up to date survives any number of changes in other tables, and still has no gaps."""
+
+from __future__ import annotations
+
+import pytest
+
+from pyrqlite import Connection, PositionLostError
+from pyrqlite._database.system_tables import capture_triggers
+from tests.feed.consumer import Consumer, begin, download, outside
+from tests.support.plain_http import send_once
+
+BULK = "INSERT INTO busy VALUES " + ", ".join(["(NULL)"] * 45)
+WRITE = "INSERT INTO quiet VALUES (NULL)"
+
+
+@pytest.fixture
+def consumer(url: str, connection: Connection, monkeypatch: pytest.MonkeyPatch) -> Consumer:
+    """A consumer that has read the table `quiet`, from a log of ten rows."""
+    monkeypatch.setattr(capture_triggers, "KEPT_ROWS", 10)
+    made = Consumer(connection, ["quiet"])
+    begin(
+        url, made, *(f"CREATE TABLE {name} (id INTEGER PRIMARY KEY)" for name in ("quiet", "busy"))
+    )
+    return made
+
+
+def test_an_open_feed_and_a_saved_position(url: str, consumer: Consumer) -> None:
+    feed = consumer.connection.changes(after=consumer.position, tables=["quiet"])
+    for key in (1, 2, 3):
+        outside(url, BULK)
+        assert consumer.read() == []
+        outside(url, BULK, WRITE)
+        assert [next(feed).key, consumer.read(1)[0].key] == [(key,)] * 2
+
+
+def test_an_initial_snapshot(url: str, consumer: Consumer) -> None:
+    outside(url, WRITE, WRITE)
+    consumer.position = None
+    consumer.read(2)
+    outside(url, BULK)
+    assert [change.key for change in consumer.read()] == [(2,)]
+
+
+@pytest.mark.parametrize("handled", [0, 1])
+def test_a_dropped_change_is_an_error(url: str, consumer: Consumer, handled: int) -> None:
+    outside(url, WRITE, WRITE, WRITE)
+    consumer.read(handled)
+    outside(url, BULK, WRITE)
+    with pytest.raises(PositionLostError, match="has dropped"):
+        consumer.read()
+
+
+@pytest.mark.parametrize("loses_row", [False, True])
+def test_other_tables_hide_no_restore(url: str, consumer: Consumer, loses_row: bool) -> None:
+    backup = download(url)
+    outside(url, WRITE if loses_row else "INSERT INTO busy VALUES (NULL), (NULL)")
+    consumer.read()
+    assert send_once(url, "POST", "/db/load", backup).status == 200
+    outside(url, BULK if loses_row else WRITE, BULK)
+    with pytest.raises(PositionLostError):
+        consumer.read()

@@ -1,0 +1,88 @@
+"""The leader's work for a poll depends neither on earlier writes nor on the length of the log."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from typing import Any
+
+import pytest
+
+from pyrqlite._database.schema_loader import renewed_schema
+from pyrqlite._database.system_tables.capture_triggers import logged_tables
+from pyrqlite._feed import log_reader
+from pyrqlite._feed.position import FeedPosition
+from pyrqlite._transport.sans_io import Request
+from tests.feed.consumer import Consumer, begin, download, opened, outside
+from tests.transactions.clients import counting
+
+TABLES = [f"CREATE TABLE t{n} (id INTEGER PRIMARY KEY)" for n in range(10)]
+WRITES = [f"INSERT INTO t{n} VALUES (NULL)" for n in range(10)]
+
+
+def statements(request: Request) -> list[list[Any]]:
+    return [[each] if isinstance(each, str) else each for each in json.loads(request.body or b"")]
+
+
+def instructions(url: str, request: Request) -> int:
+    """Return how many instructions SQLite runs for the queries of a request."""
+    steps: list[None] = []
+
+    def step() -> bool:
+        steps.append(None)
+        return False
+
+    with opened(download(url)) as database:
+        database.execute("SELECT * FROM sqlite_schema").fetchall()
+        database.set_progress_handler(step, 1)
+        for sql, *values in statements(request):
+            database.execute(sql, values).fetchall()
+    return len(steps)
+
+
+def test_requests_of_polls(url: str, consumer: Consumer) -> None:
+    begin(url, consumer, *TABLES)
+    connection, position = consumer.connection, FeedPosition.parse(consumer.position or "").log
+    reader = log_reader.LogReader(logged_tables(connection.run(renewed_schema(connection.session))))
+    sent = counting(connection)
+
+    def poll(writes: Sequence[str] = ()) -> list[int]:
+        """Return the number of statements in each request."""
+        nonlocal position
+        if writes:
+            outside(url, *writes)
+        sent.requests.clear()
+        page = connection.run(reader.read_page(connection.session, position))
+        position = page.position
+        assert len(page.changes) == len(writes)
+        return [len(statements(each)) for each in sent.requests if each.path == "/db/query"]
+
+    assert [poll(), poll(WRITES), poll()] == [[1], [1, 11], [1]]
+    assert instructions(url, sent.requests[-1]) < 100
+    assert len(sent.requests[-1].body or b"") < 400  # compiling is most of the work
+    reader.expect(["t0"])
+    assert [poll(WRITES[:1]), poll()] == [[11], [1]]
+    assert [len(poll(WRITES)) for _ in range(4)] == [2, 2, 1, 1]
+
+
+@pytest.mark.parametrize("names", [None, ["t0"]])
+def test_a_page_far_behind(
+    url: str, consumer: Consumer, names: list[str] | None, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(log_reader, "PAGE_ROWS", 5)
+    consumer.names = names
+    begin(url, consumer, TABLES[0])
+    sent, costs = counting(consumer.connection), []
+    for rows in (5, 5000):
+        outside(url, "INSERT INTO t0 VALUES " + ", ".join(["(NULL)"] * rows))
+        consumer.read(5)
+        costs.append(instructions(url, sent.requests[-1]))
+    assert costs[1] < 1.1 * costs[0]
+
+
+def test_a_quiet_feed_writes_no_raft_entry(url: str, consumer: Consumer) -> None:
+    begin(url, consumer, TABLES[0])
+    sent = counting(consumer.connection)
+    assert consumer.read() == []
+    assert {*sent.paths} == {"/db/query"}
+    assert "strong" not in [each.parameters.get("level") for each in sent.requests]

@@ -1,0 +1,43 @@
+"""The first rows come in the order of `tables`, else parents first."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.feed.consumer import Consumer, catch_up, outside, resets_in
+
+
+@pytest.fixture(autouse=True)
+def tables(url: str, consumer: Consumer) -> None:
+    for name, parent in ("aB", "bc", "cc", "de", "ed"):
+        table = f"CREATE TABLE {name} (id INTEGER PRIMARY KEY, up REFERENCES {parent})"
+        outside(url, table)
+    outside(url, *(f"INSERT INTO {name} VALUES (1, NULL)" for name in "abcde"))
+    consumer.connection.admin.track()
+
+
+@pytest.mark.parametrize(("names", "order"), [(None, "cbaed"), ([*"bAcb"], "bac")])
+def test_with_a_crash_after_each_change(
+    consumer: Consumer, names: list[str] | None, order: str
+) -> None:
+    consumer.names = names
+    assert resets_in(change for _ in range(11) for change in consumer.read(1)) == [*order]
+
+
+def test_another_order_skips_no_table(url: str, consumer: Consumer) -> None:
+    consumer.names = [*"abcde"]
+    consumer.read(5)
+    consumer.names = [*"edcba"]
+    catch_up(url, consumer)
+
+
+def test_a_dropped_table_skips_no_other(url: str, consumer: Consumer) -> None:
+    consumer.read(7)
+    outside(url, "DROP TABLE a")
+    catch_up(url, consumer)
+
+
+def test_a_new_table_repeats_no_other(url: str, consumer: Consumer) -> None:
+    consumer.read(7)
+    outside(url, "CREATE TABLE aa (id INTEGER PRIMARY KEY)")
+    assert resets_in(catch_up(url, consumer)) == ["d", "aa"]
