@@ -277,7 +277,8 @@ class DatabaseWrapper(SQLiteWrapper):
         driver = self.connection
         if not (driver is None or driver.closed or driver.in_transaction or self.in_atomic_block):
             driver.rollback()  # the next request must not hear of a write that was interrupted
-            driver.session.see_writes(of_machine=True)  # another worker had the user's last request
+        if not (driver is None or driver.closed):
+            driver.session.begin_unit()  # another machine may have had the user's last request
         super().close_if_unusable_or_obsolete()
 
     def is_usable(self) -> bool:

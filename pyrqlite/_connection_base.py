@@ -166,8 +166,6 @@ class BaseConnection(Generic[R]):
         self._held_records: deque[LogRecord] = deque(maxlen=_MOST_HELD_RECORDS)
         self._session = self._new_session()
         self._has_replica = self._session.database.replica is not None
-        if self._has_replica:
-            self._session.see_writes(of_machine=True)
         with_lock(self, BaseConnection._leave_writes_to_parent)
 
     def _new_session(self) -> EngineSession:

@@ -243,6 +243,7 @@ class Connection(BaseConnection[R]):
         """
         with self._logged(), self._lock:
             self.session.interrupted_writes.clear()  # in a pool, the next statement is another user's
+            self.session.end_unit()
             rollback(self.session)
             self._release_locks()
 

@@ -147,7 +147,7 @@ class Options(Generic[R]):
     )
     freshness: str | float | None = _option(
         "At the level none: the maximum time since the node last heard from the leader, "
-        "in seconds or as `1.5s`.",
+        "in seconds or as `1.5s`. With `replica`: the age up to which the file answers without a request.",
         None,
         _freshness,
     )
@@ -549,6 +549,12 @@ def duration(value: str | float) -> str:
     if nanoseconds < 1:
         raise InterfaceError(f"{value} is not a duration: give seconds, more than 0")
     return f"{nanoseconds}ns"
+
+
+def seconds_of(text: str) -> float:
+    """Return the seconds of a text that `duration` has returned."""
+    units = {"ns": 1e-9, "us": 1e-6, "µs": 1e-6, "ms": 1e-3, "s": 1, "m": 60, "h": 3600}
+    return sum(float(count) * units[unit] for count, unit in re.findall(r"([\d.]+)(\D+)", text))
 
 
 def check_timeout(name: str, seconds: float | None) -> None:

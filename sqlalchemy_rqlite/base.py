@@ -251,7 +251,8 @@ class RqliteDialect(Reflection):
 
     @classmethod
     def engine_created(cls, engine: Engine) -> None:
-        """Have `Engine.dispose()` close a database in memory."""
+        """Have each checkout begin a unit of work, and `Engine.dispose()` close a database in memory."""
+        event.listen(engine, "checkout", _begin_unit)
         if engine.url.database == MEMORY:
             event.listen(engine, "engine_disposed", _close_memory)
 
@@ -400,6 +401,13 @@ class Sqlite3Levels(RqliteDialect):
 
 def _regexp(pattern: str, text: str | None) -> bool | None:
     return None if text is None else re.search(pattern, text) is not None
+
+
+def _begin_unit(connection: Any, *_: object) -> None:
+    """Have reads from a replica see all commits before this checkout, also if the pool never rolls back."""
+    driver = getattr(connection, "driver_connection", connection)
+    if not driver.closed:  # else its first use tells the pool
+        driver.session.begin_unit()
 
 
 def _close_memory(engine: Engine) -> None:

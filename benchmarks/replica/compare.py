@@ -39,13 +39,13 @@ Work = Callable[[], object]
 def round_trips(work: Work) -> int:
     """Return for how many requests the work waits: its own, and those of polls that it has asked for."""
     calls: list[Call] = []
-    awaited: dict[object, Future[None]] = {}
+    awaited: dict[object, Future[bool]] = {}
     polls = 0
     ask = ReplicaFreshness.ask
 
-    def note_wait(replica: ReplicaFreshness, time: int, polled_after: float) -> Future[None]:
+    def note_wait(replica: ReplicaFreshness, time: int) -> Future[bool]:
         with replica._lock:  # the follower begins its round after this
-            awaited[replica] = ask(replica, time, polled_after)
+            awaited[replica] = ask(replica, time)
             return awaited[replica]
 
     def note_poll(session: Session, *arguments: Any) -> Any:

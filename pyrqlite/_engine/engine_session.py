@@ -125,7 +125,7 @@ class EngineSession(Session):
                 raise OperationalError("cannot start a transaction within a transaction")
             old.check_usable()
             old.discard()
-        self.see_writes(of_machine=False)  # it usually writes, and a late row would be a conflict
+        self.begin_unit()
         self._transaction = Transaction(
             self,
             self.mode.isolation,
@@ -159,7 +159,7 @@ class EngineSession(Session):
             )
             self._transaction = transaction
             if self.database.replica is not None:
-                self.see_writes(of_machine=True)
+                self.begin_unit()
         return transaction
 
     def ask_for_snapshot(self) -> None:

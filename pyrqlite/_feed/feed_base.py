@@ -86,6 +86,8 @@ class BaseFeed:
             yield Sleep(pause)
         session = _outside_of_transaction(shared)
         changes, is_end = yield from on_one_cluster(session, self._reader.read(session))
+        if changes:  # a consumer that reads the row of a change must not get an older one
+            session.database.tell_replicas()
         self._changes += changes
         self._catch_up()
         self._has_ended = is_end and not self._follows

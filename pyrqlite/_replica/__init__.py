@@ -8,7 +8,7 @@ To change what the replica may answer:
     which SQL          `eligibility.text_for_file`; `replica_reads.file_query` for what depends on the server
     which tables       also `file_writer._drop_all_but`, which removes the others from the file, and
                        `_database/system_tables/capture_triggers.py`, whose triggers log their changes
-    how fresh          `replica_reads._least_time`, `freshness.CLOCK_SECONDS` and `log_applier.POLL_SECONDS`
+    how fresh          `replica_reads._least_time`, `ReplicaFreshness.is_fresh` and `log_applier.POLL_SECONDS`
     in a transaction   `optimistic_reads.read_file`, and `read_waiting` while the transaction has only read
 
 `fast_path` bypasses the engine, so a new condition in the engine has to be repeated there.
@@ -56,7 +56,7 @@ class FileReplica:
 
     def __init__(self, path: str, capabilities: Capabilities) -> None:
         self.freshness = own = ReplicaFreshness(path, capabilities)
-        self.may_lack_writes, self.expect = own.may_lack_writes, own.expect
+        self.expect = own.expect
         self.record_write, self.close = own.record_write, own.close
 
     @classmethod
@@ -74,7 +74,10 @@ class FileReplica:
         """Return the rows of a query outside of a transaction. If the file is late, wait for one poll."""
         own = self.freshness
         found = replica_reads.read_replica(session, own, query, options)
-        if found is None and (yield from replica_reads.refresh_for(session, own, query, options)):
+        if found is None and (
+            again := (yield from replica_reads.refresh_for(session, own, query, options))
+        ):
+            options = again
             found = replica_reads.read_replica(session, own, query, options)
         # At the level none there may be no node that could take over a long query.
         if found is None and not options.read_kind.led:

@@ -12,24 +12,23 @@ from collections.abc import Callable
 from concurrent.futures import Future
 from operator import attrgetter
 from time import monotonic
+from time import time as wall_clock
 from typing import Any
 
-from pyrqlite._database.state.session import Session
+from pyrqlite._database.state.session import CallOptions, Session
 from pyrqlite._fork_safety import with_lock
 from pyrqlite._logging import logger
 from pyrqlite._plan.conflicts.regions import Region
 from pyrqlite._protocol.capabilities import CAPABILITIES_QUERY, Capabilities
 from pyrqlite._replica import file_reader
-from pyrqlite._replica.lock_file import mark_write, read_marks
+from pyrqlite._replica.lock_file import MARK, Progress, WriteMark
 from pyrqlite._replica.offline_metadata import StoredDatabase
 from pyrqlite.errors import Error
 
-# For so long the file may lack what other clients have written.
+# For so long the file may lack what other clients have written, unless `freshness` is set.
 CLOCK_SECONDS = 1.0
 # These problems are often symptoms, so they are not logged after another one.
 IS_LATE, NEEDS_DOWNLOAD = "is not up to date yet", "needs a download"
-# A process may have several for one path, if its connections differ in their user or other options.
-_in_use: set[ReplicaFreshness] = set()
 
 
 class ReplicaFreshness:
@@ -45,14 +44,17 @@ class ReplicaFreshness:
         self.database = 0
         # How many writes of this process had no known time, and how many of those the last poll has shown.
         self.untimed_writes = self._polled_writes = 0
-        # When the last poll began, and until when it is recent enough, by monotonic().
-        self.asked_at = self._valid_until = 0.0
-        # A read has wanted the file since the poller has last looked.
-        self.is_used = False
+        # The mark of the machine's last write, and the one that the last poll has shown; None before the first.
+        self.mark = WriteMark(path)
+        self._polled_mark: bytes | None = None
+        # When the last poll began, and the last one at the level linearizable, by monotonic().
+        self.asked_at = self._confirmed_at = 0.0
+        # `asked_at` by the wall clock, which goes on while the machine sleeps, but may be set back.
+        self._asked_at_wall = 0.0
         self.closed = threading.Event()
         # The clock of the file after the poller's last round, and the latest one that a reader has asked for.
         self.time = self.wanted_time = 0
-        # Readers need a poll that began after this time, by monotonic().
+        # Readers need a linearizable poll that began after this time, by monotonic().
         self.wanted_poll = 0.0
         # Why the nodes answer; None if a poll is all that the file may need.
         self.problem: str | None = None
@@ -67,23 +69,26 @@ class ReplicaFreshness:
         self._warned: set[str] = set()
         self._forget_poller()
         with_lock(self, ReplicaFreshness._forget_poller)
-        _in_use.add(self)
 
     def _forget_poller(self) -> None:
         self.wake = threading.Event()
         self._has_poller = False
         # A download is due, but no connection was open; and a read has come since.
         self.download_awaits_read = self._is_download_requested = False
+        # A read has wanted the file since the poller has last looked.
+        self.is_used = False
+        # The running round has brought all that its readers have asked for.
+        self._has_served = False
         # No leader answers, and reads at the level none take the file as it is.
         self.is_cut_off = False
         # Readers wait for the round that runs, or for the next one.
-        self._round: Future[None] | None = None
-        self._next_round: Future[None] | None = None
+        self._round: Future[bool] | None = None
+        self._next_round: Future[bool] | None = None
         self.problem = self.error = None
 
     def close(self) -> None:
         """Release the file, and end the poller's thread."""
-        _in_use.discard(self)
+        self.mark.unmap()
         self.closed.set()
         file_reader.release(self.reader)
         self.wake.set()
@@ -107,31 +112,63 @@ class ReplicaFreshness:
         return is_requested
 
     def retire_poller(self) -> None:
-        """Record that there is no poller. The next read starts one, and waits for its first round."""
+        """Record that there is no poller. The next read starts one."""
         with self._lock:
             self.begin_round()
             self.report(None)
-            self._has_poller = False
+            self._has_poller = self.is_used = False
 
-    def knows_clock(self) -> bool:
-        """Return whether the last poll is recent, and followed this process's writes of unknown time."""
-        return monotonic() < self._valid_until and self._polled_writes == self.untimed_writes
+    def is_fresh(self, unit_began: float, options: CallOptions) -> bool:
+        """Return whether the last poll is enough for a read whose unit of work began then, by monotonic()."""
+        # This is `age` and `has_polled_commits`, written out since each read runs it.
+        max_age = options.max_age or CLOCK_SECONDS
+        return (
+            self.mark.memory[MARK] == self._polled_mark
+            and self._polled_writes == self.untimed_writes
+            and (self._confirmed_at >= unit_began or options.allows_stale)
+            and monotonic() - self.asked_at < max_age
+            and wall_clock() - self._asked_at_wall < max_age
+        )
+
+    @property
+    def age(self) -> float:
+        """The seconds since the last poll began, with those in which the machine has slept."""
+        return max(monotonic() - self.asked_at, wall_clock() - self._asked_at_wall)
+
+    def has_polled_commits(self, unit_began: float, options: CallOptions) -> bool:
+        """Return whether a poll has followed the writes of this machine, and the start of a read's unit of work."""
+        return (
+            self.mark.memory[MARK] == self._polled_mark
+            and self.has_polled_own_writes
+            and (self._confirmed_at >= unit_began or options.allows_stale)
+        )
+
+    def want_poll(self, unit_began: float, options: CallOptions) -> None:
+        """Have the next round bring what a read lacks, and do not wake the poller for it."""
+        max_age = options.max_age or CLOCK_SECONDS
+        with self._lock:
+            if not options.allows_stale:
+                self.wanted_poll = max(self.wanted_poll, min(unit_began, monotonic()))
+            if self.age >= max_age:
+                self.wanted_poll = max(self.wanted_poll, monotonic() - max_age)
 
     @property
     def has_polled_own_writes(self) -> bool:
         """Whether a poll has followed each write of this process whose time is not known."""
         return self._polled_writes == self.untimed_writes
 
-    def record_poll(self, untimed_writes: int, asked_at: float, database: int) -> None:
-        """Record a poll that began at this time by monotonic(), after so many `untimed_writes`."""
-        with self._lock:
-            if asked_at + CLOCK_SECONDS >= self._valid_until:  # else a later poll was faster
-                self.database, self._polled_writes = database, untimed_writes
-                self.asked_at, self._valid_until = asked_at, asked_at + CLOCK_SECONDS
+    def record_poll(
+        self, untimed_writes: int, progress: Progress, epoch: float, database: int, *, serves: bool
+    ) -> None:
+        """Record the last poll, which followed so many `untimed_writes`.
 
-    def needs_refresh(self, time: int) -> bool:
-        """Return whether the file may be too old for a read that has to see this time."""
-        return not self.knows_clock() or self.time < time or self.problem is not None
+        `epoch` is when monotonic() began by the wall clock. `serves`: it is enough for the readers of this round.
+        """
+        with self._lock:
+            self.database, self._polled_writes = database, untimed_writes
+            self.asked_at, self._asked_at_wall = progress.polled_at, epoch + progress.polled_at
+            self._confirmed_at, self._polled_mark = progress.confirmed_at, progress.polled_mark
+            self._has_served = serves
 
     def expect(self, writes: frozenset[Region]) -> None:
         """Record the regions of a write that this process is about to send."""
@@ -139,26 +176,17 @@ class ReplicaFreshness:
 
     def record_write(self, *, knows_time: bool) -> None:
         """Record a write of this process, also for the file's other users, who never know its time."""
-        for each in [*_in_use]:
-            if each.path == self.path and not (knows_time and each is self):
-                with each._lock:
-                    each.untimed_writes += 1
-        mark_write(self.path)
+        if not knows_time:
+            with self._lock:
+                self.untimed_writes += 1
+        self.mark.change()
 
-    def may_lack_writes(self, *, of_machine: bool) -> bool:
-        """Return whether a poll could bring writes: any, or those of the processes of this machine."""
-        if not of_machine:
-            return True
-        polled, last = read_marks(self.path)
-        return polled != last
+    def ask(self, time: int) -> Future[bool]:
+        """Ask the poller for a round, in which the file's clock should reach `time`.
 
-    def ask(self, time: int, polled_after: float = 0.0) -> Future[None]:
-        """Ask the poller for a round. Return a future that is done when the round has succeeded or failed.
-
-        The file's clock should reach `time`, by a poll that begins after `polled_after` (by monotonic()).
+        The future tells whether the file then has this machine's writes so far, and what `want_poll` has asked for.
         """
         with self._lock:
-            self.wanted_poll = max(self.wanted_poll, polled_after)
             self.wanted_time = max(self.wanted_time, time)
             if self._next_round is None:
                 self._next_round = Future()
@@ -166,7 +194,7 @@ class ReplicaFreshness:
             self.wake.set()
             return self._next_round
 
-    def give_up(self, awaited: Future[None]) -> None:
+    def give_up(self, awaited: Future[bool]) -> None:
         """Record that a reader's wait has timed out, so that no other waits until the poller reports."""
         with self._lock:
             if not awaited.done() and self.problem is None:
@@ -186,6 +214,7 @@ class ReplicaFreshness:
         """Start a round of the poller. Return the time that readers wait for; None if none waits."""
         with self._lock:
             self.wake.clear()
+            self._has_served = False
             self._round, self._next_round = self._next_round, None
             wanted, self.wanted_time = self.wanted_time, 0
             return None if self._round is None else wanted
@@ -204,7 +233,7 @@ class ReplicaFreshness:
                 woken.append(self._next_round)
                 self._next_round = None
             for future in filter(None, woken):
-                future.set_result(None)
+                future.set_result(self._has_served and problem is None)
 
     def warn(self) -> None:
         """Log the problem, once until the file has answered again."""

@@ -6,6 +6,7 @@ machine. Without it each process would poll and download by itself, and could no
 
 from __future__ import annotations
 
+import mmap
 import os
 import struct
 import time
@@ -20,7 +21,9 @@ SUFFIX = "-pyrqlite-lock"
 _FORMAT = struct.Struct("<5d?8s")
 # After the progress comes a mark, which each write changes. It is random, so writers need no lock.
 _MARK_BYTES = 8
+# Never shorten the file: the system kills a process that reads its mapping of an empty one.
 _SIZE = _FORMAT.size + _MARK_BYTES
+MARK = slice(_FORMAT.size, _SIZE)
 # Processes that disagree by more about the beginning of monotonic() do not have the same clock.
 _SAME_CLOCK_SECONDS = 0.05
 
@@ -36,7 +39,7 @@ class Progress(NamedTuple):
     pause: float = 0.0
     # No poll can bring the replica up to date.
     needs_download: bool = False
-    # The mark of the last write before the last finished poll.
+    # The mark of the last write before the poll of `confirmed_at`.
     polled_mark: bytes = bytes(_MARK_BYTES)
 
 
@@ -108,7 +111,7 @@ class LockFile:
         """Return the progress. That needs no lock. What was written before the machine started does not count."""
         with suppress(OSError, struct.error), open(self._path, "rb", buffering=0) as file:
             epoch, *fields = _FORMAT.unpack(file.read(_FORMAT.size))
-            if abs(epoch - _epoch()) < _SAME_CLOCK_SECONDS:
+            if abs(epoch - clock_epoch()) < _SAME_CLOCK_SECONDS:
                 return Progress(*fields)
         return Progress()
 
@@ -116,7 +119,7 @@ class LockFile:
         """Change the progress, and return it. The caller has the lock. Raises OSError."""
         assert self._descriptor is not None
         progress = self.read()._replace(**changes)
-        os.pwrite(self._descriptor, _FORMAT.pack(_epoch(), *progress), 0)
+        os.pwrite(self._descriptor, _FORMAT.pack(clock_epoch(), *progress), 0)
         return progress
 
 
@@ -131,20 +134,44 @@ def mark_write(replica: str) -> None:
             os.close(descriptor)
 
 
-def read_marks(replica: str) -> tuple[bytes, bytes]:
-    """Return `polled_mark` and the mark of the last write. If they are equal, the file has all writes."""
-    try:
-        descriptor = os.open(replica + SUFFIX, os.O_RDONLY)
-        try:
-            marks = os.pread(descriptor, 2 * _MARK_BYTES, _FORMAT.size - _MARK_BYTES)
-        finally:
-            os.close(descriptor)
-    except OSError:
-        return b"", b""
-    return marks[:_MARK_BYTES], marks[_MARK_BYTES:]
+class WriteMark:
+    """The mark of the last write on this machine. Each read looks at `memory[MARK]`, which takes no system call."""
+
+    def __init__(self, replica: str) -> None:
+        self._replica = replica
+        self.unmap()
+
+    def unmap(self) -> None:
+        """Drop the mapping. It is not closed, since another thread may be reading it."""
+        self.memory: mmap.mmap | bytearray = bytearray(_SIZE)
+        self._mapped: os.stat_result | None = None
+
+    def refresh(self) -> bytes:
+        """Map the lock file, again if it was deleted and made anew, and return the mark. Raises OSError."""
+        path = self._replica + SUFFIX
+        with suppress(FileNotFoundError):  # the next poll makes it
+            if (mapped := self._mapped) is None or not os.path.samestat(mapped, os.stat(path)):
+                descriptor = os.open(path, os.O_RDWR | os.O_NOFOLLOW)
+                try:
+                    if (status := os.fstat(descriptor)).st_size == _SIZE:
+                        self.memory, self._mapped = mmap.mmap(descriptor, _SIZE), status
+                finally:
+                    os.close(descriptor)
+        return bytes(self.memory[MARK])
+
+    def change(self) -> None:
+        """Tell the other processes of a write, also those that still have a deleted lock file mapped."""
+        self.memory[MARK] = os.urandom(_MARK_BYTES)
+        mark_write(self._replica)
 
 
-def _epoch() -> float:
-    """Return when monotonic() began, in seconds since 1970."""
+def slept_since(epoch: float) -> float:
+    """Return the seconds that monotonic() has not counted since `clock_epoch` returned this."""
+    seconds = clock_epoch() - epoch
+    return seconds if seconds >= _SAME_CLOCK_SECONDS else 0.0
+
+
+def clock_epoch() -> float:
+    """Return when monotonic() began, in seconds since 1970. That moves on while the machine sleeps."""
     # The thread may be stopped between the two clocks.
     return max(time.time() - time.monotonic() for _ in range(3))

@@ -5,6 +5,7 @@ a new schema, a reset or a lost position means   DDL would have to be applied, a
 a download
 a download is caught up before it is copied in   time goes back
 a recent poll of any process serves all          each process polls
+a poll that has to show a commit is linearizable a new leader may answer before it has applied the commit
 polls and downloads go to the leader             nodes count `schema_version` differently
 the pauses between downloads grow                frequent DDL means downloads without end
 a download waits for a stable schema             each migration of a run causes one
@@ -31,7 +32,7 @@ from pyrqlite._replica.download import DownloadLostError, download, leader_schem
 from pyrqlite._replica.file_snapshot import has_large_wal
 from pyrqlite._replica.file_writer import Copy, CopyState, Origin, OtherFileError, ReplicaFile
 from pyrqlite._replica.freshness import NEEDS_DOWNLOAD, ReplicaFreshness
-from pyrqlite._replica.lock_file import LockFile, Progress, read_marks
+from pyrqlite._replica.lock_file import LockFile, Progress, clock_epoch, slept_since
 from pyrqlite._replica.offline_metadata import StoredDatabase
 from pyrqlite._replica.replica_reads import leader_clock
 from pyrqlite._transport.sans_io import Flow, LocalFailure, Sleep, TransportError
@@ -80,6 +81,8 @@ class LogApplier:
         self._wanted_poll = 0.0
         # The lock file's mark of the last write, as it was when this process last polled.
         self._mark = b""
+        # When this round began by monotonic(), and the mark and the `clock_epoch` of that moment.
+        self._began, self._wanted_mark, self._epoch = 0.0, b"", 0.0
         self._origin: Origin | None = None
         self._reader: tuple[int, LogReader] | None = None
         # The leader's `schema_version` while a download is due, and since when it has been that.
@@ -95,7 +98,7 @@ class LogApplier:
         """Bring the file up to date, unless another process has. Return the seconds until the next round."""
         replica = self._replica
         wanted, writes, began = replica.begin_round(), replica.untimed_writes, monotonic()
-        self._wanted_poll = replica.wanted_poll
+        self._wanted_poll, self._began, self._epoch = replica.wanted_poll, began, clock_epoch()
         if writes != self._writes:
             self._writes, self._writes_seen_at = writes, began
         self._is_woken_by_read = replica.take_download_request()
@@ -105,6 +108,7 @@ class LogApplier:
         if not self._database:
             self._look()  # first, since it is all that reads have if no node answers
             yield from self._ask_leader()
+        self._wanted_mark = replica.mark.refresh()
         if replica.problem is not None:
             wanted = wanted or 0  # an earlier poll does not show that it is over
         while not replica.closed.is_set():
@@ -183,13 +187,18 @@ class LogApplier:
         # What no reader waits for can wait for the next poll.
         if wanted is None:
             return True
-        has_writes = found.clock >= wanted and progress.polled_at >= self._wanted_poll
-        return has_writes and progress.confirmed_at >= self._writes_seen_at
+        return found.clock >= wanted and self._is_confirmed(progress)
+
+    def _is_confirmed(self, progress: Progress) -> bool:
+        """Return whether a linearizable poll has followed all commits that the readers of this round must see."""
+        if progress.confirmed_at < max(self._writes_seen_at, self._wanted_poll):
+            return False
+        return progress.polled_mark == self._wanted_mark or progress.confirmed_at >= self._began
 
     def _update(self, progress: Progress, writes: int, wanted: int) -> Flow[float]:
         """Poll or download, and return the seconds until the next round. The caller holds the lock file."""
         # Only at this level does a poll show writes whose time is not known, also to other processes.
-        level = "weak" if progress.confirmed_at >= self._writes_seen_at else "linearizable"
+        level = "weak" if self._is_confirmed(progress) else "linearizable"
         found, copy = self._look(), None
         if found is not None and found.database != self._database:  # after a restore
             yield from self._ask_leader()
@@ -207,12 +216,13 @@ class LogApplier:
                 polled_at, level = (yield from self._download(progress)), "linearizable"
         if polled_at is None or (found := self._check(self._look())) is None:
             return self._wait_for_download()
+        polled_at -= slept_since(self._epoch)
         confirmed_at = progress.confirmed_at if level == "weak" else polled_at
         progress = self._lock_file.write(
             polled_at=polled_at,
             confirmed_at=confirmed_at,
             needs_download=False,
-            polled_mark=self._mark,
+            polled_mark=progress.polled_mark if level == "weak" else self._mark,
         )
         self._missed_time = max(self._missed_time, wanted)
         return self._publish(progress, found, writes)
@@ -224,7 +234,7 @@ class LogApplier:
         if self._reader is None or self._reader[0] != found.download:
             self._reader = found.download, LogReader(copy.origin().tables)
         reader, position = self._reader[1], found.position
-        _, self._mark = read_marks(self._replica.path)
+        self._mark = self._replica.mark.refresh()
         write_sets = self._replica.write_sets
         if written := {each for _ in range(len(write_sets)) for each in write_sets.popleft()}:
             reader.expect(name for name in reader.tables if Region.whole_table(name) in written)
@@ -313,7 +323,9 @@ class LogApplier:
         replica.time = found.clock
         replica.reader.resume()
         if progress.confirmed_at >= self._writes_seen_at:
-            replica.record_poll(writes, progress.polled_at, found.database)
+            replica.mark.refresh()  # another process may have made the lock file during this round
+            serves = self._is_confirmed(progress)
+            replica.record_poll(writes, progress, self._epoch, found.database, serves=serves)
         # It is up to date, but looks older. To poll for each read would not help.
         is_behind = found.clock < min(self._missed_time, self._session.database.clock.latest)
         replica.report("looks old until the next write: a backup was loaded" if is_behind else None)

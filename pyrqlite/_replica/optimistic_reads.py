@@ -88,25 +88,26 @@ class TransactionReads:
         # The commit has to be able to run it again.
         if plan.is_volatile or ANYTHING in rw_sets.read_set:
             return None
-        ask = partial(
-            read_file, session, log, plan, query, rw_sets, options, needs_one_time=needs_one_time
-        )
+        ask = partial(read_file, session, log, plan, query, rw_sets, needs_one_time=needs_one_time)
         replica = freshness_of(session)
         if keeps_snapshot and self._may_keep_snapshot:
             kept = yield from self._kept_snapshot(session, log, query, options)
-            if kept and (outcome := (yield from ask(kept))):
+            if kept and (outcome := (yield from ask(options, kept))):
                 return outcome
             self.end_snapshot()
-        outcome = yield from ask(None)
-        if outcome is None and (yield from refresh_for(session, replica, query, options)):
-            outcome = yield from ask(None)
+        outcome = yield from ask(options, None)
+        if outcome is None and (
+            again := (yield from refresh_for(session, replica, query, options))
+        ):
+            options = again
+            outcome = yield from ask(options, None)
         # At the level none there may be no node that could take over a long query.
         if outcome or options.read_kind.led or not (own := take_snapshot(session, options)):
             return outcome
         try:
             if needs_one_time and not _reaches(session, log, own, options):
                 return None
-            return (yield from ask(own))
+            return (yield from ask(options, own))
         finally:
             own.release()
 
@@ -119,7 +120,8 @@ class TransactionReads:
         if self._snapshot is None:
             # It also waits for a query that is too slow for the shared reader.
             may_answer = replica.reader.queries.get(query.original.text, True) is not None
-            yield from refresh_for(session, replica, None if may_answer else query, options)
+            again = yield from refresh_for(session, replica, None if may_answer else query, options)
+            options = again or options
             if self._may_keep_snapshot:  # another task may have rolled back meanwhile
                 self._snapshot = take_snapshot(session, options)
         kept = self._snapshot
@@ -391,11 +393,7 @@ def fetch_from_file(
     options: CallOptions,
 ) -> Flow[tuple[int, list[Result]] | None]:
     """Return a time at which all steps hold, and the results of fetches; None if a node has to answer."""
-    if (
-        replica.needs_refresh(session.database.clock.latest)
-        or replica.asked_at < session.polled_after
-    ):
-        yield from refresh_for(session, replica, None, options)
+    options = (yield from refresh_for(session, replica, None, options)) or options
     reads = [replica.reader.read_of(*parts_of(each)) for each in fetches]
     answer = ask_file(session, replica, log, reads, options, needs_one_time=True)
     if answer is None:

@@ -1,8 +1,9 @@
 """Answer reads from the replica if it is fresh enough, or else wait for one round of the poller.
 
-Fresh enough means that the last poll is recent, and that the file has reached the latest time that this process
-has seen. Without that check a program could miss its own writes, or see time go back. The exception is a read at
-the level none while no leader answers: it takes the file as it is.
+Fresh enough means that the last poll is recent, that it followed the start of the unit of work and the writes of
+this machine, and that the file has reached the latest time that this process has seen. Without that check a program
+could miss a commit that it knows of, or see time go back. The exception is a read at the level none, without
+`freshness`, while no leader answers: it takes the file as it is.
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ from __future__ import annotations
 import secrets
 from collections.abc import Sequence
 from copy import copy
+from math import inf
 
 from pyrqlite._database.state.session import (
     CallOptions,
@@ -38,19 +40,28 @@ from pyrqlite._transport.sans_io import (
 # A read must not wait for a cluster without a leader, or for a large download.
 WAIT_SECONDS = 1.0
 _MOST_LOOKS = 50
+_LEVEL_NONE = CallOptions(level="none")
 
 
 def wait_for_replica(
-    session: Session, replica: ReplicaFreshness, time: int = 0, *, waits: bool = True
-) -> Flow[bool]:
-    """Have the replica reach this time and all that the process knows. Return whether that took a round.
+    session: Session, replica: ReplicaFreshness, options: CallOptions, *, waits: bool = True
+) -> Flow[CallOptions | None]:
+    """Make the replica fresh enough for a read. Return the options to read with; None if it did not wait.
 
     While it has a problem, no read waits. Raises the error that only the user can mend.
     """
-    replica.is_used, time = True, max(time, session.database.clock.latest)
-    if not replica.needs_refresh(time) and replica.asked_at >= session.polled_after:
-        return False
-    awaited = replica.ask(time, session.polled_after) if waits and replica.problem is None else None
+    if session.polled_after == inf:
+        session.begin_unit()
+    replica.is_used, time = True, max(options.at_least or 0, session.database.clock.latest)
+    if (
+        replica.is_fresh(session.polled_after, options)
+        and replica.time >= time
+        and not replica.problem
+    ):
+        session.database.replica.start_poller(session)  # type: ignore[union-attr]
+        return None
+    replica.want_poll(session.polled_after, options)
+    awaited = replica.ask(time) if waits and replica.problem is None else None
     session.database.replica.start_poller(session)  # type: ignore[union-attr]
     if awaited is not None:
         yield Sleep(WAIT_SECONDS, awaited)
@@ -62,7 +73,11 @@ def wait_for_replica(
     if (error := replica.error) is not None:
         raise copy(error)  # several threads may raise it
     replica.warn()
-    return awaited is not None
+    if awaited is None:
+        return None
+    is_served = awaited.done() and awaited.result()
+    # On a busy machine somebody writes during each poll. If that counted, the file would never answer.
+    return options.replace(at_least=time, has_polled=True) if is_served else options
 
 
 def schema_if_cut_off(session: Session) -> Flow[Schema | None]:
@@ -83,7 +98,7 @@ def _stored_if_cut_off(session: Session, level: str | None) -> Flow[StoredDataba
     replica = freshness_of(session)
     if (level or "").lower() != "none":
         return None
-    yield from wait_for_replica(session, replica)
+    yield from wait_for_replica(session, replica, _LEVEL_NONE)
     return replica.stored if replica.is_cut_off else None
 
 
@@ -133,14 +148,22 @@ def read_together(
 
 def _least_time(session: Session, replica: ReplicaFreshness, options: CallOptions) -> int | None:
     """Return the time that the file has to have reached; None if that is not known."""
-    if replica.is_cut_off and not options.read_kind.led:
+    if options.has_polled or (replica.is_cut_off and _takes_any_age(options)):
         time = 0
-    elif replica.knows_clock() and replica.asked_at >= session.polled_after:
+    elif replica.is_fresh(session.polled_after, options):
         time = session.database.clock.latest
     else:
         return None
-    replica.is_used = True
+    if not replica.is_used:
+        replica.is_used = True
+        # With a long `freshness`, the file still answers after an idle poller has ended.
+        session.database.replica.start_poller(session)  # type: ignore[union-attr]
     return time if options.at_least is None else max(time, options.at_least)
+
+
+def _takes_any_age(options: CallOptions) -> bool:
+    """Return whether a read has the level none and no `freshness`, and so must work without a leader."""
+    return options.allows_stale and options.max_age is None
 
 
 def file_query(
@@ -166,23 +189,27 @@ def file_query(
 
 def refresh_for(
     session: Session, replica: ReplicaFreshness, query: Query | None, options: CallOptions
-) -> Flow[bool]:
-    """Wait for a round of the poller if the replica is too old for a query. Return whether it waited.
+) -> Flow[CallOptions | None]:
+    """Wait for a round of the poller if the replica is too old for a query.
 
+    Return the options with which to ask the file again; None if it did not wait.
     `query` is None for the driver's own queries.
     """
     # A query that only a node can answer need not wait for a poll.
     waits = query is None or not replica.database or replica.reader.query_for(query) is not None
-    return wait_for_replica(session, replica, options.at_least or 0, waits=waits)
+    return wait_for_replica(session, replica, options, waits=waits)
 
 
 def options_after(session: Session, options: CallOptions) -> CallOptions:
-    """Return options for a read at a node, so that its rows are not older than what the replica has shown.
+    """Return options for a read at a node, so that its rows are not older than the replica's were, or would be.
 
     At the level weak a new leader may answer before it has applied all writes.
     """
     replica, clock = freshness_of(session), session.database.clock
-    if options.level in (None, "weak"):
+    replaces_file = options.allows_replica and not _takes_any_age(options)
+    if replaces_file and not replica.has_polled_commits(session.polled_after, options):
+        options = _linearizable(options)
+    elif replaces_file or options.level in (None, "weak"):
         state = replica.reader.state()
         if (
             state is not None
@@ -191,10 +218,14 @@ def options_after(session: Session, options: CallOptions) -> CallOptions:
         ):
             clock.record(state.time)
         elif replica.reader.answers:  # nobody knows the latest time that the file has shown
-            options = options.replace(level="linearizable")
-    if options.read_kind.led:
+            options = _linearizable(options)
+    if replaces_file or options.read_kind.led:
         options = options.replace(at_least=max(clock.latest, options.at_least or 0))
     return options
+
+
+def _linearizable(options: CallOptions) -> CallOptions:
+    return options.replace(level="linearizable", freshness=None, freshness_strict=False)
 
 
 def leader_clock(session: Session) -> Flow[tuple[int, int]]:

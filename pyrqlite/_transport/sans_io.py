@@ -220,7 +220,7 @@ class Sleep(NamedTuple):
     """Wait for so many seconds, or until `wakeup` is done. Any thread may finish that, and none can cancel it."""
 
     seconds: float
-    wakeup: Future[None] | None = None
+    wakeup: Future[Any] | None = None
 
 
 class SendResult(NamedTuple):

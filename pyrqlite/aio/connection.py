@@ -244,6 +244,7 @@ class AsyncConnection(BaseConnection[R]):
         Raises ProgrammingError if the connection is closed.
         """
         self.session.interrupted_writes.clear()  # in a pool, the next statement is another user's
+        self.session.end_unit()
         rollback(self.session)
         await self._release_locks()
 

@@ -27,10 +27,6 @@ DEPOSIT = "UPDATE account SET balance = balance + 1 WHERE id = 1"
 ALL = "SELECT id, balance FROM account ORDER BY id"
 
 
-class ReplicaIgnoredError(AssertionError):
-    """A read has not even begun to make the file."""
-
-
 def connect(ways: Configuration, url: str, folder: Path) -> Any:
     """Open a connection of this configuration."""
     is_none = (ways["interface"], ways["mode"]) == ("sqlite3", "AUTOCOMMIT")
@@ -95,6 +91,9 @@ class Application:
         assert targets
         if level in (None, "weak"):  # after a write, the driver may ask for more
             assert "level=none" not in targets[0], targets
+        elif self.ways["replica"] and "level=linearizable" in targets[0]:
+            # The node answers in place of a poll, which has to show earlier commits.
+            assert level in ("auto", "linearizable") or self.ways["freshness"], targets
         else:
             assert f"level={level}" in targets[0], targets
             assert ("freshness=1h" in targets[0]) == self.ways["freshness"], targets
@@ -106,8 +105,7 @@ class Application:
             self.check_targets(self.read())
         if uses_file:
             options = {"level": "none"} if is_at_leader else {}
-            if self.read(**options) and not any(folder.iterdir()):
-                raise ReplicaIgnoredError
+            assert not self.read(**options) or any(folder.iterdir()), "the replica is ignored"
             wait_until(lambda: not self.read(**options), what="a read from the file")
 
     def write(self) -> None:

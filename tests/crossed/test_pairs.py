@@ -16,7 +16,6 @@ from pyrqlite import sqlite3
 from tests.crossed import application
 from tests.crossed.balancer import balancer
 from tests.crossed.ways import (
-    FAULTY,
     PLAIN,
     REFUSED,
     WAYS,
@@ -27,17 +26,13 @@ from tests.crossed.ways import (
 )
 from tests.support.servers import RunningServer
 
-IGNORED = pytest.mark.xfail(
-    raises=application.ReplicaIgnoredError, strict=True, reason="the option turns the replica off"
-)
-
 
 def test_each_pair_is_covered() -> None:
-    covered = {pair for ways in WORKING + REFUSED + FAULTY for pair in pairs_of(ways)}
+    covered = {pair for ways in WORKING + REFUSED for pair in pairs_of(ways)}
     for first, second in combinations(WAYS, 2):
         for a, b in product(WAYS[first], WAYS[second]):
             assert frozenset({(first, a), (second, b)}) in covered
-    assert all(len(pair) == 2 for pair in REFUSED + FAULTY)
+    assert all(len(pair) == 2 for pair in REFUSED)
     assert len(WORKING) <= 48
 
 
@@ -48,9 +43,7 @@ def test_connect_refuses(pair: Configuration, interface: str, tmp_path: Path) ->
         application.connect(PLAIN | pair | {"interface": interface}, "http://127.0.0.1:1", tmp_path)
 
 
-@pytest.mark.parametrize(
-    "ways", [*WORKING, *(pytest.param(PLAIN | pair, marks=IGNORED) for pair in FAULTY)], ids=name_of
-)
+@pytest.mark.parametrize("ways", WORKING, ids=name_of)
 @pytest.mark.every_case
 def test_application(ways: Configuration, server: RunningServer, tmp_path: Path) -> None:
     with closing(pyrqlite.connect(server.url, autocommit=True)) as connection:

@@ -34,11 +34,6 @@ def is_refused(ways: Configuration) -> bool:
     return bool(ways["freshness"] and not is_local)
 
 
-def ignores_replica(ways: Configuration) -> bool:
-    """Return whether a known fault keeps the file from answering."""
-    return bool(ways["replica"] and (ways["freshness"] or ways["level"] == "auto"))
-
-
 def pairs_of(ways: Configuration) -> set[Pair]:
     """Return the pairs that a configuration has."""
     return set(map(frozenset, combinations(ways.items(), 2)))
@@ -48,7 +43,7 @@ def covering_set() -> list[Configuration]:
     """Choose working configurations greedily, until none has a new pair."""
     random = Random(0)
     drawn = [{name: random.choice(values) for name, values in WAYS.items()} for _ in range(600)]
-    left = [(w, pairs_of(w)) for w in drawn if not is_refused(w) and not ignores_replica(w)]
+    left = [(w, pairs_of(w)) for w in drawn if not is_refused(w)]
     chosen = []
     while left:
         best, covered = max(left, key=lambda candidate: len(candidate[1]))
@@ -65,7 +60,3 @@ def name_of(ways: Configuration) -> str:
 WORKING = covering_set()
 # These pairs have configurations of their own, so that they hide no other pair.
 REFUSED: list[Configuration] = [{"freshness": True, "level": level} for level in (None, *AT_LEADER)]
-FAULTY: list[Configuration] = [
-    {"replica": True, "freshness": True},
-    {"replica": True, "level": "auto"},
-]

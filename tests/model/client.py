@@ -30,7 +30,8 @@ class Client:
         # With asyncio each call is another task, which would wait for a lock.
         options = {"lock_timeout": 0, **OPTIONS[mode]} if program.asyncio else OPTIONS[mode]
         if program.replica:
-            options = {"replica": file, **options}
+            # With `freshness` a transaction can begin on a late file, which is the harder case.
+            options = {"replica": file, "freshness": 1e6, **options}
         self.connection = world.connect(url, exactly_once=program.exactly_once, **options)
         if program.calls_python:
             state_of(self.connection.session).define("py", 1, Function("scalar", py, False))

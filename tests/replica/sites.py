@@ -6,6 +6,7 @@ import json
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Self
+from unittest import mock
 
 import pyrqlite
 from pyrqlite import Connection
@@ -21,7 +22,7 @@ ROWS = "SELECT * FROM t ORDER BY id"
 
 
 class Site:
-    """`writer` has no replica. The table `t` has one row."""
+    """`writer` has no replica, and is as if on another machine. The table `t` has one row."""
 
     def __init__(self, url: str, folder: Path, *, is_fresh: bool = True) -> None:
         if not is_fresh:
@@ -30,6 +31,8 @@ class Site:
         self.path.parent.mkdir(exist_ok=True)
         self._opened: list[Connection] = []
         self.writer = self.connect(replica=None)
+        self._elsewhere = mock.patch.object(self.writer.session.database, "tell_replicas")
+        self._elsewhere.start()
         self.writer.executescript(
             "CREATE TABLE t (id INTEGER PRIMARY KEY, n); INSERT INTO t VALUES (1, 0)"
         )
@@ -69,6 +72,7 @@ class Site:
 
     def __exit__(self, *_: object) -> None:
         self.stop()
+        self._elsewhere.stop()
         self.writer.close()
 
 

@@ -112,7 +112,9 @@ def test_values_are_those_of_the_server(connect: Connect, path: str, row: tuple[
         assert list(map(repr, one.fetchall())) == list(map(repr, other.fetchall()))
 
 
-@pytest.mark.parametrize("options", [{"level": "weak"}, {"level": "strong"}, {"freshness": 1.0}])
+@pytest.mark.parametrize(
+    "options", [{"level": "weak"}, {"level": "strong"}, {"level": "linearizable"}]
+)
 def test_other_levels_ask_the_node(connect: Connect, path: str, options: dict[str, Any]) -> None:
     connection = connect(replica=path, **options)
     connection.execute("INSERT INTO t (id) VALUES (1)")

@@ -8,8 +8,6 @@ from pathlib import Path
 
 import pytest
 
-from pyrqlite import Connection
-from pyrqlite._replica.lock_file import mark_write
 from tests.replica.sites import ROWS, Site
 from tests.transactions.clients import query
 
@@ -35,7 +33,7 @@ def request(sql):
         return cursor.execute(sql).fetchall()
 
 request("SELECT n FROM t")
-post = f"from pyrqlite import *; connect({url!r}, replica={path!r}, autocommit=True).execute('UPDATE t SET n=1')"
+post = f"from pyrqlite import *; connect({url!r}, autocommit=True).execute('UPDATE t SET n=1')"
 assert os.spawnv(os.P_WAIT, sys.executable, [sys.executable, "-c", post]) == 0
 assert request("SELECT n FROM t") == [(1,)]
 
@@ -43,37 +41,6 @@ connection.creation.create_test_db(verbosity=0, serialize=False)
 request("CREATE TABLE t (n)")
 assert request("SELECT n FROM t") == []
 """
-
-
-def write_in_other_process(site: Site, n: int) -> None:
-    site.writer.execute("UPDATE t SET n = ?", (n,))
-    mark_write(str(site.path))
-
-
-def test_a_connection_and_a_transaction_see_the_writes_of_the_machine(any_site: Site) -> None:
-    _, sent = any_site.warm()
-    pooled = any_site.connect(autocommit=False)
-
-    def assert_sees(connection: Connection, n: int, requests: int) -> None:
-        before = len(sent.paths)
-        assert query(connection, ROWS) == [(1, n)]
-        assert len(sent.paths) - before <= requests
-        connection.commit()
-
-    write_in_other_process(any_site, 1)
-    assert_sees(any_site.connect(), 1, requests=2)
-    write_in_other_process(any_site, 2)
-    assert_sees(pooled, 2, requests=2)
-    assert_sees(pooled, 2, requests=0)
-    assert_sees(any_site.connect(), 2, requests=0)
-
-
-def test_a_later_write_does_not_stall_a_page(any_site: Site) -> None:
-    connection, sent = any_site.warm()
-    write_in_other_process(any_site, 1)
-    any_site.connect()
-    assert query(connection, ROWS) == [(1, 0)]
-    assert sent.paths == []
 
 
 def test_machines_that_take_turns_do_not_conflict(any_site: Site) -> None:
@@ -87,6 +54,6 @@ def test_machines_that_take_turns_do_not_conflict(any_site: Site) -> None:
 
 
 @pytest.mark.slow
-def test_django_sees_other_workers_and_its_tests_see_no_replica(any_site: Site) -> None:
+def test_django_sees_other_machines_and_its_tests_see_no_replica(any_site: Site) -> None:
     command = [sys.executable, "-c", DJANGO, any_site.url, str(any_site.path)]
     subprocess.run(command, cwd=ROOT, timeout=120, check=True)

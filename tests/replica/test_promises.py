@@ -5,7 +5,6 @@ from __future__ import annotations
 import multiprocessing
 import os
 import threading
-from math import inf
 from pathlib import Path
 from typing import Any
 
@@ -15,7 +14,7 @@ from sqlalchemy import create_engine, text
 import pyrqlite
 import pyrqlite.sqlite3
 from pyrqlite._feed.log_reader import LogReader
-from pyrqlite._replica import freshness, log_applier
+from pyrqlite._replica import log_applier
 from pyrqlite._replica.file_writer import Copy
 from tests.replica.sites import ROWS, Site, downloads, from_file, replica_of
 from tests.support.rqlited import wait_until
@@ -57,20 +56,6 @@ def test_time_does_not_go_back_after_a_read_at_the_leader(site: Site) -> None:
     assert query(connection, ROWS) == [(1, 1)]
 
 
-@pytest.mark.parametrize("autocommit", [True, False])
-def test_a_file_that_is_a_second_old_does_not_answer(
-    any_site: Site, monkeypatch: pytest.MonkeyPatch, autocommit: bool
-) -> None:
-    any_site.warm()
-    connection = any_site.connect(autocommit=autocommit)
-    for _ in range(3):  # a query that the file knows takes a shorter way
-        assert query(connection, ROWS) == [(1, 0)]
-        connection.commit()
-    any_site.writer.execute("UPDATE t SET n = 1")
-    monkeypatch.setattr(freshness, "monotonic", lambda: inf)
-    assert query(connection, ROWS) == [(1, 1)]
-
-
 @pytest.mark.slow
 def test_a_transaction_sees_earlier_own_writes(any_site: Site) -> None:
     writer, _ = any_site.warm()
@@ -97,6 +82,7 @@ def test_polls_run_in_the_background(any_site: Site, monkeypatch: pytest.MonkeyP
 def test_a_transaction_on_old_rows_conflicts(site: Site) -> None:
     site.warm()
     connection = site.connect(autocommit=False)
+    query(connection, "SELECT 1")
     site.without_driver("UPDATE t SET n = 10")
     [(n,)] = query(connection, "SELECT n FROM t WHERE id = 1")
     assert n == 0

@@ -33,7 +33,7 @@ def test_a_commit_notices_a_restore(site: Site) -> None:
     backup = send_once(site.url, "GET", "/db/backup").body
     site.writer.execute("UPDATE t SET n = 1")
     site.warm()
-    connection = site.connect(autocommit=False)
+    connection = site.connect(autocommit=False, freshness="1h")
     send_once(site.url, "POST", "/db/load", backup)
     assert query(connection, "UPDATE t SET n = n + 1 WHERE id = 1 RETURNING n") == [(2,)]
     with pytest.raises(pyrqlite.SerializationError):

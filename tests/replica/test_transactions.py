@@ -99,8 +99,8 @@ def test_a_write_that_the_file_has_missed(local: Connection, connect: Connect) -
 
 
 def test_reads_after_a_write_send_nothing(local: Connection) -> None:
-    sent = counting(local)
     local.execute("UPDATE t SET name = 'c' WHERE id = 2")
+    sent = counting(local)
     assert query(local, BY_KEY, 1) == [("a",)]
     assert query(local, BY_KEY, 2) == [("c",)]
     assert sent.paths == []
@@ -145,7 +145,7 @@ def test_many_reads_and_writes_are_two_requests(local: Connection) -> None:
         local.execute("INSERT INTO line VALUES (?, ?, 0)", (100 + number, number))
     assert query(local, "SELECT count(*) FROM t WHERE name = 'aa'") == [(10,)]
     local.commit()
-    assert sent.paths == ["/db/query", "/db/execute"]
+    assert without_polls(sent) == ["/db/query", "/db/execute"]
 
 
 @pytest.mark.parametrize("changed", [1, 3])

@@ -303,6 +303,8 @@ def _own_results(session: Session, request: WriteRequest, results: list[Result])
     if session.database.replica is not None:  # then the last statement is version_table.is_latest
         time = int(request.notes[-1][1])
         session.database.record_write(time if results[-1].rows_affected else None)
+    else:
+        session.database.tell_replicas()
     return Answer(results[start:stop])
 
 

@@ -115,9 +115,6 @@ class SharedReplica(Protocol):
     Each higher layer extends this protocol by the methods that take its own types: see `Replica` for the next.
     """
 
-    def may_lack_writes(self, *, of_machine: bool) -> bool:
-        """Return whether the file may lack a write; with `of_machine`, one that was made on this machine."""
-
     def expect(self, writes: frozenset[Region]) -> None:
         """Record that this process is about to send a write to these regions."""
 
@@ -183,6 +180,7 @@ class Database(Generic[ReplicaT]):
         """
         with self._lock:
             self.replica = self.replica or replica
+            _with_replica.add(self)
 
     def _forget(self) -> None:
         """Forget all that was true of the last cluster: the name leads to another one."""
@@ -205,20 +203,30 @@ class Database(Generic[ReplicaT]):
         """Record the time of an own write, which later reads have to see; None if it is not known."""
         if time is None and self.own_writes is not None:
             self.own_writes.record_unknown_write()
-        if self.replica is None:
-            return
-        self.clock.record(time or 0)
-        self.replica.record_write(knows_time=time is not None)
+        self.tell_replicas(time)
+
+    def tell_replicas(self, time: int | None = None) -> None:
+        """Have all replicas of this process show a write that it has made or seen, at this time if that is known.
+
+        Other addresses may lead to the same cluster, so those of other databases are told too.
+        """
+        if time is not None:
+            self.clock.record(time)
+        for each in [*_with_replica]:
+            if each.replica is not None and (each is self or not self._options.is_embedded):
+                each.replica.record_write(knows_time=each is self and time is not None)
 
     def close(self) -> None:
         """Close the open sockets, or the file."""
         self.locks.closed.set()
+        _with_replica.discard(self)
         if self.replica is not None:
             self.replica.close()
         self.cluster.close()
 
 
 _databases: Shared[Database[Any]] = Shared(Database.close)
+_with_replica: set[Database[Any]] = set()
 
 
 def acquire(

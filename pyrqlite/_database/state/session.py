@@ -11,6 +11,7 @@ from collections.abc import Callable, Hashable, Iterable, Sequence
 from contextvars import ContextVar
 from dataclasses import dataclass, field, replace
 from functools import lru_cache
+from math import inf
 from time import monotonic, perf_counter
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypedDict
 
@@ -53,7 +54,7 @@ from pyrqlite._transport.sans_io import (
     target_of,
 )
 from pyrqlite.errors import InterfaceError, InternalError, OperationalError
-from pyrqlite.options import LEVELS, Options, check_timeout, duration, suggest
+from pyrqlite.options import LEVELS, Options, check_timeout, duration, seconds_of, suggest
 
 if TYPE_CHECKING:
     from pyrqlite._cluster.dns_pinning import Names
@@ -92,10 +93,16 @@ class CallOptions:
     # If not 0, the result is a stream, with at most so many rows in a batch.
     batch_rows: int = 0
     pragmas: Pragmas = NO_PRAGMAS
+    # This read has waited for the replica. It need not see what was written during that wait.
+    has_polled: bool = False
     read_endpoint: Endpoint = field(default=QUERY, init=False)
     read_kind: RequestKind = field(default=RequestKind.READ, init=False)
     # Whether the replica may answer.
     allows_replica: bool = field(default=False, init=False)
+    # Whether the replica may lack commits that other machines made before the unit of work began.
+    allows_stale: bool = field(default=False, init=False)
+    # `freshness` in seconds.
+    max_age: float | None = field(default=None, init=False)
 
     def __post_init__(self) -> None:
         check_timeout("timeout", self.timeout)
@@ -106,7 +113,10 @@ class CallOptions:
         kind = _KINDS.get((self.level or "").lower(), RequestKind.READ)
         object.__setattr__(self, "read_kind", kind)
         object.__setattr__(self, "read_endpoint", self._read_endpoint())
-        allows_replica = (self.level or "none").lower() == "none" and self.freshness is None
+        if (freshness := self.read_endpoint.freshness) is not None:
+            object.__setattr__(self, "max_age", seconds_of(freshness))
+        object.__setattr__(self, "allows_stale", bool(freshness) or kind is RequestKind.ANY_NODE)
+        allows_replica = self.level is None or not kind.led
         object.__setattr__(self, "allows_replica", allows_replica and not self.batch_rows)
 
     def with_pragma(self, pragma: str) -> CallOptions:
@@ -235,17 +245,17 @@ class Session:
     interrupted_writes: dict[Caller, tuple[PendingWrite, ...]] = field(default_factory=dict)
     # The addresses of the cluster that the last call has used, if its name is followed.
     names: Names | None = None
-    # A replica answers only after a poll that has begun after this time, by monotonic().
-    polled_after: float = 0.0
+    # When the unit of work began, by monotonic(); inf if the next read begins one. A replica answers only after a
+    # poll that began later.
+    polled_after: float = field(default_factory=monotonic)
 
-    def see_writes(self, *, of_machine: bool) -> None:
-        """Make later reads from the replica see all writes so far; with `of_machine`, those of this machine.
+    def begin_unit(self) -> None:
+        """Begin a unit of work: its reads from the replica see all commits so far. The first waits for a poll."""
+        self.polled_after = monotonic()
 
-        Call it at the start of a unit of work. It may cost a poll, so before each read it would defeat the replica.
-        """
-        replica = self.database.replica
-        if replica is not None and replica.may_lack_writes(of_machine=of_machine):
-            self.polled_after = monotonic()
+    def end_unit(self) -> None:
+        """Let the next read begin a unit of work. Most pools do not tell of a checkout, but roll back before it."""
+        self.polled_after = inf
 
     @property
     def is_pipelined(self) -> bool:

@@ -145,6 +145,7 @@ def send_file(session: Session, upload: FileUpload, timeout: float | None) -> Fl
         raise _load_error(error, source) from error
     finally:
         session.database.expire_schema()
+        session.database.tell_replicas()
 
 
 def is_refusal(error: BaseException) -> bool:
@@ -266,6 +267,7 @@ def boot(session: Session, upload: FileUpload, at: NodeChoice, timeout: float | 
         raise _boot_error(error) from error
     finally:
         session.database.expire_schema()
+        session.database.tell_replicas()
     upload.finish()
 
 

@@ -1,0 +1,106 @@
+"""One machine of a Django site with logins and carts, and a replica of its own.
+
+Each line of its input is a request, as JSON: the path and the cookie. It prints the status, the page, the cookie,
+and how many reads the replica has answered so far.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import io
+import json
+import sys
+from http.cookies import SimpleCookie
+from typing import Any
+
+import django
+from django.conf import settings
+from django.contrib import auth
+from django.core.handlers.asgi import ASGIHandler
+from django.core.handlers.wsgi import WSGIHandler
+from django.core.management import call_command
+from django.http import JsonResponse
+from django.urls import path
+
+from pyrqlite._replica import file_reader
+
+# The status, the body, and the values of Set-Cookie.
+Response = tuple[int, bytes, list[str]]
+
+
+def show(request: Any) -> JsonResponse:
+    return JsonResponse({"user": request.user.username, "cart": request.session.get("cart", [])})
+
+
+def log_in(request: Any, name: str) -> JsonResponse:
+    auth.login(request, auth.get_user_model().objects.create(username=name))
+    return show(request)
+
+
+def add(request: Any, item: int) -> JsonResponse:
+    request.session["cart"] = [*request.session.get("cart", []), item]
+    return show(request)
+
+
+urlpatterns = [path("", show), path("login/<name>", log_in), path("add/<int:item>", add)]
+
+
+def by_wsgi(address: str, cookie: str) -> Response:
+    environ = {"REQUEST_METHOD": "GET", "PATH_INFO": address, "HTTP_COOKIE": cookie}
+    response: Any = WSGIHandler()({**environ, "wsgi.input": io.BytesIO()}, lambda *_: None)
+    response.close()
+    return (
+        response.status_code,
+        response.content,
+        [each.OutputString() for each in response.cookies.values()],
+    )
+
+
+async def by_asgi(address: str, cookie: str) -> Response:
+    received, sent = asyncio.Queue[Any](), asyncio.Queue[Any]()
+    received.put_nowait({"type": "http.request"})
+    scope = {
+        "type": "http",
+        "method": "GET",
+        "path": address,
+        "headers": [(b"cookie", cookie.encode())],
+    }
+    await ASGIHandler()(scope, received.get, sent.put)
+    head, body = sent.get_nowait(), sent.get_nowait()
+    return (
+        head["status"],
+        body["body"],
+        [value.decode() for name, value in head["headers"] if name == b"Set-Cookie"],
+    )
+
+
+def main(url: str, replica: str, task: str) -> None:
+    entry = {"ENGINE": "django_rqlite", "NAME": url, "OPTIONS": {"replica": replica}}
+    settings.configure(
+        SECRET_KEY="for tests",
+        DEBUG_PROPAGATE_EXCEPTIONS=True,
+        ROOT_URLCONF=__name__,
+        INSTALLED_APPS=[f"django.contrib.{app}" for app in ("auth", "contenttypes", "sessions")],
+        MIDDLEWARE=[
+            "django.contrib.sessions.middleware.SessionMiddleware",
+            "django.contrib.auth.middleware.AuthenticationMiddleware",
+        ],
+        DATABASES={"default": {**entry, "CONN_MAX_AGE": None if task == "persistent" else 0}},
+    )
+    django.setup()
+    if task == "migrate":
+        call_command("migrate", verbosity=0)
+        return
+    reader = file_reader.acquire(replica)
+    for line in sys.stdin:
+        address, cookie = json.loads(line)
+        status, body, cookies = (
+            asyncio.run(by_asgi(address, cookie)) if task == "asgi" else by_wsgi(address, cookie)
+        )
+        for each in cookies:
+            cookie = f"sessionid={SimpleCookie(each)['sessionid'].value}"
+        print(json.dumps([status, json.loads(body), cookie, reader.answers]), flush=True)
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])

@@ -1,0 +1,175 @@
+"""In a unit of work, a read is never older than a write of its machine, a change of its feed, or a second."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+import time
+from collections.abc import Callable
+
+import pytest
+
+from pyrqlite._database.state.session import CallOptions
+from pyrqlite._replica import freshness, log_applier, poller
+from pyrqlite._replica.lock_file import SUFFIX, mark_write
+from tests.replica.sites import ROWS, Site, from_file, replica_of, without_polls
+from tests.support.rqlited import wait_until
+from tests.transactions.clients import query
+
+WORKER = """
+import sys, pyrqlite
+reads = pyrqlite.connect(sys.argv[1], replica=sys.argv[2])
+pyrqlite.connect(sys.argv[1], autocommit=True).execute("UPDATE t SET n = 1")
+"""
+
+
+@pytest.fixture
+def suspend(monkeypatch: pytest.MonkeyPatch) -> Callable[[float], None]:
+    """Lets the machine sleep for some seconds: the wall clock goes on, and monotonic() does not."""
+    slept: list[float] = []
+    real = time.time
+    monkeypatch.setattr(time, "time", lambda: real() + sum(slept))
+    monkeypatch.setattr(freshness, "wall_clock", time.time)
+    return slept.append
+
+
+def write_in_other_process(site: Site, n: int) -> None:
+    site.without_driver(f"UPDATE t SET n = {n}")
+    mark_write(str(site.path))
+
+
+@pytest.mark.parametrize(
+    "way", ["statement", "transaction", "script", "queue", "many", "returning"]
+)
+def test_a_write_of_a_connection_without_the_replica(site: Site, way: str) -> None:
+    connection, _ = site.warm()
+    other = site.connect(replica=None, connect_timeout=7, autocommit=way != "transaction")
+    for n in (1, 2):
+        sql = f"UPDATE t SET n = {n}"
+        if way == "script":
+            other.executescript(f"{sql}; {sql}")
+        elif way == "many":
+            other.executemany(f"{sql} WHERE id = ?", [(1,), (2,)])
+        elif way == "returning":
+            other.execute(f"{sql} RETURNING n")
+        else:
+            other.execute(sql, queue=way == "queue", wait=way == "queue")
+        other.commit()
+        assert query(connection, ROWS) == [(1, n)]
+        from_file(connection)
+
+
+def test_a_write_of_another_process(site: Site) -> None:
+    connection, _ = site.warm()
+    subprocess.run([sys.executable, "-c", WORKER, site.url, site.path], check=True, timeout=60)
+    assert query(connection, ROWS) == [(1, 1)]
+
+
+def test_one_poll_shows_that_write_to_all_processes(any_site: Site) -> None:
+    first, _ = any_site.warm()
+    second, sent = any_site.warm(connect_timeout=7)  # it shares nothing but the files
+    write_in_other_process(any_site, 1)
+    assert query(first, ROWS) == query(second, ROWS) == [(1, 1)]
+    assert sent.paths == []
+
+
+def test_a_poll_maps_a_new_lock_file(any_site: Site) -> None:
+    connection, _ = any_site.warm()
+    os.remove(f"{any_site.path}{SUFFIX}")
+    replica_of(connection).ask(0).result()
+    write_in_other_process(any_site, 1)
+    assert query(connection, ROWS) == [(1, 1)]
+
+
+@pytest.mark.parametrize("autocommit", [True, False])
+def test_the_file_answers_although_others_write_during_each_poll(
+    any_site: Site, autocommit: bool
+) -> None:
+    _, sent = any_site.warm()
+    connection = any_site.connect(autocommit=autocommit)
+    query(connection, "SELECT 1")
+    sent.before = lambda _: mark_write(str(any_site.path))
+    write_in_other_process(any_site, 1)
+    answers = replica_of(connection).reader.answers
+    assert query(connection, ROWS) == [(1, 1)]
+    assert replica_of(connection).reader.answers == answers + 1
+
+
+@pytest.mark.parametrize("is_own_feed", [True, False])
+def test_a_change_that_a_feed_has_delivered(site: Site, is_own_feed: bool) -> None:
+    connection, _ = site.warm()
+    source = connection if is_own_feed else site.connect(replica=None, connect_timeout=7)
+    feed = source.changes(tables=["t"])
+    for n in (1, 2, 3):
+        site.without_driver(f"UPDATE t SET n = {n}")
+        next(change for change in feed if change.row and change.row["n"] == n)
+        assert query(connection, ROWS) == [(1, n)]
+
+
+@pytest.mark.parametrize("autocommit", [True, False])
+@pytest.mark.parametrize("has_slept", [True, False])
+@pytest.mark.parametrize(("option", "seconds"), [(None, 1e6), ("1h", 3600), (1e8, 1e8)])
+def test_an_old_file_does_not_answer(
+    any_site: Site,
+    monkeypatch: pytest.MonkeyPatch,
+    suspend: Callable[[float], None],
+    autocommit: bool,
+    has_slept: bool,
+    option: str | float | None,
+    seconds: float,
+) -> None:
+    passed: list[float] = []
+    for module in (freshness, log_applier):
+        monkeypatch.setattr(module, "monotonic", lambda: time.monotonic() + sum(passed))
+
+    def let_pass(more: float) -> None:
+        if has_slept:
+            suspend(more)
+        else:  # and the wall clock was set back by as much
+            passed.append(more)
+
+    any_site.warm()
+    connection = any_site.connect(autocommit=autocommit, freshness=option)
+    assert query(connection, ROWS) == [(1, 0)]
+    any_site.without_driver("UPDATE t SET n = 1")
+    let_pass(0.9 * seconds)
+    assert query(connection, ROWS) == [(1, 0)]
+    let_pass(0.1 * seconds)
+    assert query(connection, "SELECT max(n) FROM t") == [(1,)]
+
+
+def test_a_poll_that_a_sleep_has_interrupted_is_old(
+    any_site: Site, suspend: Callable[[float], None]
+) -> None:
+    connection, sent = any_site.warm()
+    sent.before = lambda _: suspend(2e6) if len(sent.paths) == 1 else None
+    mark_write(str(any_site.path))
+    replica_of(connection).ask(0).result()
+    any_site.without_driver("UPDATE t SET n = 1")
+    assert query(connection, ROWS) == [(1, 1)]
+
+
+def test_a_freshness_below_the_time_of_a_poll(any_site: Site) -> None:
+    connection, sent = any_site.warm()
+    assert connection.execute(ROWS, freshness="1ns").fetchall() == [(1, 0)]
+    assert (sent.paths, without_polls(sent)) == (["/db/query"], [])
+
+
+def test_a_read_of_a_young_file_starts_the_poller_again(
+    any_site: Site, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(log_applier, "POLL_SECONDS", 0.01)
+    connection, _ = any_site.warm(freshness="1h")
+    with monkeypatch.context() as patch:
+        patch.setattr(poller, "_IDLE_SECONDS", 0.0)
+        wait_until(lambda: not replica_of(connection)._has_poller, what="the poller ends")
+    any_site.without_driver("UPDATE t SET n = 1")
+    wait_until(lambda: query(connection, ROWS) == [(1, 1)], what="the write arrives")
+
+
+@pytest.mark.parametrize(
+    ("given", "seconds"), [("1h2m3.5s", 3723.5), ("300ms", 0.3), ("5µs", 5e-6), (2, 2)]
+)
+def test_the_seconds_of_freshness(given: str | float, seconds: float) -> None:
+    assert CallOptions(freshness=given).max_age == pytest.approx(seconds)

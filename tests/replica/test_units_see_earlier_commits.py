@@ -1,0 +1,134 @@
+"""A unit of work sees every commit that ended before it began, on any machine. That costs it one poll."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+
+import pytest
+from sqlalchemy import create_engine, text
+from sqlalchemy.ext.asyncio import create_async_engine
+
+import pyrqlite.sqlite3
+from tests.replica.sites import ROWS, Site, replica_of, without_polls
+from tests.support.worlds import World
+from tests.transactions.clients import query
+
+N = text("SELECT n FROM t")
+POOLS = [
+    {},
+    {"isolation_level": "AUTOCOMMIT"},
+    {"isolation_level": "AUTOCOMMIT", "pool_reset_on_return": None},
+]
+
+
+@pytest.mark.parametrize("level", [None, "auto"])
+@pytest.mark.parametrize("unit", ["connection", "implicit", "BEGIN", "rollback"])
+def test_the_first_read_waits_for_one_poll(
+    site: Site, world: World, unit: str, level: str | None
+) -> None:
+    warm, sent = site.warm()
+    connection = site.connect(world.connect, level=level, autocommit=unit != "implicit")
+    for n in (1, 2, 3):  # a query that the file knows takes a shorter way
+        if unit == "rollback":  # as a pool does when it gets the connection back
+            connection.rollback()
+            query(site.connect(), ROWS)
+        site.without_driver(f"UPDATE t SET n = {n}")
+        sent.requests.clear()
+        if unit == "connection":
+            connection = site.connect(world.connect, level=level)
+        elif unit == "BEGIN":
+            connection.execute("BEGIN")
+        assert sent.paths == []
+        assert query(connection, ROWS) == [(1, n)]
+        # A new leader may answer at the level weak before it has applied the commit.
+        assert any("level=linearizable" in each.target for each in sent.requests)
+        sent.requests.clear()
+        answers = replica_of(warm).reader.answers
+        assert query(connection, "SELECT max(n) FROM t") == [(n,)]
+        assert (sent.paths, replica_of(warm).reader.answers) == ([], answers + 1)
+        connection.commit()
+
+
+def test_units_share_a_poll(site: Site) -> None:
+    _, sent = site.warm()
+    for connection in [site.connect() for _ in range(8)]:
+        assert query(connection, ROWS) == [(1, 0)]
+    assert (sent.paths, without_polls(sent)) == (["/db/query"], [])
+
+
+def test_a_poll_that_began_earlier_does_not_count(any_site: Site) -> None:
+    _, sent = any_site.warm()
+    begun = []
+    sent.before = lambda _: begun.append(any_site.connect())
+    query(any_site.connect(), ROWS)
+    query(begun[0], ROWS)
+    assert sent.paths == ["/db/query"] * 2
+
+
+def test_another_unit_does_not_stall_a_page(any_site: Site) -> None:
+    connection, sent = any_site.warm()
+    any_site.connect()
+    query(connection, ROWS)
+    assert sent.paths == []
+
+
+@pytest.mark.parametrize("level", [None, "auto"])
+def test_a_node_that_answers_first_has_all_commits(site: Site, level: str | None) -> None:
+    _, sent = site.warm()
+    query(site.connect(level=level), "SELECT n, random() FROM t")
+    assert "level=linearizable" in sent.requests[-1].target
+
+
+@pytest.mark.parametrize("autocommit", [True, False])
+@pytest.mark.parametrize(
+    "options",
+    [{"level": "none"}, *({"level": each, "freshness": "1h"} for each in (None, "none", "auto"))],
+    ids=str,
+)
+def test_stale_reads_wait_only_for_own_writes(
+    site: Site, options: dict[str, Any], autocommit: bool
+) -> None:
+    _, sent = site.warm()
+    query(site.connect(autocommit=False), ROWS)  # loads the schema
+    site.without_driver("UPDATE t SET n = 1")
+    sent.requests.clear()
+    connection = site.connect(autocommit=autocommit, **options)
+    assert (query(connection, ROWS), sent.paths) == ([(1, 0)], [])
+    connection.rollback()
+    site.connect().execute("UPDATE t SET n = 2")
+    assert query(connection, ROWS) == [(1, 2)]
+
+
+def test_a_new_connection_of_sqlite3(any_site: Site) -> None:
+    any_site.warm()
+    any_site.without_driver("UPDATE t SET n = 1")
+    assert query(any_site.connect(pyrqlite.sqlite3.connect), ROWS) == [(1, 1)]
+
+
+@pytest.mark.parametrize("scheme", ["rqlite", "sqlite+rqlite"])
+@pytest.mark.parametrize("options", POOLS, ids=str)
+def test_a_checkout(site: Site, scheme: str, options: dict[str, Any]) -> None:
+    site.warm()
+    engine = create_engine(f"{site.url.replace('http', scheme)}/?replica={site.path}", **options)
+    for _ in range(2):  # `dispose` makes a new pool
+        for n in (1, 2, 3):
+            site.without_driver(f"UPDATE t SET n = {n}")
+            with engine.begin() as connection:
+                assert connection.scalar(N) == n
+        engine.dispose()
+
+
+@pytest.mark.parametrize("options", POOLS, ids=str)
+def test_a_checkout_in_an_event_loop(site: Site, options: dict[str, Any]) -> None:
+    async def read() -> None:
+        url = site.url.replace("http", "rqlite+aiopyrqlite")
+        engine = create_async_engine(f"{url}/?replica={site.path}", **options)
+        for n in (1, 2, 3):
+            site.without_driver(f"UPDATE t SET n = {n}")
+            async with engine.begin() as connection:
+                assert await connection.scalar(N) == n
+        await engine.dispose()
+
+    site.warm()
+    asyncio.run(read())
