@@ -54,11 +54,10 @@ _HEAD = one_line(f"""
         )
     FROM ({LAST_ROW}) AS last, pragma_schema_version, ({version_table.DATABASE_AND_CLOCK}) AS clock
 """)
-# Most polls send only this, and compiling it is most of their cost. The mark is that of the row with max(seq).
+# Most polls send only this, and compiling it is most of their cost. Its first row is the last one that was read.
 _PROBE = one_line(f"""
-    SELECT max(seq) AS s, {_MARK} AS m, json_group_array(name) AS t, schema_version,
-        (SELECT n FROM {VERSIONS} WHERE name = '{ANYTHING}') AS n
-    FROM pragma_schema_version CROSS JOIN {CHANGES} WHERE seq BETWEEN ? AND ?
+    SELECT seq, {_MARK} AS m, schema_version, (SELECT n FROM {VERSIONS} WHERE name = '{ANYTHING}') AS n, name
+    FROM pragma_schema_version CROSS JOIN {CHANGES} WHERE seq >= ? LIMIT 200
 """)
 
 
@@ -179,13 +178,13 @@ class LogReader:
     def _is_current(self, session: Session, page: Page, level: str) -> Flow[bool]:
         """Ask whether the log, the schema and the clock are still those of a page. Note the changed tables."""
         end = page.position
-        probe: Item = [_PROBE, end.seq, end.seq + PAGE_ROWS]
+        probe: Item = [_PROBE, end.seq]
         [result] = (yield from send_query(session, [probe], level)).results
-        if result.error is not None or result.values[0][0] is None:
+        if result.error is not None or not result.values:
             return False  # `read_with_head` finds out why
-        *last, names, version, clock = result.values[0]
-        self._note_changes(json.loads(names)[1:])
-        return (Position.at_end(last, version), clock) == (end, page.clock)
+        (*last, version, clock, _), *newer = result.values
+        self._note_changes(row[-1] for row in newer)
+        return not newer and (Position.at_end(last, version), clock) == (end, page.clock)
 
     def _fetch(
         self, session: Session, position: Position, level: str, subset: Subset | None

@@ -64,7 +64,15 @@ def applied(*items: Mapping[str, Any], **top: Any) -> Callable[[Node, Request], 
 _OWN = {"columns": ["n", "schema_version"], "types": ["integer", "integer"], "values": [[7, 1]]}
 
 
+def _without_reset(statement: Any) -> Any:
+    """Remove the UPDATE that the driver puts before some DDL, in the same text."""
+    if not isinstance(statement, str):
+        return statement
+    return re.sub(r"^UPDATE _pyrqlite_versions [^;]*; (?=ALTER|CREATE|DROP)", "", statement)
+
+
 def _is_of_driver(statement: Any) -> bool:
+    statement = _without_reset(statement)
     text = statement if isinstance(statement, str) else statement[0]
     return INTERNAL_PREFIX in text or "cache_spill" in text
 
@@ -102,7 +110,7 @@ class Sent:
     @property
     def own_statements(self) -> list[Any]:
         """The same without those for the driver's own tables."""
-        return [each for each in self.statements if not _is_of_driver(each)]
+        return [_without_reset(each) for each in self.statements if not _is_of_driver(each)]
 
 
 _MOVE = re.compile(
