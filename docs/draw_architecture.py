@@ -35,7 +35,7 @@ CORE = {
 }
 LEAVES = {
     "_feed": "_feed feed aio/feed",
-    "_replica": "_replica",
+    "_replica": "_replica replica aio/replica",
     "_client_objects": "_client_objects",
     "admin": "admin aio/admin",
     "_facade": "_facade sqlite3",

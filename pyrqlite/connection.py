@@ -49,6 +49,7 @@ if TYPE_CHECKING:
     from pyrqlite._cursor_base import StatementOptions
     from pyrqlite.admin import Admin
     from pyrqlite.feed import Feed
+    from pyrqlite.replica import ReplicaStatus
 
 __all__ = ["Connection", "connect", "run_transaction"]
 
@@ -210,6 +211,16 @@ class Connection(BaseConnection[R]):
             from pyrqlite.admin import Admin
 
         return Admin(self)
+
+    @property
+    def replica(self) -> ReplicaStatus | None:
+        """Whether the local file answers, how old it is, and why not; None without the option `replica`."""
+        if not self._has_replica:
+            return None
+        with fork_barrier():
+            from pyrqlite.replica import ReplicaStatus
+
+        return ReplicaStatus(self)
 
     @property
     def autocommit(self) -> int:

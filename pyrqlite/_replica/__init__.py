@@ -8,7 +8,7 @@ To change what the replica may answer:
     which SQL          `eligibility.text_for_file`; `replica_reads.file_query` for what depends on the server
     which tables       also `file_writer._drop_all_but`, which removes the others from the file, and
                        `_database/system_tables/capture_triggers.py`, whose triggers log their changes
-    how fresh          `replica_reads._least_time`, `ReplicaFreshness.is_fresh` and `log_applier.POLL_SECONDS`
+    how fresh          `replica_reads.least_time`, `ReplicaFreshness.is_fresh` and `log_applier.POLL_SECONDS`
     in a transaction   `optimistic_reads.read_file`, and `read_waiting` while the transaction has only read
 
 `fast_path` bypasses the engine, so a new condition in the engine has to be repeated there.
@@ -20,6 +20,7 @@ To change what the replica may answer:
     file_reader        the read-only connection to the file
     file_snapshot      further connections, which keep one state for a report or a long query
     freshness          the state that reading threads share with the poller
+    readiness          what `connection.replica` and the metric of the age report
     poller             the background thread
     log_applier        one round of that thread: poll the change log, or download
     download           fetch the whole database from the leader

@@ -104,6 +104,7 @@ class LogApplier:
         self._is_woken_by_read = replica.take_download_request()
         if has_large_wal(replica.path):
             replica.reader.end_snapshots()
+            self._look()  # a failed round has closed the file
             self._file.empty_wal()
         if not self._database:
             self._look()  # first, since it is all that reads have if no node answers

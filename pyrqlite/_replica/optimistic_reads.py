@@ -118,9 +118,7 @@ class TransactionReads:
         replica = freshness_of(session)
         self._snapshot = self._snapshot or take_snapshot(session, options)
         if self._snapshot is None:
-            # It also waits for a query that is too slow for the shared reader.
-            may_answer = replica.reader.queries.get(query.original.text, True) is not None
-            again = yield from refresh_for(session, replica, None if may_answer else query, options)
+            again = yield from refresh_for(session, replica, query, options, for_snapshot=True)
             options = again or options
             if self._may_keep_snapshot:  # another task may have rolled back meanwhile
                 self._snapshot = take_snapshot(session, options)

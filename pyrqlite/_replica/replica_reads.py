@@ -107,7 +107,7 @@ def read_replica(
 ) -> Outcome | None:
     """Return the rows of a query from the replica; None if a node has to answer, or a poll is needed."""
     planned = file_query(session, replica, query)
-    if planned is None or (time := _least_time(session, replica, options)) is None:
+    if planned is None or (time := least_time(session, replica, options)) is None:
         return None
     rows = replica.reader.read(planned, query.values, replica.database, time)
     return None if rows is None else Outcome(planned.columns, rows, len(rows))
@@ -116,7 +116,7 @@ def read_replica(
 def take_snapshot(session: Session, options: CallOptions) -> FileSnapshot | None:
     """Return a snapshot of the replica, which the caller has to release; None if it cannot answer now."""
     replica = freshness_of(session)
-    if (time := _least_time(session, replica, options)) is None:
+    if (time := least_time(session, replica, options)) is None:
         return None
     return FileSnapshot.take(replica.reader, replica.database, time)
 
@@ -141,12 +141,12 @@ def read_together(
     session: Session, replica: ReplicaFreshness, reads: Sequence[FileRead], options: CallOptions
 ) -> FileAnswer | None:
     """Return the rows of several queries from one snapshot of the replica; None if it cannot answer now."""
-    if (time := _least_time(session, replica, options)) is None:
+    if (time := least_time(session, replica, options)) is None:
         return None
     return replica.reader.read_together(reads, replica.database, time)
 
 
-def _least_time(session: Session, replica: ReplicaFreshness, options: CallOptions) -> int | None:
+def least_time(session: Session, replica: ReplicaFreshness, options: CallOptions) -> int | None:
     """Return the time that the file has to have reached; None if that is not known."""
     if options.has_polled or (replica.is_cut_off and _takes_any_age(options)):
         time = 0
@@ -188,7 +188,12 @@ def file_query(
 
 
 def refresh_for(
-    session: Session, replica: ReplicaFreshness, query: Query | None, options: CallOptions
+    session: Session,
+    replica: ReplicaFreshness,
+    query: Query | None,
+    options: CallOptions,
+    *,
+    for_snapshot: bool = False,
 ) -> Flow[CallOptions | None]:
     """Wait for a round of the poller if the replica is too old for a query.
 
@@ -197,6 +202,9 @@ def refresh_for(
     """
     # A query that only a node can answer need not wait for a poll.
     waits = query is None or not replica.database or replica.reader.query_for(query) is not None
+    if query and not waits and (for_snapshot or not options.read_kind.led):
+        # A snapshot also answers what the shared reader is too busy for, or has found too slow.
+        waits = replica.reader.queries.get(query.original.text, query) is not None
     return wait_for_replica(session, replica, options, waits=waits)
 
 

@@ -51,6 +51,7 @@ if TYPE_CHECKING:
     from pyrqlite._cursor_base import StatementOptions
     from pyrqlite.aio.admin import AsyncAdmin
     from pyrqlite.aio.feed import AsyncFeed
+    from pyrqlite.aio.replica import AsyncReplicaStatus
 
 __all__ = ["AsyncConnection", "connect", "run_transaction"]
 
@@ -264,6 +265,16 @@ class AsyncConnection(BaseConnection[R]):
             from pyrqlite.aio.admin import AsyncAdmin
 
         return AsyncAdmin(self)
+
+    @property
+    def replica(self) -> AsyncReplicaStatus | None:
+        """Whether the local file answers, how old it is, and why not; None without the option `replica`."""
+        if not self._has_replica:
+            return None
+        with fork_barrier():
+            from pyrqlite.aio.replica import AsyncReplicaStatus
+
+        return AsyncReplicaStatus(self)
 
     @property
     def autocommit(self) -> int:

@@ -11,9 +11,10 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from opentelemetry.instrumentation.instrumentor import BaseInstrumentor
-from opentelemetry.metrics import Meter, get_meter
+from opentelemetry.metrics import CallbackOptions, Meter, Observation, get_meter
 from opentelemetry.trace import SpanKind, Status, StatusCode, get_tracer
 
+from pyrqlite._replica.readiness import replica_ages
 from pyrqlite.events import Call, listeners
 
 __all__ = ["PyrqliteInstrumentor"]
@@ -106,6 +107,12 @@ class _Metrics:
             "{change}",
             "Changes of leader that the driver has seen.",
         )
+        meter.create_observable_gauge(
+            "rqlite.client.replica.age",
+            [_observe_ages],
+            "s",
+            "Time since the local replica was last known to be up to date.",
+        )
 
     def record(self, call: Call) -> None:
         """Add a call that has ended."""
@@ -117,6 +124,12 @@ class _Metrics:
         self._conflicts.add(call.conflicts, _SYSTEM)
         self._retries.add(call.retries, _SYSTEM)
         self._leader_changes.add(call.leader_changes, _SYSTEM)
+
+
+def _observe_ages(_: CallbackOptions) -> list[Observation]:
+    # A meter keeps its gauges after `uninstrument`.
+    ages = replica_ages() if PyrqliteInstrumentor().is_instrumented_by_opentelemetry else {}  # type: ignore[no-untyped-call]
+    return [Observation(age, {**_SYSTEM, "file.path": path}) for path, age in ages.items()]
 
 
 def _attributes(call: Call) -> dict[str, str | int]:

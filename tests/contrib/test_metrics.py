@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import time
 from collections.abc import Callable, Iterator
 from contextlib import closing
 from pathlib import Path
@@ -75,6 +76,18 @@ def test_calls_conflicts_and_locks(server: RunningServer, world: World, scrape: 
         assert scrape("rqlite_client_conflicts_total") == number
         assert scrape(f"{calls}_count", error_type="SerializationError") == number
     assert scrape("rqlite_client_retries_total") == 0
+
+
+def test_the_age_of_a_replica(
+    server: RunningServer, tmp_path: Path, scrape: Scrape, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    path = tmp_path.resolve() / "replica.db"
+    with closing(pyrqlite.connect(server.url, autocommit=True, replica=path)) as connection:
+        connection.execute("CREATE TABLE t (id INTEGER PRIMARY KEY)")
+        assert connection.replica is not None
+        assert connection.replica.wait(60)
+        monkeypatch.setattr("pyrqlite._replica.freshness.wall_clock", lambda: time.time() + 500)
+        assert 499 < scrape("rqlite_client_replica_age_seconds", file_path=str(path)) < 600
 
 
 @pytest.mark.slow

@@ -111,4 +111,5 @@ def downloads(sent: Counting) -> int:
 def without_polls(sent: Counting) -> list[str]:
     """Return the paths of the requests that do not read the change log."""
     pairs = zip(sent.paths, sent.requests, strict=True)
-    return [path for path, each in pairs if b"json_group_object(reset" not in (each.body or b"")]
+    marks = b"json_group_object(reset", b"SELECT max(seq) AS s"
+    return [path for path, each in pairs if not any(mark in (each.body or b"") for mark in marks)]

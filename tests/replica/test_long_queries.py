@@ -11,7 +11,7 @@ import pytest
 from pyrqlite import OperationalError, aio
 from pyrqlite._replica import file_reader
 from rqlite_embedded import EmbeddedServer, Options
-from tests.replica.sites import ROWS, Site, from_file, replica_of
+from tests.replica.sites import ROWS, Site, from_file, poll_next, replica_of, without_polls
 from tests.support.rqlited import wait_until
 from tests.support.worlds import World
 from tests.transactions.clients import counting, query
@@ -59,6 +59,15 @@ def test_without_a_node(tmp_path: Path, world: World, autocommit: bool) -> None:
         assert [query(connection, LONG, 9000) for _ in range(2)] == [[(9000,)]] * 2
         assert not replica_of(connection).reader.has_snapshots()
         connection.commit()
+
+
+def test_at_the_level_none_it_waits_for_a_poll_each_time(site: Site) -> None:
+    """The poll may show that there is no node to ask."""
+    connection, sent = site.warm(level="none")
+    for _ in range(2):
+        poll_next(connection)
+        assert query(connection, LONG, 9000) == [(9000,)]
+    assert without_polls(sent) == []
 
 
 def test_a_deadline_stops_it(site: Site) -> None:

@@ -21,6 +21,7 @@ from pyrqlite._transport import Transport
 from pyrqlite._transport.sans_io import Request, Response
 from pyrqlite.aio._transports import AsyncTransport
 from pyrqlite.aio.admin import AsyncAdmin
+from pyrqlite.aio.replica import AsyncReplicaStatus
 from pyrqlite.node import Node
 
 T = TypeVar("T")
@@ -63,7 +64,12 @@ class Facade:
 
     def __init__(
         self,
-        inner: aio.AsyncConnection | aio.AsyncCursor | aio.AsyncStream | aio.AsyncFeed | AsyncAdmin,
+        inner: aio.AsyncConnection
+        | aio.AsyncCursor
+        | aio.AsyncStream
+        | aio.AsyncFeed
+        | AsyncAdmin
+        | AsyncReplicaStatus,
     ) -> None:
         self.__dict__["inner"] = inner
 
@@ -106,7 +112,7 @@ def _blocking(value: Any) -> Any:
     """The value in its blocking form, where it has another."""
     if isinstance(value, (aio.AsyncConnection, aio.AsyncCursor, AsyncAdmin)):
         return _facades.setdefault(value, Facade(value))
-    if isinstance(value, (aio.AsyncStream, aio.AsyncFeed)):
+    if isinstance(value, (aio.AsyncStream, aio.AsyncFeed, AsyncReplicaStatus)):
         return Facade(value)
     if inspect.ismethod(value) or inspect.isfunction(value):
         return functools.partial(_called, value)

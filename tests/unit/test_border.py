@@ -20,6 +20,8 @@ LAZY_IMPORTS_OF_LEAVES = {
     ("aio/__init__", "aio/feed"),
     ("connection", "feed"),
     ("aio/connection", "aio/feed"),
+    ("connection", "replica"),
+    ("aio/connection", "aio/replica"),
     ("connection", "admin/__init__"),
     ("aio/connection", "aio/admin"),
     ("_connection_base", "_replica/__init__"),

@@ -1,0 +1,71 @@
+"""`connection.replica` tells whether the file answers, how old it is, and why not."""
+
+from __future__ import annotations
+
+import time
+from pathlib import Path
+
+import pytest
+
+from pyrqlite import Connection, ProgrammingError
+from pyrqlite._replica import freshness
+from pyrqlite.replica import ReplicaStatus
+from rqlite_embedded import EmbeddedServer, Options
+from tests.replica.sites import ROWS, Site, without_polls
+from tests.support.rqlited import wait_until
+from tests.support.worlds import World
+from tests.transactions.clients import counting, query
+
+
+def status_of(connection: Connection) -> ReplicaStatus:
+    assert connection.replica is not None
+    return connection.replica
+
+
+def test_after_the_wait_the_file_answers(site: Site, world: World) -> None:
+    connection = site.connect(world.connect)
+    status = status_of(connection)
+    for row in [(1, 0), (1, 0, None)]:
+        assert status.wait(60)
+        assert (status.is_ready, status.problem) == (True, None)
+        sent = counting(connection)
+        assert query(connection, ROWS) == [row]
+        assert without_polls(sent) == []
+        site.writer.execute(f"ALTER TABLE t ADD COLUMN c{len(row)}")
+
+
+def test_a_question_starts_the_download(any_site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+    status = status_of(any_site.connect())
+    wait_until(lambda: status.is_ready, what="the file answers")
+    monkeypatch.setattr(freshness, "wall_clock", lambda: time.time() + 500)
+    assert 499 < (status.age or 0) < 600
+
+
+def test_it_says_why_not(any_site: Site, world: World) -> None:
+    status = status_of(any_site.connect(world.connect))
+    any_site.path.write_bytes(b"something else" * 100)
+    wait_until(lambda: "move it away" in (status.problem or ""), what="it names the problem")
+    assert (status.wait(0), status.is_ready, status.age) == (False, False, None)
+    any_site.path.unlink()
+    assert status.wait(60)
+
+
+@pytest.mark.slow
+def test_without_a_node_only_the_level_none_is_ready(tmp_path: Path) -> None:
+    with EmbeddedServer(None, Options()) as server:
+        site = Site(server.url, tmp_path)
+        usual, any_age = status_of(site.connect()), status_of(site.connect(level="none"))
+        assert usual.wait(60)
+    with site:
+        assert any_age.wait(60)
+        assert "not up to date" in (any_age.problem or "")
+        assert not usual.is_ready
+
+
+def test_without_a_replica_and_after_close(any_site: Site, world: World) -> None:
+    connection = any_site.connect(world.connect)
+    assert any_site.connect(world.connect, replica=None).replica is None
+    status = status_of(connection)
+    connection.close()
+    with pytest.raises(ProgrammingError, match="closed"):
+        status.wait()
