@@ -138,8 +138,8 @@ class LogReader:
         self._was_quiet = False  # the last poll has found no change
         # So many of the next polls ask for rows at once.
         self._eager_polls = 0
-        # What a poll returns if nothing has happened since the last one. None if that did not reach the end.
-        self._empty_page: Page | None = None
+        # The number of the database, from the last fetch. A probe only shows that the log is still the same.
+        self._database: int | None = None
 
     def expect(self, names: Iterable[str]) -> None:
         """Announce a write to these tables, so that the next poll asks for their rows at once."""
@@ -160,14 +160,10 @@ class LogReader:
 
         Raises PositionLostError if the log does not continue it, NewSchemaError if `schema_version` is another one.
         """
-        page = None if self._eager_polls else self._empty_page
-        if not (
-            page
-            and page.position == position
-            and (yield from self._is_current(session, page, level))
-        ):
+        page = yield from self._probe(session, position, level, subset)
+        if page is None:
             page = yield from self._fetch(session, position, level, subset)
-            self._empty_page = page._replace(resets={}, changes={}) if page.is_end else None
+            self._database = page.database
         if page.changes:  # after two such polls in a row, the next probably finds changes too
             self._eager_polls = 0 if self._was_quiet else 1
         elif self._eager_polls:
@@ -175,16 +171,22 @@ class LogReader:
         self._was_quiet = not page.changes
         return page
 
-    def _is_current(self, session: Session, page: Page, level: str) -> Flow[bool]:
-        """Ask whether the log, the schema and the clock are still those of a page. Note the changed tables."""
-        end = page.position
-        probe: Item = [_PROBE, end.seq]
-        [result] = (yield from send_query(session, [probe], level)).results
+    def _probe(
+        self, session: Session, position: Position, level: str, subset: Subset | None
+    ) -> Flow[Page | None]:
+        """Return an empty page if no change is expected, and the log still ends at the position; else None."""
+        if self._eager_polls or self._database is None or position.seq < position.last:
+            return None
+        [result] = (yield from send_query(session, [[_PROBE, position.seq]], level)).results
         if result.error is not None or not result.values:
-            return False  # `read_with_head` finds out why
+            return None  # `read_with_head` finds out why
         (*last, version, clock, _), *newer = result.values
         self._note_changes(row[-1] for row in newer)
-        return not newer and (Position.at_end(last, version), clock) == (end, page.clock)
+        if newer or Position.at_end(last, version) != position:
+            return None
+        return Page(
+            position, True, self._database, clock or 0, {}, {}, subset.anchor if subset else None
+        )
 
     def _fetch(
         self, session: Session, position: Position, level: str, subset: Subset | None

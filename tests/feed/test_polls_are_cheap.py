@@ -60,6 +60,11 @@ def test_requests_of_polls(url: str, consumer: Consumer) -> None:
     assert [poll(), poll(WRITES), poll()] == [[1], [1, 11], [1]]
     assert instructions(url, sent.requests[-1]) < 100
     assert len(sent.requests[-1].body or b"") < 400  # compiling is most of the work
+    # The processes of a replica take turns, so another reader may have moved the position.
+    outside(url, *WRITES)
+    consumer.read()
+    position = FeedPosition.parse(consumer.position or "").log
+    assert poll() == [1]
     reader.expect(["t0"])
     assert [poll(WRITES[:1]), poll()] == [[11], [1]]
     assert [len(poll(WRITES)) for _ in range(4)] == [2, 2, 1, 1]
