@@ -87,6 +87,8 @@ def test_a_page_far_behind(
 
 def test_a_quiet_feed_writes_no_raft_entry(url: str, consumer: Consumer) -> None:
     begin(url, consumer, TABLES[0])
+    if not consumer.connection.session.database.capabilities.has_linearizable_reads:
+        pytest.skip("this rqlite needs a strong read to open a feed")
     sent = counting(consumer.connection)
     assert consumer.read() == []
     assert {*sent.paths} == {"/db/query"}

@@ -111,5 +111,5 @@ def downloads(sent: Counting) -> int:
 def without_polls(sent: Counting) -> list[str]:
     """Return the paths of the requests that do not read the change log."""
     pairs = zip(sent.paths, sent.requests, strict=True)
-    marks = b"json_group_object(reset", b"SELECT max(seq) AS s"
+    marks = b"json_group_object(reset", b"CROSS JOIN _pyrqlite_changes"
     return [path for path, each in pairs if not any(mark in (each.body or b"") for mark in marks)]
