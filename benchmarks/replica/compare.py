@@ -17,12 +17,13 @@ from unittest import mock
 
 import django
 from django.conf import settings
+from django.core.signals import request_finished, request_started
 
 import pyrqlite
 from benchmarks import change_log
 from benchmarks.postgres import workloads
 from benchmarks.ratios import Ratio, times_faster
-from benchmarks.replica.picture import draw
+from benchmarks.replica.picture import FRESHNESS, NO_REPLICA, REPLICA, draw
 from benchmarks.replica.proxy import far_away
 from benchmarks.servers import rqlited
 from pyrqlite._database.state.session import Session, send_query
@@ -43,9 +44,9 @@ def round_trips(work: Work) -> int:
     polls = 0
     ask = ReplicaFreshness.ask
 
-    def note_wait(replica: ReplicaFreshness, time: int) -> Future[bool]:
+    def note_wait(replica: ReplicaFreshness, *arguments: Any) -> Future[bool]:
         with replica._lock:  # the follower begins its round after this
-            awaited[replica] = ask(replica, time)
+            awaited[replica] = ask(replica, *arguments)
             return awaited[replica]
 
     def note_poll(session: Session, *arguments: Any) -> Any:
@@ -92,19 +93,29 @@ def wait_for_replica(read: Work) -> None:
     sys.exit("the replica does not answer")
 
 
+def as_request(view: Callable[[str], object], alias: str) -> object:
+    """Call a view between the signals of a request, so that it is a unit of work."""
+    request_started.send(None)
+    try:
+        return view(alias)
+    finally:
+        request_finished.send(None)
+
+
 def django_pages(
     urls: Mapping[str, str], folder: Path, rounds: int
-) -> dict[tuple[str, bool], tuple[float, int]]:
+) -> dict[tuple[str, str], tuple[float, int]]:
     """Print the times and round trips of the shop, and return those of its page."""
-    databases = {}
-    for number, (place, url) in enumerate(urls.items()):
-        for has_replica in (False, True):
+    databases: dict[tuple[str, str], dict[str, Any]] = {}
+    for place, url in urls.items():
+        for way in (NO_REPLICA, REPLICA, FRESHNESS):
             # Discovery would find the way around the proxy.
             options: dict[str, Any] = {"discovery": False}
-            if has_replica:
-                options["replica"] = str(folder / f"shop-{number}.db")
-            entry = {"ENGINE": "django_rqlite", "NAME": url, "OPTIONS": options}
-            databases[place, has_replica] = entry
+            if way != NO_REPLICA:
+                options["replica"] = str(folder / f"shop-{len(databases)}.db")
+            if way == FRESHNESS:
+                options["freshness"] = "5s"
+            databases[place, way] = {"ENGINE": "django_rqlite", "NAME": url, "OPTIONS": options}
     settings.configure(DATABASES={"default": {}, **{str(key): databases[key] for key in databases}})
     django.setup()
     from benchmarks.replica import shop
@@ -112,11 +123,11 @@ def django_pages(
     first = str(next(iter(databases)))
     shop.create(first)
     measured = {}
-    print(f"{'ms (round trips)':40}{'page':>16}{'checkout':>16}{'page after it':>16}")
-    for place, has_replica in databases:
-        alias = str((place, has_replica))
-        page, checkout = partial(shop.page, alias), partial(shop.checkout, alias)
-        if has_replica:
+    print(f"{'ms (round trips)':48}{'page':>16}{'checkout':>16}{'page after it':>16}")
+    for place, way in databases:
+        alias = str((place, way))
+        page, checkout = (partial(as_request, view, alias) for view in (shop.page, shop.checkout))
+        if way != NO_REPLICA:
             wait_for_replica(partial(shop.Product.objects.using(alias).get, pk=1))
         checkout()
         assert page() == shop.page(first)
@@ -125,10 +136,10 @@ def django_pages(
         counts = [[*map(round_trips, works)] for _ in range(min(rounds, 3))]
         for seconds, trips in zip(zip(*times, strict=True), zip(*counts, strict=True), strict=True):
             found.append((statistics.median(seconds), statistics.median_high(trips)))
-        measured[place, has_replica] = found[0]
+        measured[place, way] = found[0]
         cells = (f"{seconds * 1000:.1f} ({trips})".rjust(16) for seconds, trips in found)
-        title = f"leader {place}, {'replica' if has_replica else 'no replica'}"
-        print(f"{title:40}", *cells, sep="")
+        title = f"leader {place}, {way}"
+        print(f"{title:48}", *cells, sep="")
     return measured
 
 

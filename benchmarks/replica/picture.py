@@ -5,20 +5,22 @@ from __future__ import annotations
 from collections.abc import Mapping
 from pathlib import Path
 
+NO_REPLICA, REPLICA, FRESHNESS = "no replica", "replica", "replica with freshness"
 # They can be read on white and on black.
 _GRAY, _BLUE = "#808080", "#2f81f7"
-_LEFT, _LONGEST, _ROW = 270, 290, 28
+_LEFT, _LONGEST, _ROW = 290, 270, 28
 
 
-def draw(pages: Mapping[tuple[str, bool], tuple[float, int]], file: Path) -> None:
-    """Write an SVG file. `pages` has the seconds and round trips, by the place and whether there is a replica."""
+def draw(pages: Mapping[tuple[str, str], tuple[float, int]], file: Path) -> None:
+    """Write an SVG file. `pages` has the seconds and round trips, by the place and the way to read."""
     most = max(seconds for seconds, _ in pages.values())
     parts = ['<text x="0" y="16" font-weight="bold">A Django page of 20 queries</text>']
     y = 8
-    for (place, has_replica), (seconds, trips) in pages.items():
+    for (place, label), (seconds, trips) in pages.items():
+        has_replica = label != NO_REPLICA
         y += _ROW if has_replica else _ROW + 10
         width = max(1.0, _LONGEST * seconds / most)
-        label, color = ("with a replica", _BLUE) if has_replica else ("without", _GRAY)
+        color = _BLUE if has_replica else _GRAY
         result = f"{seconds * 1000:,.0f} ms, {trips} round trip{'' if trips == 1 else 's'}"
         parts += [
             *([] if has_replica else [f'<text x="0" y="{y}">leader {place}</text>']),
