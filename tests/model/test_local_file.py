@@ -53,7 +53,10 @@ SABOTAGES = {
     "its time moves only with the same rows": Sabotage(
         "_replica.optimistic_reads.encode",
         returns(b""),
-        on_file("autocommit", "0 begin", f"0 {GET}", "1 UPDATE t SET n = 9", f"0 {OTHER}"),
+        # Without its write, the transaction would keep a snapshot.
+        on_file(
+            "autocommit", "0 begin", f"0 {WORD}", f"0 {GET}", "1 UPDATE t SET n = 9", f"0 {OTHER}"
+        ),
     ),
     "it has no sqlite_sequence": Sabotage(
         "_replica.eligibility._INTERNAL",
