@@ -72,7 +72,7 @@ def _renew_leases(database: Database[Replica], options: Options) -> None:
 
 
 def beat(session: Session, known: Set[Ticket]) -> Flow[None]:
-    """Send a heartbeat for the `known` tickets that are still renewed, and delete the released ones on the server.
+    """Send a heartbeat for the `known` tickets that hold a lock, and delete the released ones on the server.
 
     The last released tickets of the process are deleted each time, since a restore may have brought some back.
     """
@@ -80,12 +80,15 @@ def beat(session: Session, known: Set[Ticket]) -> Flow[None]:
     for ticket in known:
         if not ticket.is_alive():
             queue.leave(ticket)
-    kept, had_forgotten = [each.id for each in known if each.is_renewed], queue.has_forgotten
+    kept = [each.id for each in known if each.is_renewed and each.first_since is not None]
+    had_forgotten = queue.has_forgotten
     if not (kept or had_forgotten):
         return
-    if not (
+    if (
         yield from _send(session, [lock_tickets.beat(kept), queue.forget(), lock_tickets.SET_GATE])
     ):
+        queue.record_answer()
+    else:
         queue.has_forgotten |= had_forgotten
 
 

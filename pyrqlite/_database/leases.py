@@ -23,7 +23,6 @@ from pyrqlite._database.state.lock_queue import Ticket, of_this_process
 from pyrqlite._database.state.session import Session, lock_timeout, send_query, send_repeatable
 from pyrqlite._database.system_tables import lock_tickets as tickets
 from pyrqlite._database.system_tables.lock_tickets import (
-    ALL_ROWS,
     ONE_WRITE,
     SOME_ROWS,
     WHOLE_DATABASE,
@@ -42,11 +41,16 @@ T = TypeVar("T")
 # Each ticket costs an entry of the Raft log, which a loop must not pay for each row.
 MOST_TICKETS = 10
 BEAT_SECONDS = 0.5
-# A waiter evicts a ticket whose counter has stood still during this many heartbeats of its own. Seconds would count
-# against a living process while the cluster has no leader.
-_SILENT_BEATS = 4
-# How long an optional lock may be held, and how long one is waited for.
-_OPTIONAL_SECONDS, _OPTIONAL_WAIT_SECONDS = 2.0, 3.0
+# If the first ticket is silent for so long, a waiter asks all those ahead of it for a heartbeat.
+_ASK_SECONDS = 1.0
+# It evicts a ticket after it has seen the question unanswered for so long.
+_EVICT_SECONDS = 2.0
+# A slower poll counts as this much silence: without a leader, the living could not answer either.
+_POLL_SECONDS = 0.25
+# So much of an outage does not count against `lock_timeout`.
+_OUTAGE_SECONDS = 30.0
+# How long an optional lock may be held, and how long one is waited for: long enough to evict a dead holder.
+_OPTIONAL_SECONDS, _OPTIONAL_WAIT_SECONDS = 2.0, 3.5
 _DEADLOCK_SECONDS = 2.0
 _RELEASE_SECONDS = 2.0
 # Nothing can wake another process. It asks after a pause for each ticket ahead, which grows while the first stays.
@@ -105,27 +109,28 @@ class Lock:
                 yield from self._wait(each)
             elif each.is_optional or each.names == ONE_WRITE:
                 self._queue.leave(each)
-        names = names.difference(*(each.names for each in self.tickets))
-        if names and not (yield from self._wait(self._join(names))):
-            all_rows = self._join(ALL_ROWS)
-            try:
-                yield from self._wait(all_rows)
-                yield from self._wait(self._join(names))
-            except BaseException:
-                self._queue.leave(all_rows)
-                raise
+        if missing := names.difference(SOME_ROWS, *(each.names for each in self.tickets)):
+            yield from self._wait(self._join(missing | (names & SOME_ROWS)))
 
-    def acquire_rows(self, regions: frozenset[str]) -> Flow[None]:
+    def acquire_rows(self, regions: frozenset[str], *, may_yield: bool = False) -> Flow[None]:
         """Lock the regions of a SELECT ... FOR UPDATE. Raises the errors of `acquire`.
 
-        A transaction that already has MOST_TICKETS tickets locks the whole database instead.
+        A transaction that already has MOST_TICKETS tickets locks the whole database instead. One that has the
+        database needs no ticket for rows, and cannot wait for their holder, whose commit waits for it. With
+        `may_yield` it gives the database up for that wait; if the wait fails, it no longer has the database.
         """
-        # The database lock includes all rows. A row lock may belong to a writer that waits for this transaction.
         if regions and not self.has_database:
             own = self.tickets
             missing = regions.difference(*(each.names for each in own))
             is_loop = bool(missing) and len(own) >= MOST_TICKETS
             yield from self.acquire(WHOLE_DATABASE if is_loop else _names_of(regions))
+        elif regions and may_yield and (turn := self.turn) is not None:
+            holders = yield from _poll(self._session, tickets.ahead(turn.id, regions))
+            if holders.keys() - {each.id for each in self.tickets}:
+                self._queue.leave(turn)
+                yield from release_locks(self._session)
+                yield from self.acquire(_names_of(regions))
+                yield from self.acquire(WHOLE_DATABASE)
 
     def acquire_optional(self, regions: frozenset[str]) -> Flow[None]:
         """Wait a little for a lock that the program has not asked for, unless it has another one."""
@@ -147,20 +152,14 @@ class Lock:
     def _join(self, names: frozenset[str], *, is_optional: bool = False) -> Ticket:
         return self._queue.join(names, self._session.is_alive, is_optional=is_optional)
 
-    def _wait(self, ticket: Ticket) -> Flow[bool]:
-        """Wait for the lock of a ticket, and return whether it was granted. Raises the errors of `acquire`.
-
-        False means that an optional ticket gave up, or that a ticket for the whole database found row locks.
-        """
+    def _wait(self, ticket: Ticket) -> Flow[None]:
+        """Wait for the lock of a ticket. Raises the errors of `acquire`; an optional ticket just leaves."""
         session, earlier, began = self._session, self.tickets, monotonic()
         try:
             self._tickets = [*earlier, ticket]
             session.start_lease_renewal(session)
-            if (yield from _Wait(session, ticket, earlier).run()):
-                ticket.first_since = monotonic()
-                return True
-            self._queue.leave(ticket)
-            yield from release_locks(session)  # that opens the gate for their commits
+            yield from _Wait(session, ticket, earlier).run()
+            ticket.first_since = monotonic()
         except _GaveUpError as reason:
             self._queue.leave(ticket)
             yield from release_locks(session)  # else the next waiter would wait for this one
@@ -171,7 +170,6 @@ class Lock:
             raise
         finally:
             record_lock_wait(monotonic() - began)
-        return False
 
     def release(self) -> Flow[None]:
         """Give the locks up, and delete their tickets."""
@@ -221,6 +219,35 @@ def _locked(why: str) -> _GaveUpError:
     return _GaveUpError(error)
 
 
+class Silence:
+    """For how long one observer has seen the heartbeat counters of tickets stand still."""
+
+    def __init__(self) -> None:
+        self._seconds: dict[tuple[int, int], float] = {}
+        self._polled_at = monotonic()
+
+    def see(self, counters: dict[int, int]) -> None:
+        """Record the counters that a poll has found, by the id of their ticket. All other tickets are forgotten."""
+        before, self._polled_at = self._polled_at, monotonic()
+        step = min(self._polled_at - before, _POLL_SECONDS)
+        self._seconds = {each: self._seconds.get(each, -step) + step for each in counters.items()}
+
+    def to_ask(self) -> set[int]:
+        """Return the tickets that have been silent for long, and that nobody has asked yet."""
+        return self._silent_for(_ASK_SECONDS, is_asked=False)
+
+    def to_evict(self) -> set[int]:
+        """Return the tickets that were asked, and have not answered in time."""
+        return self._silent_for(_EVICT_SECONDS, is_asked=True)
+
+    def _silent_for(self, least: float, *, is_asked: bool) -> set[int]:
+        return {
+            ticket
+            for (ticket, beats), seconds in self._seconds.items()
+            if seconds >= least and tickets.is_asked(beats) == is_asked
+        }
+
+
 class _Wait:
     """The wait of one ticket: first for those of this process, then for all others."""
 
@@ -232,106 +259,78 @@ class _Wait:
         # The ticket that is first, and since when.
         self._first, self._first_since = 0, began
         self._held = frozenset[str]().union(*(each.names for each in earlier))
-        is_in_order = not earlier or order(self._held)[-1] < order(ticket.names)[0]
+        is_in_order = not earlier or order(self._held)[-1:] < order(ticket.names)[:1]
         self._suspect_at = math.inf if is_in_order else began + _DEADLOCK_SECONDS
-        # A ticket for all rows waits for this transaction, and so do the rows behind that one. So it passes them.
-        self._passes = self._held >= SOME_ROWS and tickets.are_rows(ticket.names)
-        # For each ticket ahead and its counter: during how many heartbeats of this waiter it has stood still.
-        self._silent: dict[tuple[int, int], int] = {}
-        # The counters at the first poll. Any change since then is a sign of life.
-        self._first_ahead: dict[int, int] | None = None
-        # When the next heartbeat is due, and the seconds of the last pause between polls.
-        self._beat_at, self._backoff = began, 0.0
+        self._earlier_outages = self._queue.outage_seconds()
+        self._silence = Silence()
+        # The counters at the first poll, as if all had been asked. Any change since then is a sign of life.
+        self._first_signs: dict[int, int] | None = None
+        # The seconds of the last pause between polls.
+        self._backoff = 0.0
 
-    def run(self) -> Flow[bool]:
-        """Wait for the lock, and return True; False if it has to wait for all rows first. Raises _GaveUpError."""
-        # A ticket that overtakes others skips the local queue: only the server knows its place.
-        while not self._passes and (before := self._queue.before(self._ticket)):
+    def run(self) -> Flow[None]:
+        """Wait for the lock. Raises _GaveUpError."""
+        while before := self._queue.before(self._ticket):
             if ended := [each for each in before if self._has_ended(each)]:
                 for each in ended:
                     self._queue.leave(each)
                 continue
             self._see_first(before[0].id)
             yield from self._consider_giving_up(before)
-            seconds = min(BEAT_SECONDS, max(self._end - monotonic(), 0.0))
-            yield Sleep(seconds, self._ticket.wakeup)
-        return (yield from self._in_cluster())
+            # During an outage the deadline moves with the clock, and may stay just ahead of it.
+            left = max(self._deadline() - monotonic(), _FIRST_PAUSE_SECONDS)
+            yield Sleep(min(BEAT_SECONDS, left), self._ticket.wakeup)
+        yield from self.in_cluster([tickets.take(self._ticket.id, self._ticket.names)])
 
-    def _in_cluster(self) -> Flow[bool]:
-        """Put the ticket in the queue on the server, and poll until none is ahead of it. Return as `run` does."""
+    def in_cluster(self, changes: Sequence[Item]) -> Flow[None]:
+        """Apply `changes` to the queue on the server, and poll until no ticket is ahead. Raises _GaveUpError."""
         ticket = self._ticket
-        take = tickets.take(ticket.id, ticket.names, passes=self._passes)
-        changes = [take]
-        # Two transactions that have rows, and then need the database, must not wait for each other.
-        minds_rows = ticket.names == WHOLE_DATABASE and self._held.isdisjoint(SOME_ROWS | ALL_ROWS)
-        self._beat_at = monotonic()
+        query = tickets.ahead(ticket.id, ticket.names)
         while True:
-            ahead = yield from self._poll(changes, minds_rows=minds_rows and changes == [take])
-            if ahead is None:
-                return False
-            if ahead.pop(ticket.id, None) is None:
+            ahead = yield from _poll(self._session, query, changes)
+            if (own := ahead.pop(ticket.id, None)) is None:
                 # A restore has ended all locks, or this process was frozen and others have evicted it.
-                changes = [take]
-                continue
-            if not ahead:
-                return True
-            if changes:
-                self._count_beat(ahead)
-            known = [*filter(None, map(of_this_process, ahead))]
-            living = [each for each in known if each.is_renewed]
-            changes = self._evictions(ahead, known, living)
-            if not changes:
-                changes = yield from self._pause(ahead, living)
+                changes = [tickets.take(ticket.id, ticket.names)]
+            elif tickets.is_asked(own):
+                changes = [tickets.beat([ticket.id])]
+            elif not ahead:
+                return
+            elif not (changes := self._ask_or_evict(ahead)):
+                yield from self._pause(ahead)
 
-    def _poll(self, changes: Sequence[Item], *, minds_rows: bool) -> Flow[dict[int, int] | None]:
-        """Apply `changes`, and return the heartbeat counters of this ticket and of those ahead, by id.
-
-        With `minds_rows`, return None if another transaction has locked rows.
-        """
-        session, query = self._session, tickets.ahead(self._ticket.id, self._ticket.names)
-        if minds_rows:
-            any_rows = tickets.others_with(SOME_ROWS, ())
-            *_, rows, result = yield from _change_queue(session, changes, any_rows, query)
-            if rows.values:
-                return None
-        elif changes:
-            *_, result = yield from _change_queue(session, changes, query)
-        else:
-            [result] = (yield from send_query(session, [query])).results
-        is_gone = result.error == f"no such table: {QUEUE}"
-        return {} if is_gone else dict(map(tuple, result.check().values))
-
-    def _count_beat(self, ahead: dict[int, int]) -> None:
-        """Count one more heartbeat of this waiter against each ticket ahead whose counter has not moved."""
-        self._silent = {each: self._silent.get(each, -1) + 1 for each in ahead.items()}
-        self._beat_at = monotonic() + BEAT_SECONDS
-
-    def _evictions(
-        self, ahead: dict[int, int], known: Sequence[Ticket], living: Sequence[Ticket]
-    ) -> list[Item]:
-        """Return the statements that delete the tickets ahead whose lease has expired.
-
-        The `known` tickets belong to this process, which still renews the `living` ones among them.
-        """
-        dead = {each for (each, _), beats in self._silent.items() if beats >= _SILENT_BEATS}
-        dead -= {each.id for each in living}
+    def _ask_or_evict(self, ahead: dict[int, int]) -> list[Item]:
+        """Record the counters of the tickets ahead, and return the statements that their silence calls for."""
+        # A waiter owes no heartbeat, so its silence counts only from when it is first or has been asked.
+        first = next(iter(ahead))
+        self._silence.see(
+            {each: n for each, n in ahead.items() if each == first or tickets.is_asked(n)}
+        )
+        known = [*filter(None, map(of_this_process, ahead))]
+        dead = self._silence.to_evict() - {each.id for each in known if each.is_renewed}
         dead |= {each.id for each in known if self._has_ended(each)}
-        evictions = [tickets.evict(each, ahead[each]) for each in sorted(dead & {*ahead})]
-        if evictions:  # `_count_beat` will count their request, which is no heartbeat
-            self._silent = {each: beats - 1 for each, beats in self._silent.items()}
-        return evictions
+        if dead:
+            return [tickets.evict(each, ahead[each]) for each in sorted(dead)]
+        return [tickets.ask(ahead)] if self._silence.to_ask() else []
 
-    def _pause(self, ahead: dict[int, int], living: Sequence[Ticket]) -> Flow[list[Item]]:
-        """Sleep until the next poll, and return a heartbeat for it if one is due. Raises _GaveUpError."""
+    def _pause(self, ahead: dict[int, int]) -> Flow[None]:
+        """Sleep until the next poll. Raises _GaveUpError."""
         is_same = self._see_first(next(iter(ahead)))
-        self._first_ahead = self._first_ahead or ahead
+        living = [each for each in map(of_this_process, ahead) if each and each.is_renewed]
+        signs = {each: beats | 1 for each, beats in ahead.items()}
+        self._first_signs = self._first_signs or signs
         # Giving up before a sign of life would leave a dead ticket to the next waiter, who may do the same.
-        if living or ahead != self._first_ahead or self._ticket.is_optional:
+        if living or signs != self._first_signs or self._ticket.is_optional:
             yield from self._consider_giving_up(living)
         pause = self._backoff * _PAUSE_GROWTH if is_same else _FIRST_PAUSE_SECONDS * len(ahead)
         self._backoff = min(pause or _FIRST_PAUSE_SECONDS, _LONGEST_PAUSE_SECONDS)
-        yield Sleep(min(self._backoff, max(self._beat_at - monotonic(), 0.0)))
-        return [tickets.beat([self._ticket.id])] if monotonic() >= self._beat_at else []
+        yield Sleep(self._backoff)
+
+    def _deadline(self) -> float:
+        """Return when to give up, by monotonic(). Time in which the cluster has not answered does not count."""
+        if self._session.options.is_embedded or not self._timeout:
+            return self._end
+        outage = self._queue.outage_seconds() - self._earlier_outages
+        return self._end + min(outage, _OUTAGE_SECONDS)
 
     def _has_ended(self, other: Ticket) -> bool:
         """Return whether to remove this ticket of the own process. An optional lock is no reason for an error."""
@@ -360,8 +359,8 @@ class _Wait:
                 "Another connection of this thread or task has locked the database. Nothing was written. "
                 "End its transaction first, or write with that connection."
             )
-        if now >= self._end or (
-            ticket.is_optional and now - self._first_since > _OPTIONAL_WAIT_SECONDS
+        if now >= self._deadline() or (
+            ticket.is_optional and now - self._first_since >= _OPTIONAL_WAIT_SECONDS
         ):
             raise _locked(
                 f"Others had the lock for longer than lock_timeout, {self._timeout} s. "
@@ -385,6 +384,17 @@ class _Wait:
         query = tickets.others_with(names, [each.id for each in own])
         [result] = (yield from send_query(self._session, [query])).results
         return result.error is None and bool(result.values)
+
+
+def _poll(session: Session, query: Item, changes: Sequence[Item] = ()) -> Flow[dict[int, int]]:
+    """Apply `changes`, and return the heartbeat counters that `query` finds, by the id of their ticket."""
+    if changes:
+        *_, result = yield from _change_queue(session, changes, query)
+    else:
+        [result] = (yield from send_query(session, [query])).results
+    session.database.locks.record_answer()
+    is_gone = result.error == f"no such table: {QUEUE}"
+    return {} if is_gone else dict(map(tuple, result.check().values))
 
 
 def _change_queue(session: Session, changes: Sequence[Item], *queries: Item) -> Flow[list[Result]]:

@@ -28,6 +28,7 @@ class Clock:
         self.now = 0.0
         self.each_round: Callable[[], object] = lambda: None
         monkeypatch.setattr(leases, "monotonic", lambda: self.now)
+        monkeypatch.setattr(lock_queue, "monotonic", lambda: self.now)
         monkeypatch.setattr(leases, "Sleep", self.sleep)
         monkeypatch.setattr(leases, "of_this_process", lambda _: None)
         monkeypatch.setattr(lock_queue.Ticket, "is_of_caller", False)

@@ -2,7 +2,7 @@
 
 A ticket enters the queue on the server (`system_tables/lock_tickets.py`) once no earlier ticket of the process
 blocks it. Until then its thread or task sleeps, and is woken directly. Without this queue, each waiting thread
-would poll the server and send heartbeats through the Raft log.
+would poll the server.
 """
 
 from __future__ import annotations
@@ -30,6 +30,8 @@ Caller: TypeAlias = "Task[Any] | threading.Thread"
 # So many released tickets are deleted again, since a late request or a restore may bring them back. An older one
 # that comes back has no heartbeat, so a waiter evicts it.
 _REMEMBERED_TICKETS = 16
+# While a process has tickets, a working cluster answers one of its polls or heartbeats at least this often.
+_ANSWER_SECONDS = 1.0
 
 
 def current_caller() -> Caller:
@@ -65,7 +67,7 @@ class Ticket:
 
     @property
     def is_renewed(self) -> bool:
-        """Whether the process sends heartbeats for this ticket. An optional lock gets none once it is granted."""
+        """Whether the process answers for this ticket. An optional lock gets no heartbeats once it is granted."""
         return not (self.is_optional and self.first_since is not None) and self.is_alive()
 
 
@@ -99,6 +101,8 @@ class LocalQueue:
         # When a ticket has last left, by monotonic().
         self._left_at = 0.0
         self._is_renewing = False
+        # When the cluster has last answered, by monotonic(), and the seconds of all outages before that.
+        self._answered_at, self._outage_seconds = 0.0, 0.0
         self.closed = threading.Event()
 
     def join(
@@ -157,6 +161,17 @@ class LocalQueue:
         with self._lock:
             self.has_forgotten = False
             return tickets.forget(self._released)
+
+    def record_answer(self) -> None:
+        """Record that the cluster has just answered a poll or a heartbeat."""
+        with self._lock:
+            self._outage_seconds, self._answered_at = self.outage_seconds(), monotonic()
+
+    def outage_seconds(self) -> float:
+        """Return for how long answers have been overdue, in all. Only differences during a wait have a meaning."""
+        with self._lock:
+            overdue = monotonic() - self._answered_at - _ANSWER_SECONDS
+            return self._outage_seconds + max(overdue, 0.0)
 
     def claim_renewal(self) -> bool:
         """Return whether the caller has to start the lease renewal thread. While it runs, this returns False."""

@@ -1,18 +1,19 @@
 """The statements for the queue of locks. A lock only says who goes first; a commit is validated all the same.
 
 A *ticket* has a number, lock names and a heartbeat counter. It has its lock when no earlier ticket is in its
-way. Its process raises the counter while it lives, and waiters delete a ticket whose counter stands still.
+way. A heartbeat raises the counter to an even number, and only holders send them unasked. A waiter *asks* a ticket
+for a heartbeat by making its counter odd, and deletes a ticket that does not answer.
 
 The lock of the whole database also stops writers that have asked for no lock. The *gate*, a row of the version
 table, counts its tickets, and each write checks that row. So these tickets must be the same on all nodes: no
 statement that a node may refuse decides about them (`leave`).
 
-The lock of the database includes all rows. But a ticket that closes the gate never waits for the locks of rows,
-since their commits would wait for it. If it finds any, it leaves, and comes again after a ticket for `ALL_ROWS`.
+The lock of the database never waits for the locks of rows, since their commits wait for it.
 """
 
 from __future__ import annotations
 
+import time
 from collections.abc import Iterable
 
 from pyrqlite._database.system_tables.version_table import FAIL_AS_LOCKED, GATE
@@ -24,16 +25,14 @@ WHOLE_DATABASE = frozenset("*")
 # For a write that the gate has refused. Such tickets wait only for the whole database, and leave the gate open.
 # Else each writer would make the next one take a ticket, for good.
 ONE_WRITE = frozenset("+")
-# The first ticket of a transaction for rows has this name too. Any number of tickets can have it at once.
+# Each ticket for rows has this name too, to wait for the database. Any number of tickets can have it at once.
 SOME_ROWS = frozenset("%")
-ALL_ROWS = frozenset("&")
 # A ticket with any other name waits for those with the same.
-_WAITS_FOR = {"*": "*+", "+": "*", "%": "*&", "&": "%"}
+_WAITS_FOR = {"*": "*+", "+": "*", "%": "*"}
 _NAMED = "lock "
-# So many numbers stay free before a ticket for all rows, for those that pass it.
-_GAP = 1_000_000
 
 _IN = "IN (SELECT value FROM temp.json_each(?))"
+_LAST = f"(SELECT coalesce(max(number), 0) + 1 FROM {QUEUE})"
 _CLOSES_GATE = "name = '*' AND NOT is_leaving"
 # It has to follow each statement that adds or removes a ticket for the whole database.
 SET_GATE = f"REPLACE INTO {VERSIONS} SELECT '{GATE}', count(*) FROM {QUEUE} WHERE {_CLOSES_GATE}"
@@ -42,11 +41,6 @@ SET_GATE = f"REPLACE INTO {VERSIONS} SELECT '{GATE}', count(*) FROM {QUEUE} WHER
 def named_lock(name: str) -> frozenset[str]:
     """Return the name of a lock that the application has named."""
     return frozenset({_NAMED + fold(name)})
-
-
-def are_rows(names: frozenset[str]) -> bool:
-    """Return whether a ticket with these names locks rows."""
-    return any(name not in _WAITS_FOR and not name.startswith(_NAMED) for name in names)
 
 
 def in_the_way(names: frozenset[str]) -> frozenset[str]:
@@ -65,26 +59,34 @@ def order(names: frozenset[str]) -> list[tuple[bool, bool, str]]:
     """Return sorted keys for these names. Transactions that all lock in this order cannot wait in a circle.
 
     The database is last, since each commit may have to wait for it. Rows come after the names of the application,
-    since any row may have to wait for any other, by way of `ALL_ROWS`.
+    since that is the order in which programs usually take them.
     """
-    return sorted((name in ("*", "+"), not name.startswith(_NAMED), name) for name in names)
+    return sorted(
+        (name in ("*", "+"), not name.startswith(_NAMED), name) for name in names - SOME_ROWS
+    )
 
 
 def _array(values: Iterable[str] | Iterable[int]) -> str:
     return dumps(sorted(values)).decode()
 
 
-def take(ticket: int, names: Iterable[str], *, passes: bool = False) -> Item:
-    """Return the statement that puts a ticket at the end of the queue, unless it is there.
+def stamp() -> int:
+    """Return the counter for a sign of life now: the Unix time in milliseconds, made even.
 
-    With `passes`, the queue ends before the first ticket for all rows.
+    Clocks differ, so an old counter may be a reason to ask a ticket, but never to evict it.
     """
-    first = f"(SELECT min(number) FROM {QUEUE} WHERE name = '&')"
-    where = f" WHERE coalesce(number < {first}, 1)" if passes else ""
-    step = _GAP if names == ALL_ROWS else 1
-    last = f"(SELECT coalesce(max(number), 0) + {step} FROM {QUEUE}{where})"
-    text = f"INSERT OR IGNORE INTO {QUEUE} SELECT ?, value, {last}, 0, 0 FROM temp.json_each(?)"
-    return [text, ticket, _array(names)]
+    return int(time.time() * 1000) & ~1
+
+
+def is_asked(beats: int) -> bool:
+    """Return whether the ticket with this counter has been asked for a heartbeat, and has not answered."""
+    return bool(beats & 1)
+
+
+def take(ticket: int, names: Iterable[str]) -> Item:
+    """Return the statement that puts a ticket at the end of the queue, unless it is there."""
+    text = f"INSERT OR IGNORE INTO {QUEUE} SELECT ?, value, {_LAST}, ?, 0 FROM temp.json_each(?)"
+    return [text, ticket, stamp(), _array(names)]
 
 
 def ahead(ticket: int, names: frozenset[str]) -> Item:
@@ -112,7 +114,13 @@ def count_waiting(names: Iterable[str]) -> Item:
 
 def beat(tickets: Iterable[int]) -> Item:
     """Return the heartbeat for these tickets: the statement that raises their counters."""
-    return [f"UPDATE {QUEUE} SET beats = beats + 1 WHERE ticket {_IN}", _array(tickets)]
+    text = f"UPDATE {QUEUE} SET beats = max((beats | 1) + 1, ?) WHERE ticket {_IN}"
+    return [text, stamp(), _array(tickets)]
+
+
+def ask(tickets: Iterable[int]) -> Item:
+    """Return the statement that asks these tickets for a heartbeat."""
+    return [f"UPDATE {QUEUE} SET beats = beats | 1 WHERE ticket {_IN}", _array(tickets)]
 
 
 def evict(ticket: int, beats: int) -> Item:
@@ -152,4 +160,4 @@ def leave(ticket: int) -> list[Item]:
 def come_back(ticket: int, names: frozenset[str]) -> Item:
     """Return the statement that puts a ticket first again, after the leader has refused its write."""
     first = f"(SELECT coalesce(min(number), 0) - 1 FROM {QUEUE})"
-    return [f"REPLACE INTO {QUEUE} VALUES (?, ?, {first}, 0, 0)", ticket, *names]
+    return [f"REPLACE INTO {QUEUE} VALUES (?, ?, {first}, ?, 0)", ticket, *names, stamp()]

@@ -147,7 +147,8 @@ class _Read:
         if prepared.original.locks:
             # All readers of a table share some regions. Those of other rows need not wait.
             yield from transaction.lock.acquire_rows(
-                frozenset(filterfalse(is_unspecified_rows, read_set))
+                frozenset(filterfalse(is_unspecified_rows, read_set)),
+                may_yield=not self._log.has_used_data,
             )
         if not self._log.has_changed(read_set):
             replica, outcome = self._log.replica_reads, None

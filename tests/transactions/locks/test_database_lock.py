@@ -146,7 +146,10 @@ def test_a_refused_writer_goes_before_the_next_lock(
     writer = connect(autocommit=True, max_redirects=8)
 
     def once() -> None:
-        clock.each_round = lambda: keep(writer)
+        # The writer sleeps further up in this thread, so the test answers for it.
+        answer = lock_tickets.beat(each.id for each in writer.session.database.locks.tickets())
+        helper = connect()
+        clock.each_round = lambda: helper.run(send_repeatable(helper.session, [answer]))
         lock_again()
 
     clock.each_round = once
@@ -208,7 +211,7 @@ def test_a_refused_commit_is_first_again(holder: Connection, other: Connection) 
     holder.commit()
     assert sum(b"UPDATE t SET" in (each.body or b"") for each in sent.requests) > 1
     assert query(other, "SELECT a FROM t") == [(90,)]
-    assert (query(other, f"SELECT ticket, beats FROM {QUEUE}"), gate(other)) == ([(7, 0)], 1)
+    assert (query(other, f"SELECT ticket FROM {QUEUE}"), gate(other)) == ([(7,)], 1)
 
 
 def test_an_evicted_transaction_waits_for_the_one_that_has_the_lock_now(

@@ -68,7 +68,7 @@ def test_a_waiter_gives_up_only_after_a_sign_of_life(
     assert clock.now == 0.5
     clock.each_round = lambda: None
     waiter.execute(INSERT)
-    assert clock.now == 2.5
+    assert clock.now == 3.5
 
 
 @pytest.mark.parametrize("level", ["", "AUTOCOMMIT"])
@@ -79,7 +79,7 @@ def test_many_dead_cost_no_more_than_one(
     dead = [lock_tickets.take(each, lock_tickets.WHOLE_DATABASE) for each in range(20)]
     one.run(send_repeatable(one.session, [*dead, lock_tickets.SET_GATE]))
     connect(isolation_level=level).execute(INSERT)
-    assert clock.now == 2
+    assert clock.now == 3
 
 
 def test_a_holder_that_stops_answering_is_overtaken(connect: Connect, clock: Clock) -> None:
@@ -87,7 +87,7 @@ def test_a_holder_that_stops_answering_is_overtaken(connect: Connect, clock: Clo
     clock.each_round = lambda: keep(holder) if clock.now < 5 else None
     holder.execute(INSERT)
     waiter.execute(INSERT)
-    assert 6.5 <= clock.now <= 7
+    assert 7.5 <= clock.now <= 8
     waiter.commit()
     assert query(waiter, f"SELECT * FROM {QUEUE}") == []
 
@@ -186,7 +186,7 @@ def test_the_lock_after_a_conflict_keeps_nobody_waiting_for_long(
     idle.session.contended_names = lock_tickets.named_lock("report")
     idle.execute("SELECT * FROM t")
     waiter.lock("report")
-    assert 2 <= clock.now < 3
+    assert 2 <= clock.now <= 3
 
 
 @PROCESSES
@@ -268,8 +268,8 @@ def test_a_beat_deletes_the_forgotten_tickets_of_its_process_only(
     ]
     other.run(send_repeatable(other.session, [*restored, lock_tickets.SET_GATE]))
     keep(one)
-    found = query(other, f"SELECT name, beats FROM {QUEUE} ORDER BY name")
-    assert found == [("foreign", 0), ("lock report", 1)]
+    found = query(other, f"SELECT name FROM {QUEUE} ORDER BY name")
+    assert found == [("foreign",), ("lock report",)]
     other.execute(INSERT)
     assert clock.now == 0
 
@@ -325,7 +325,13 @@ def test_one_thread_beats_for_all_transactions(
         holder.commit()
         holder.lock("report")
     assert len(keepers()) == 1
-    wait_until(lambda: query(other, f"SELECT beats FROM {QUEUE}") > [(1,)], what="two beats")
+    counters: set[object] = set()
+
+    def has_beaten_twice() -> bool:
+        counters.update(query(other, f"SELECT beats FROM {QUEUE}"))
+        return len(counters) > 2
+
+    wait_until(has_beaten_twice, what="two beats")
     holder.commit()
 
 

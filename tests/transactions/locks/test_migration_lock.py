@@ -70,7 +70,7 @@ def test_the_lock_of_a_dead_migration_ends(
     one.session.database.clock.latest = time.time_ns() // 1000 + ahead * 1_000_000
     fill(one)
     connect(autocommit=True, max_redirects=8).execute(INSERT)
-    assert clock.now == 2
+    assert clock.now == 3
 
 
 def test_a_writer_waits_for_a_migration_that_has_checked_all_keys(

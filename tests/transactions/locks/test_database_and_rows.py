@@ -1,0 +1,122 @@
+"""The locks of rows wait for the lock of the database, which never waits for them."""
+
+from __future__ import annotations
+
+import pytest
+
+from pyrqlite import Connection, OperationalError, SerializationError
+from pyrqlite._database.leases import MOST_TICKETS
+from pyrqlite._plan.binding.system_table_names import QUEUE
+from tests.support.worlds import one_world
+from tests.transactions.clients import Connect, query
+from tests.transactions.waiting import PROCESSES, Clock, keep
+
+world = one_world
+ROW = "SELECT a FROM t WHERE id = {} FOR UPDATE"
+
+
+@pytest.fixture(autouse=True)
+def rows(other: Connection) -> None:
+    other.execute("INSERT INTO t(id, a) VALUES (1, 1), (2, 1)")
+
+
+def double(connection: Connection, key: int) -> None:
+    [(a,)] = query(connection, ROW.format(key))
+    connection.execute("UPDATE t SET a = ? WHERE id = ?", [a * 2, key])
+
+
+@PROCESSES
+@pytest.mark.parametrize("first", ["rows", "database"])
+def test_the_second_waits_and_both_commit(
+    first: str, process: int, one: Connection, other: Connection, connect: Connect, clock: Clock
+) -> None:
+    two = connect(max_redirects=process)
+    if first == "database":
+        one.execute("BEGIN IMMEDIATE")
+    double(one, 1)
+    clock.each_round = lambda: keep(one) if clock.now < 3 else one.commit()
+    if first == "rows":
+        two.execute("BEGIN IMMEDIATE")
+    double(two, 1)
+    two.commit()
+    assert clock.now == 3
+    assert query(other, "SELECT a FROM t WHERE id = 1") == [(4,)]
+    assert query(other, f"SELECT * FROM {QUEUE}") == []
+
+
+@PROCESSES
+def test_the_database_does_not_wait_for_other_rows(
+    process: int, one: Connection, connect: Connect, clock: Clock
+) -> None:
+    double(one, 1)
+    two = connect(max_redirects=process)
+    two.execute("BEGIN IMMEDIATE")
+    double(two, 2)
+    two.commit()
+    one.commit()
+    assert (clock.now, query(one, "SELECT a FROM t")) == (0, [(2,), (2,)])
+
+
+@PROCESSES
+def test_a_second_row_waits_for_the_database_too(
+    process: int, one: Connection, connect: Connect, clock: Clock
+) -> None:
+    double(one, 1)
+    two = connect(max_redirects=process)
+    two.execute("BEGIN IMMEDIATE")
+    double(two, 2)
+    clock.each_round = lambda: keep(two) if clock.now < 4 else two.commit()
+    double(one, 2)
+    one.commit()
+    assert (clock.now, query(one, "SELECT a FROM t")) == (4, [(2,), (4,)])
+
+
+@PROCESSES
+def test_it_has_the_database_again_after_it_has_waited_for_a_row(
+    process: int, one: Connection, connect: Connect, clock: Clock
+) -> None:
+    double(one, 1)
+    two = connect(max_redirects=process)
+    two.execute("BEGIN IMMEDIATE")
+    clock.each_round = one.commit
+    assert query(two, ROW.format(1)) == [(2,)]
+    clock.each_round = lambda: keep(two)
+    with pytest.raises(OperationalError, match="database is locked"):
+        connect(autocommit=True, lock_timeout=1).execute("DELETE FROM t WHERE id = 2")
+
+
+@PROCESSES
+def test_after_a_read_it_keeps_the_database_and_the_holder_of_the_row_loses(
+    process: int, one: Connection, connect: Connect, clock: Clock
+) -> None:
+    double(one, 1)
+    two = connect(max_redirects=process)
+    two.execute("BEGIN IMMEDIATE")
+    two.execute("SELECT a FROM t")
+    double(two, 1)
+    two.commit()
+    with pytest.raises(SerializationError):
+        one.commit()
+    assert (clock.now, query(two, "SELECT a FROM t")) == (0, [(2,), (1,)])
+
+
+@PROCESSES
+def test_two_loops_do_not_wait_for_each_other(
+    process: int, one: Connection, connect: Connect, clock: Clock
+) -> None:
+    two = connect(max_redirects=process)
+    double(two, 2)
+    for key in range(3, MOST_TICKETS + 4):
+        one.execute(ROW.format(key))
+    double(one, 1)
+    one.commit()
+    two.commit()
+    assert clock.now == 0
+
+
+def test_the_rows_of_a_dead_process_are_evicted(
+    one: Connection, connect: Connect, clock: Clock
+) -> None:
+    double(one, 1)
+    double(connect(max_redirects=8), 1)
+    assert clock.now == 3
