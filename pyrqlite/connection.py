@@ -237,15 +237,17 @@ class Connection(BaseConnection[R]):
                 self.commit()
             self.session.mode = self._mode.with_autocommit(value)
 
-    def lock(self, name: str) -> None:
+    def lock(self, name: str, *, wait: bool = True) -> bool:
         """Wait until no other transaction has the lock of this name, and keep it until this transaction ends.
+
+        Return True. With `wait=False`, return False instead of waiting; the transaction stays usable.
 
         If this process dies or freezes, others go on after about two seconds. The commit still detects conflicts.
 
         Raises ProgrammingError in autocommit mode, unless a transaction is open. Raises OperationalError if the
         wait takes more than `lock_timeout` seconds, and SerializationError if it looks like a deadlock.
         """
-        self.run(lock_name(self.session, name))
+        return self.run(lock_name(self.session, name, wait=wait))
 
     def rollback(self) -> None:
         """Roll back the open transaction, and forget an interrupted write: the next statement does not report it.

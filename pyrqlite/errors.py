@@ -179,7 +179,10 @@ class NotReplicatedWarning(UserWarning):
 
 
 class PerformanceWarning(UserWarning):
-    """A transaction gets slower with each statement. The text names the statement and the reason."""
+    """A transaction gets slower with each statement, or a query waits in spite of SKIP LOCKED or NOWAIT.
+
+    The text names the statement and the reason.
+    """
 
 
 class ProvisionalValueWarning(UserWarning):

@@ -51,6 +51,7 @@ from pyrqlite._sql.pragma import PragmaKind, pragma_kind
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement, StatementKind, parse_once
 from pyrqlite._sql.text_edits import Edit
+from pyrqlite._transaction.statements.claim import warn_of_wait
 from pyrqlite._transaction.statements.split_write import add_outcome
 from pyrqlite._transaction.workspace.predicate_queries import fetch_statement, rows_in_value
 from pyrqlite._transport.sans_io import Flow
@@ -176,11 +177,9 @@ class _ClientRun:
             raise NeedsServer("a trigger, a definition, ON CONFLICT or RETURNING needs that")
         return (yield from self._query(statement, [*rows[0]]))
 
-    def _send(
-        self, query: Statement, values: Sequence[Value], locks: bool = False
-    ) -> Flow[Outcome]:
-        if locks:
-            query = parse_once(f"{query.text} FOR UPDATE")
+    def _send(self, query: Statement, values: Sequence[Value], locking: str = "") -> Flow[Outcome]:
+        if locking:
+            query = parse_once(f"{query.text}{locking}")
         return self._server(self._session, query, [arranged(query, values)], self._options)
 
     # Queries
@@ -191,9 +190,11 @@ class _ClientRun:
         if client.authorizer is None and query.kind is StatementKind.READ:
             query, before = self._with_constants(query, values), query
             if query is not before and not (yield from client_cause(session, query, self._options)):
-                return (yield from self._send(query, values, given.locks))
+                return (yield from self._send(query, values, given.locking.text))
         placement = yield from place(session, client, query)
         schema = yield from self._schema_for(placement)
+        if given.locking.wait_policy:
+            warn_of_wait(session, given, "it uses something that only this connection has")
         found = yield from self._fetch(query, values, placement, schema, given.locks)
         sandbox = client.open(session)
         if (
@@ -245,7 +246,7 @@ class _ClientRun:
         fetch = fetch_statement(predicates, session.database.capabilities)
         if len(values) - len(statement.placeholders.all) <= _MOST_RECURRING_VALUES:
             fetch = statement.variant(fetch.text)  # to plan it costs more than to run it
-        [texts] = (yield from self._send(fetch, values, locks)).rows
+        [texts] = (yield from self._send(fetch, values, " FOR UPDATE" * locks)).rows
         if session.has_text_factory:
             check_texts([texts])  # the client's SQLite cannot get them
         return [

@@ -11,7 +11,7 @@ conflict is *optional*: the program knows nothing of it, so it causes no long wa
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from functools import partial
 from time import monotonic
@@ -51,6 +51,8 @@ _POLL_SECONDS = 0.25
 _OUTAGE_SECONDS = 30.0
 # How long an optional lock may be held, and how long one is waited for: long enough to evict a dead holder.
 _OPTIONAL_SECONDS, _OPTIONAL_WAIT_SECONDS = 2.0, 3.5
+# A ticket that has answered is not asked again for so long. With a wrong clock it would always look silent.
+_BELIEVED_SECONDS = 5.0
 _DEADLOCK_SECONDS = 2.0
 _RELEASE_SECONDS = 2.0
 # Nothing can wake another process. It asks after a pause for each ticket ahead, which grows while the first stays.
@@ -132,6 +134,32 @@ class Lock:
                 yield from self.acquire(_names_of(regions))
                 yield from self.acquire(WHOLE_DATABASE)
 
+    def acquire_free(
+        self, wanted: Sequence[str], most: int, also: frozenset[str]
+    ) -> Flow[frozenset[str]]:
+        """Lock the first `most` of these names that no ticket has, and return them.
+
+        If there are any, wait for the names `also` too. Raises the errors of `acquire`.
+        """
+        ticket = self._join(also)
+
+        def take(wait: _Wait) -> Flow[None]:
+            changes = tickets.take_free(ticket.id, wanted, most, also)
+            queries = tickets.names_of(ticket.id), tickets.ahead(ticket.id, also)
+            *_, names, ahead = yield from _change_queue(self._session, changes, *queries)
+            ticket.names = frozenset(name for (name,) in names.values)
+            if not ticket.names:
+                self._queue.leave(ticket, is_deleted=True)
+            elif len(ahead.values) > 1:
+                yield from wait.in_cluster(())
+
+        yield from self._wait(ticket, take)
+        return ticket.names - also
+
+    def has_all(self, names: frozenset[str]) -> bool:
+        """Return whether the program has locked all these names."""
+        return not names.difference(*(each.names for each in self.tickets if not each.is_optional))
+
     def acquire_optional(self, regions: frozenset[str]) -> Flow[None]:
         """Wait a little for a lock that the program has not asked for, unless it has another one."""
         if regions and not self.is_taken:
@@ -152,13 +180,13 @@ class Lock:
     def _join(self, names: frozenset[str], *, is_optional: bool = False) -> Ticket:
         return self._queue.join(names, self._session.is_alive, is_optional=is_optional)
 
-    def _wait(self, ticket: Ticket) -> Flow[None]:
+    def _wait(self, ticket: Ticket, how: Callable[[_Wait], Flow[None]] | None = None) -> Flow[None]:
         """Wait for the lock of a ticket. Raises the errors of `acquire`; an optional ticket just leaves."""
         session, earlier, began = self._session, self.tickets, monotonic()
         try:
             self._tickets = [*earlier, ticket]
             session.start_lease_renewal(session)
-            yield from _Wait(session, ticket, earlier).run()
+            yield from (how or _Wait.run)(_Wait(session, ticket, earlier))
             ticket.first_since = monotonic()
         except _GaveUpError as reason:
             self._queue.leave(ticket)
@@ -174,6 +202,12 @@ class Lock:
     def release(self) -> Flow[None]:
         """Give the locks up, and delete their tickets."""
         self.abandon()
+        yield from release_locks(self._session)
+
+    def release_all_but(self, kept: Sequence[Ticket]) -> Flow[None]:
+        """Give up the locks of all other tickets, and delete those."""
+        for each in {*self.tickets} - {*kept}:
+            self._queue.leave(each)
         yield from release_locks(self._session)
 
     def abandon(self, *, is_deleted: bool = False) -> None:
@@ -270,7 +304,10 @@ class _Wait:
 
     def run(self) -> Flow[None]:
         """Wait for the lock. Raises _GaveUpError."""
-        while before := self._queue.before(self._ticket):
+        # An own ticket may share a name that this one wants alone.
+        while before := [
+            each for each in self._queue.before(self._ticket) if each not in self._earlier
+        ]:
             if ended := [each for each in before if self._has_ended(each)]:
                 for each in ended:
                     self._queue.leave(each)
@@ -288,6 +325,8 @@ class _Wait:
         query = tickets.ahead(ticket.id, ticket.names)
         while True:
             ahead = yield from _poll(self._session, query, changes)
+            for each in self._earlier:
+                ahead.pop(each.id, None)
             if (own := ahead.pop(ticket.id, None)) is None:
                 # A restore has ended all locks, or this process was frozen and others have evicted it.
                 changes = [tickets.take(ticket.id, ticket.names)]
@@ -384,6 +423,28 @@ class _Wait:
         query = tickets.others_with(names, [each.id for each in own])
         [result] = (yield from send_query(self._session, [query])).results
         return result.error is None and bool(result.values)
+
+
+def evict_dead(session: Session, suspects: set[int]) -> Flow[bool]:
+    """Ask these tickets for a heartbeat, and wait until each has answered or is evicted.
+
+    Return False, without a request, if all are known to live.
+    """
+    queue = session.database.locks
+    believed = {each: end for each, end in queue.believed.items() if end > monotonic()}
+    living = {each.id for each in map(of_this_process, suspects) if each and each.is_renewed}
+    if not (suspects := suspects.difference(believed, living)):
+        return False
+    silence, silent, changes = Silence(), suspects, [tickets.ask(suspects)]
+    while silent:
+        if not changes:
+            yield Sleep(_LONGEST_PAUSE_SECONDS)
+        found = yield from _poll(session, tickets.counters(silent), changes)
+        silent = {each for each, beats in found.items() if tickets.is_asked(beats)}
+        silence.see(found)
+        changes = [tickets.evict(each, found[each]) for each in sorted(silence.to_evict())]
+    queue.believed = believed | dict.fromkeys(suspects, monotonic() + _BELIEVED_SECONDS)
+    return True
 
 
 def _poll(session: Session, query: Item, changes: Sequence[Item] = ()) -> Flow[dict[int, int]]:

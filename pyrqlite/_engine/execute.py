@@ -288,6 +288,11 @@ def _by_kind(
         return (yield from _execute_other(session, prepared, options))
     if flow := _in_transaction(session, statement, rows, options, statement.locks):
         return (yield from flow)
+    if (
+        statement.locking.wait_policy
+    ):  # its own locks end at once, but it has to notice those of others
+        run = partial(execute_in, session, statement=statement, rows=rows, options=options)
+        return (yield from in_own_transaction(session, run, is_hidden=True))
     if kind is StatementKind.DEFINITION and (yield from needs_keys_off(session, None, [statement])):
         options = options.with_pragma(FOREIGN_KEYS_OFF)
     schema = None

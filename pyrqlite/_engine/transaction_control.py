@@ -110,12 +110,12 @@ def abandon_block(session: EngineSession, name: str | None) -> None:
         transaction.log.release(name)
 
 
-def lock_name(session: EngineSession, name: str) -> Flow[None]:
-    """Wait for a lock of this name in the open transaction, or in a new one."""
+def lock_name(session: EngineSession, name: str, *, wait: bool = True) -> Flow[bool]:
+    """Take a lock of this name in the open transaction, or in a new one. Return whether it is held."""
     transaction = session.for_statement()
     if transaction is None:
         raise ProgrammingError("a lock ends with its transaction: begin one first")
-    yield from transaction.lock_name(name)
+    return (yield from transaction.lock_name(name, wait=wait))
 
 
 @contextmanager

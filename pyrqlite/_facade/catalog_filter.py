@@ -51,7 +51,7 @@ def _rewrite(
         edits += _replace(statement.tree, "pragma_database_list", _databases(path, has_private))
     if not has_keys:
         edits += _replace(statement.tree, "pragma_foreign_keys", "SELECT 0 AS foreign_keys")
-    return rewrite(statement, edits).text + " FOR UPDATE" * statement.locks if edits else None
+    return rewrite(statement, edits).text + statement.locking.text if edits else None
 
 
 _cached = lru_cache(1024)(_rewrite)

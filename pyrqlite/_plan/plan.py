@@ -30,7 +30,7 @@ from pyrqlite._plan.binding.result_columns import (
     with_long_reals,
 )
 from pyrqlite._plan.binding.statement_shape import resolution
-from pyrqlite._plan.binding.where_terms import is_found_by_key
+from pyrqlite._plan.binding.where_terms import ScopeEntry, is_found_by_key
 from pyrqlite._plan.conflicts.read_set_completeness import (
     has_complete_read_set,
     is_volatile,
@@ -66,6 +66,7 @@ from pyrqlite._plan.packing.packed_returning import (
     returned_row,
     returns_only_key,
 )
+from pyrqlite._plan.row_locks import ClaimPlan, locked_entries
 from pyrqlite._plan.sandboxing.sandbox_plan import (
     CachedRead,
     SandboxPlan,
@@ -190,10 +191,15 @@ class Plan:
 
     @cached_property
     def has_unknown_table(self) -> bool:
-        """Whether the statement writes rows, and the schema lacks one of its tables."""
-        if self.schema is None or not self.statement.is_dml:
+        """Whether the statement writes or locks rows, and the schema lacks one of its tables."""
+        if self.schema is None or not (self.statement.is_dml or self.statement.locks):
             return False
-        return not all(map(self.schema.texts_of, self.used_names))
+        names = self.used_names
+        if self.statement.locks:  # the `used_names` of a query have only known tables
+            root = self.statement.tree
+            tables = (each.name.folded for each in root.walk(tree.Table) if not each.arguments)
+            names = frozenset(tables) - {each.name.folded for each in root.walk(tree.CommonTable)}
+        return not all(map(self.schema.texts_of, names))
 
     @cached_property
     def may_need_newer_schema(self) -> bool:
@@ -279,6 +285,16 @@ class ReadPlan(Plan):
             if isinstance(self.sandbox, str)
             else plan_cached_read(self.statement, self.sandbox)
         )
+
+    @cached_property
+    def locked(self) -> list[ScopeEntry]:
+        """The entries of FROM that its FOR UPDATE locks. Raises ProgrammingError for a wrong name after OF."""
+        return locked_entries(self.statement, self.schema)
+
+    @cached_property
+    def claim(self) -> ClaimPlan:
+        """The queries for SKIP LOCKED or NOWAIT. Raises CannotClaimError if there are none."""
+        return ClaimPlan(self.statement, self.locked)
 
     @cached_property
     def has_unknown_calls(self) -> bool:

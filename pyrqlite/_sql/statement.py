@@ -20,6 +20,7 @@ from pyrqlite._sql import tree
 from pyrqlite._sql.feature_versions import Feature, newest_feature
 from pyrqlite._sql.grammar.parser import parse_tokens
 from pyrqlite._sql.identifiers import fold
+from pyrqlite._sql.locking_clause import NO_CLAUSE, LockingClause, cut_locking_clauses
 from pyrqlite._sql.parameters import Placeholders, apply_templates, are_bound, bind
 from pyrqlite._sql.text_edits import Edit, splice
 from pyrqlite._sql.tokenizer import Token, TokenKind, significant
@@ -89,6 +90,7 @@ class Statement:
     placeholders: Placeholders
     without_returning: str  # the text before the RETURNING of a write; else all of it
     locks: bool = False  # FOR UPDATE was at its end; SQLite does not know that, so it is cut off
+    locking: LockingClause = NO_CLAUSE  # the details of that clause
     is_stateless: bool = False  # a query with none of `locks`, `calls_state` and `may_write`
     recurs: bool = False  # the text is likely to come back, so its plan is worth keeping
     is_dml: bool = False  # its kind is WRITE
@@ -216,14 +218,14 @@ def _parse(sql: str, recurs: bool = True) -> Statement:
     text = _text_of(sql, statements[0])
     verb = _verb(tokens)
     kind = _KINDS.get(verb, StatementKind.UNKNOWN)
-    locks = kind in (StatementKind.READ, StatementKind.EXPLAIN) and [
-        token.keyword for token in tokens[-2:]
-    ] == ["FOR", "UPDATE"]
-    if locks:
-        tokens = tokens[:-2]
-        text = text[: tokens[-1].end]
-    head = _before_returning(text, tokens) if kind is StatementKind.WRITE else text
     lower = text.lower()  # quicker than the tokens of a long VALUES
+    locking, is_query = NO_CLAUSE, kind in (StatementKind.READ, StatementKind.EXPLAIN)
+    if "for" in lower and "update" in lower and (is_query or kind is StatementKind.WRITE):
+        cut, locking = cut_locking_clauses(text, tokens, is_query=is_query)
+        if cut != text:
+            text, tokens = cut, tuple(significant(cut))
+    locks = locking is not NO_CLAUSE
+    head = _before_returning(text, tokens) if kind is StatementKind.WRITE else text
     is_named = any(name in lower for name in STATE_FUNCTIONS)
     calls_state = is_named and not STATE_FUNCTIONS.isdisjoint(_called(tokens))
     may_write = (
@@ -243,6 +245,7 @@ def _parse(sql: str, recurs: bool = True) -> Statement:
         placeholders,
         head,
         locks,
+        locking,
         is_stateless=kind is StatementKind.READ and not (locks or calls_state or may_write),
         recurs=recurs,
         is_dml=kind is StatementKind.WRITE,

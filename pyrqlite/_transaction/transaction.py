@@ -41,6 +41,7 @@ from pyrqlite._database.schema_loader import schema_after
 from pyrqlite._database.state.session import Session
 from pyrqlite._database.state.transaction_mode import Isolation
 from pyrqlite._database.system_tables.lock_tickets import WHOLE_DATABASE, named_lock
+from pyrqlite._database.try_lock import try_name
 from pyrqlite._fork_safety import cached_property
 from pyrqlite._plan.binding.column_values import names_in
 from pyrqlite._plan.binding.statement_shape import only_adds
@@ -515,11 +516,14 @@ class Transaction:
         """Run these steps again, and all in doubt. Raises SerializationError if a result has changed."""
         return validate(self._session, self.log, self.workspace, steps)
 
-    def lock_name(self, name: str) -> Flow[None]:
-        """Wait for a lock that the program has named."""
+    def lock_name(self, name: str, *, wait: bool) -> Flow[bool]:
+        """Take a lock that the program has named. Without `wait`, return False if another transaction has it."""
         self.is_explicit = True  # else a block would replace the transaction, and lose the lock
         self._end_snapshot()
+        if not wait:
+            return (yield from try_name(self._session, self.lock, name))
         yield from self.abort_on_conflict(self.lock.acquire(named_lock(name)))
+        return True
 
     def begin_migration(self) -> None:
         """Treat the rest of the transaction as a migration, which nobody runs again after a conflict."""

@@ -229,15 +229,17 @@ class AsyncConnection(BaseConnection[R]):
         """Ask the cluster whether it answers; OperationalError if it does not."""
         await self.execute("SELECT 1")
 
-    async def lock(self, name: str) -> None:
+    async def lock(self, name: str, *, wait: bool = True) -> bool:
         """Wait until no other transaction has the lock of this name, and keep it until this transaction ends.
+
+        Return True. With `wait=False`, return False instead of waiting; the transaction stays usable.
 
         If this process dies or freezes, others go on after about two seconds. The commit still detects conflicts.
 
         Raises ProgrammingError in autocommit mode, unless a transaction is open. Raises OperationalError if the
         wait takes more than `lock_timeout` seconds, and SerializationError if it looks like a deadlock.
         """
-        await self.run(lock_name(self.session, name))
+        return await self.run(lock_name(self.session, name, wait=wait))
 
     async def rollback(self) -> None:
         """Roll back the open transaction, and forget a cancelled write: the next statement does not report it.

@@ -136,6 +136,29 @@ class Application:
         self.balances[1] = 500
         self.commit()
 
+    def claim(self) -> None:
+        first = f"{ALL} LIMIT 1 FOR UPDATE"
+        self.other.execute("BEGIN")
+        self.other.execute(f"{first} SKIP LOCKED")
+        self.other.lock("report")
+        self.connection.execute("BEGIN")
+        assert self.rows(BALANCE) == [(self.balances[1],)]  # a replica begins its snapshot
+        with pytest.raises(pyrqlite.OperationalError, match="database is locked"):
+            self.rows(f"{first} NOWAIT")
+        assert self.rows(f"{first} SKIP LOCKED") == [(2, 50)]
+        if self.ways["interface"] != "sqlite3":
+            assert self.connection.lock("report", wait=False) is False
+            assert self.connection.lock("backup", wait=False) is True
+        self.connection.execute("UPDATE account SET balance = 50 WHERE id = 2")
+        self.connection.execute("COMMIT")
+        self.other.execute(DEPOSIT)
+        self.other.execute("COMMIT")
+        self.balances[1] += 1
+        assert self.rows(f"{first} NOWAIT") == [(1, self.balances[1])]
+        self.connection.execute(DEPOSIT)
+        self.balances[1] += 1
+        self.commit()
+
     def script(self) -> None:
         self.connection.executescript(
             "INSERT INTO account VALUES (4, 40); DELETE FROM account WHERE id = 3"
@@ -229,6 +252,7 @@ def run(ways: Configuration, url: str, folder: Path) -> None:
             application.shared()
         if ways["second"]:
             application.second(url, folder)
+        application.claim()
         application.script()
         application.stream()
         application.conflict()

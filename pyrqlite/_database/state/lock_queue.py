@@ -103,6 +103,8 @@ class LocalQueue:
         self._is_renewing = False
         # When the cluster has last answered, by monotonic(), and the seconds of all outages before that.
         self._answered_at, self._outage_seconds = 0.0, 0.0
+        # Until when, by monotonic(), tickets that have answered are not asked again.
+        self.believed: dict[int, float] = {}
         self.closed = threading.Event()
 
     def join(

@@ -30,12 +30,15 @@ SOME_ROWS = frozenset("%")
 # A ticket with any other name waits for those with the same.
 _WAITS_FOR = {"*": "*+", "+": "*", "%": "*"}
 _NAMED = "lock "
+# Any number of tickets can have "~name" at once, but not while one has "name".
+_SHARED = "~"
 
 _IN = "IN (SELECT value FROM temp.json_each(?))"
 _LAST = f"(SELECT coalesce(max(number), 0) + 1 FROM {QUEUE})"
 _CLOSES_GATE = "name = '*' AND NOT is_leaving"
 # It has to follow each statement that adds or removes a ticket for the whole database.
 SET_GATE = f"REPLACE INTO {VERSIONS} SELECT '{GATE}', count(*) FROM {QUEUE} WHERE {_CLOSES_GATE}"
+ALL = f"SELECT ticket, name, beats, number FROM {QUEUE} ORDER BY number"
 
 
 def named_lock(name: str) -> frozenset[str]:
@@ -43,15 +46,26 @@ def named_lock(name: str) -> frozenset[str]:
     return frozenset({_NAMED + fold(name)})
 
 
+def shared(names: Iterable[str]) -> frozenset[str]:
+    """Return the names of shared locks: they wait only for the exclusive locks of `names`, and those for them."""
+    return frozenset(_SHARED + name for name in names)
+
+
+def _rivals(name: str) -> Iterable[str]:
+    if name.startswith(_SHARED):
+        return [name.removeprefix(_SHARED)]
+    return _WAITS_FOR.get(name) or [name, _SHARED + name]
+
+
 def in_the_way(names: frozenset[str]) -> frozenset[str]:
     """Return the names of the tickets for which a ticket with these names waits."""
-    return frozenset(other for name in names for other in _WAITS_FOR.get(name, [name]))
+    return frozenset(other for name in names for other in _rivals(name))
 
 
 def waiting_for(names: frozenset[str]) -> frozenset[str]:
     """Return the names of the tickets that wait for a ticket with these names."""
     return frozenset(
-        each for each in {*names, *_WAITS_FOR} if in_the_way(frozenset([each])) & names
+        each for each in {*in_the_way(names), *_WAITS_FOR} if in_the_way(frozenset([each])) & names
     )
 
 
@@ -62,7 +76,8 @@ def order(names: frozenset[str]) -> list[tuple[bool, bool, str]]:
     since that is the order in which programs usually take them.
     """
     return sorted(
-        (name in ("*", "+"), not name.startswith(_NAMED), name) for name in names - SOME_ROWS
+        (name in ("*", "+"), not name.startswith(_NAMED), name.removeprefix(_SHARED))
+        for name in names - SOME_ROWS
     )
 
 
@@ -87,6 +102,34 @@ def take(ticket: int, names: Iterable[str]) -> Item:
     """Return the statement that puts a ticket at the end of the queue, unless it is there."""
     text = f"INSERT OR IGNORE INTO {QUEUE} SELECT ?, value, {_LAST}, ?, 0 FROM temp.json_each(?)"
     return [text, ticket, stamp(), _array(names)]
+
+
+def take_free(ticket: int, wanted: Iterable[str], most: int, also: Iterable[str]) -> list[Item]:
+    """Return the statements that give a new ticket the first `most` free names of `wanted`; if any, `also` too.
+
+    They have only constants, so all nodes choose the same. Sent again after a lost response, they change nothing.
+    """
+    choose = (
+        f"INSERT INTO {QUEUE} SELECT ?, value, {_LAST}, ?, 0 FROM temp.json_each(?) "
+        f"WHERE value NOT IN (SELECT name FROM {QUEUE}) "
+        f"AND NOT EXISTS (SELECT 1 FROM {QUEUE} WHERE ticket = ?) ORDER BY key LIMIT ?"
+    )
+    add = (
+        f"INSERT OR IGNORE INTO {QUEUE} SELECT ticket, value, number, beats, 0 "
+        f"FROM (SELECT * FROM {QUEUE} WHERE ticket = ? LIMIT 1), temp.json_each(?)"
+    )
+    in_order = dumps([*wanted]).decode()
+    return [[choose, ticket, stamp(), in_order, ticket, most], [add, ticket, _array(also)]]
+
+
+def names_of(ticket: int) -> Item:
+    """Return the query for the names of a ticket."""
+    return [f"SELECT name FROM {QUEUE} WHERE ticket = ?", ticket]
+
+
+def counters(tickets: Iterable[int]) -> Item:
+    """Return the query for the ids and counters of these tickets."""
+    return [f"SELECT DISTINCT ticket, beats FROM {QUEUE} WHERE ticket {_IN}", _array(tickets)]
 
 
 def ahead(ticket: int, names: frozenset[str]) -> Item:

@@ -73,6 +73,31 @@ def is_unspecified_rows(region: str) -> bool:
     return region.endswith("!")
 
 
+def is_bucket(region: str) -> bool:
+    """Return whether a region is one bucket of a partition."""
+    return region[-1:].isdigit()
+
+
+def is_of_table(region: str, table: str) -> bool:
+    """Return whether a region is the whole of this table, or a bucket of its key or of a lookup."""
+    return region.startswith((f"{table}*", f"{table}:", f"{table}."))
+
+
+def row_name(table: Table, key: Sequence[Value]) -> str:
+    """Return the name of the lock of one row. Equal keys give one name, which sorts right after its region."""
+    values: list[Value] = []
+    for column, value in zip(table.primary_key, key, strict=True):
+        if isinstance(value, str):
+            collation = table.collation(column)
+            text = fold(value) if collation == "NOCASE" else value
+            values.append(text.rstrip(" ") if collation == "RTRIM" else text)
+        elif isinstance(value, int) or (isinstance(value, float) and value.is_integer()):
+            values.append(int(value))
+        else:
+            values.append(value)
+    return f"{key_prefix(fold(table.name))}{joint_bucket(values) or 0} {values!a}"
+
+
 def key_prefix(table: str) -> str:
     """Return the `prefix` of a table's partition by key."""
     return f"{table}:"

@@ -30,6 +30,7 @@ from pyrqlite._transaction.log.read_set import ASSUMED
 from pyrqlite._transaction.log.statement_log import Log
 from pyrqlite._transaction.log.version_probe import ask_version, follow_schema
 from pyrqlite._transaction.reflection_cache import OBJECTS, can_reflect
+from pyrqlite._transaction.statements.claim import claim
 from pyrqlite._transaction.statements.constraint_violations import resolve_violation
 from pyrqlite._transaction.statements.key_choice import refuse_sequence_read
 from pyrqlite._transaction.statements.pragma_choice import follow_recursion, turn_keys_off
@@ -198,7 +199,8 @@ def _execute(
     if not (transaction.migration or log.changes_schema):
         if type(planned) is ReadPlan:
             prepared = _prepare_query(session, log, planned, rows, options)
-            return read_in(session, transaction, prepared, options)
+            show = claim if planned.statement.locking.wait_policy else read_in
+            return show(session, transaction, prepared, options)
         if planned.statement.is_dml and session.state.foreign_keys is not False:
             assert type(planned) is WritePlan
             return write_in(session, transaction, planned, rows, options)
@@ -234,7 +236,8 @@ def _execute_any(
         prepared = _prepare_query(session, transaction.log, planned, rows, options)
         if outcome := (yield from _reflect(session, transaction, prepared, options)):
             return outcome
-        show = read_in if kind is StatementKind.READ else read_plain_in
+        show = claim if statement.locking.wait_policy else read_in
+        show = show if kind is StatementKind.READ else read_plain_in
         return (yield from show(session, transaction, prepared, options))
     if statement.verb == "VACUUM":
         raise OperationalError("cannot VACUUM from within a transaction")
@@ -276,7 +279,7 @@ def _lock_first(session: Session, transaction: Transaction, statement: Statement
     """
     if session.mode.rules.writers_lock:
         writes = statement.kind in (StatementKind.WRITE, StatementKind.DEFINITION)
-        if writes or statement.locks:
+        if writes or (statement.locks and not statement.locking.wait_policy):
             yield from transaction.lock.acquire(WHOLE_DATABASE)
         elif session.has_conflicted:
             yield from transaction.lock.acquire_optional(WHOLE_DATABASE)
@@ -298,14 +301,14 @@ def _schema(
             # The commit compares it with what the names meant before, so it must not be an old one.
             session.database.expire_schema()
         schema = yield from follow_schema(session, log)
-        if kind is StatementKind.WRITE and schema is not None:
-            schema = yield from _with_new_tables(session, log, WritePlan.of(statement, schema))
+        if (statement.is_dml or statement.locks) and schema is not None:
+            schema = yield from _with_new_tables(session, log, plan(statement, schema))
     return schema
 
 
-def _with_new_tables(session: Session, log: Log, write: WritePlan) -> Flow[Schema | None]:
-    """Return a newer schema if another client has made a table of a write. That is worth a read."""
-    if not write.has_unknown_table:
-        return write.schema
+def _with_new_tables(session: Session, log: Log, planned: Plan) -> Flow[Schema | None]:
+    """Return a newer schema if another client has made a table that is written or locked. That is worth a read."""
+    if not planned.has_unknown_table:
+        return planned.schema
     yield from ask_version(session, log)
     return (yield from follow_schema(session, log))

@@ -12,7 +12,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
-from itertools import filterfalse
 
 from pyrqlite._database.delivery.dry_run import DryRun
 from pyrqlite._database.prepare import Prepared
@@ -26,7 +25,7 @@ from pyrqlite._database.reads.query import (
 )
 from pyrqlite._database.reads.snapshot import Snapshot
 from pyrqlite._database.state.session import CallOptions, Outcome, Session
-from pyrqlite._database.system_tables import version_table
+from pyrqlite._database.system_tables import lock_tickets, version_table
 from pyrqlite._plan.conflicts.predicate import Predicate, Row
 from pyrqlite._plan.conflicts.read_write_sets import (
     ONLY_SCHEMA,
@@ -34,10 +33,10 @@ from pyrqlite._plan.conflicts.read_write_sets import (
     ReadWriteSets,
     rw_sets_of_key_check,
 )
-from pyrqlite._plan.conflicts.regions import is_unspecified_rows
 from pyrqlite._plan.fallback import NeedsServer
 from pyrqlite._plan.packing.packed_query import SpooledRows, check_texts
 from pyrqlite._plan.plan import ReadPlan
+from pyrqlite._plan.row_locks import lock_names
 from pyrqlite._plan.sandboxing.sandbox_plan import CachedRead
 from pyrqlite._protocol.messages import Item, Result, item
 from pyrqlite._sql import tree
@@ -73,6 +72,13 @@ def read_in(
     return _Read(session, transaction, prepared).run(options)
 
 
+def read_locked(
+    session: Session, transaction: Transaction, prepared: Prepared, options: CallOptions
+) -> Flow[Outcome]:
+    """Run a query with FOR UPDATE whose rows the transaction has locked already."""
+    return _Read(session, transaction, prepared).run(options, is_locked=True)
+
+
 def validates_own_rows(log: Log) -> bool:
     """Return whether a read of what the transaction has written is validated even at READ COMMITTED.
 
@@ -82,7 +88,7 @@ def validates_own_rows(log: Log) -> bool:
     return any(write.rw_sets.read_set for write in log.writes)
 
 
-def _after_writes(
+def send_after_writes(
     transaction: Transaction, items: Sequence[Item], *, may_write: bool = False
 ) -> Flow[DryRun]:
     """Run a read after the writes. Its clock is the one before them: on a tracked table they move it."""
@@ -141,15 +147,11 @@ class _Read:
         prepared = self._prepared
         return Query(prepared.original, prepared.statement, prepared.values)
 
-    def run(self, options: CallOptions) -> Flow[Outcome]:
+    def run(self, options: CallOptions, *, is_locked: bool = False) -> Flow[Outcome]:
         """Return its rows, and add them or its error to the log."""
         transaction, prepared, read_set = self._transaction, self._prepared, self._rw_sets.read_set
-        if prepared.original.locks:
-            # All readers of a table share some regions. Those of other rows need not wait.
-            yield from transaction.lock.acquire_rows(
-                frozenset(filterfalse(is_unspecified_rows, read_set)),
-                may_yield=not self._log.has_used_data,
-            )
+        if prepared.original.locks and not is_locked:
+            yield from self._lock_rows()
         if not self._log.has_changed(read_set):
             replica, outcome = self._log.replica_reads, None
             if replica is not None and options.allows_replica and transaction.accepts_file():
@@ -166,6 +168,14 @@ class _Read:
         except NeedsServer as reason:
             transaction.dry_runs.set_cause(prepared.original.text, reason, self._rw_sets)
         return (yield from self._in_dry_run(options))
+
+    def _lock_rows(self) -> Flow[None]:
+        prepared, lock = self._prepared, self._transaction.lock
+        entries = ReadPlan.of(prepared.original, prepared.schema).locked
+        names = lock_names(prepared.original, entries, self._rw_sets.read_set, prepared.given[0])
+        if not lock.has_all(exclusive := names.regions | names.rows):
+            shared = lock_tickets.shared(names.regions_of_rows)
+            yield from lock.acquire_rows(exclusive | shared, may_yield=not self._log.has_used_data)
 
     def _ask_replica(self, replica: ReplicaReads, options: CallOptions) -> Flow[Outcome | None]:
         plan, needs_one_time = self._prepared.completed, self._transaction.needs_one_time()
@@ -225,7 +235,7 @@ class _Read:
         snapshot = Snapshot(self._lead[: self._row] if self._is_logged else ())
         plan, spools = self._prepared.completed, options.batch_rows > 0
         assert type(plan) is ReadPlan
-        run = partial(_after_writes, self._transaction, may_write=plan.has_unknown_calls)
+        run = partial(send_after_writes, self._transaction, may_write=plan.has_unknown_calls)
         try:
             outcome = yield from read_rows(self._session, self._query, run, snapshot, spools=spools)
         except DatabaseError as error:
@@ -416,7 +426,7 @@ def read_plain_in(
     )
     if is_changed:
         transaction.dry_runs.set_cause(statement.text, "only the server can answer it", ONLY_SCHEMA)
-        run = partial(_after_writes, transaction)
+        run = partial(send_after_writes, transaction)
         [result] = yield from snapshot.send(run, [item(statement.text, prepared.values)])
         outcome = decode(result)
     else:

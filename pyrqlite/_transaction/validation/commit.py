@@ -51,7 +51,7 @@ from pyrqlite._database.state.session import Session
 from pyrqlite._database.system_tables import lock_tickets
 from pyrqlite._database.system_tables.version_table import assertion
 from pyrqlite._plan.binding.system_table_names import QUEUE, ROW_KEYS
-from pyrqlite._plan.conflicts.regions import EVERYTHING, SCHEMA, Region
+from pyrqlite._plan.conflicts.regions import EVERYTHING, SCHEMA, Region, is_bucket
 from pyrqlite._plan.conflicts.schema_fingerprint import Fingerprint
 from pyrqlite._protocol.endpoints import (
     EXECUTE,
@@ -173,14 +173,16 @@ class Commit:
         shared = log.read_set.shown_of(log.write_set) - {EVERYTHING}
         schema = session.database.schema_cache.schema
         asks_queue = bool(shared) and schema is not None and QUEUE in schema.tables
+        # The lock of a row shares its bucket. Claims share a whole table, but are no reason to lock that.
+        rivals = shared | lock_tickets.shared(filter(is_bucket, shared))
         if asks_queue:
-            items.append(lock_tickets.count_waiting(shared))
+            items.append(lock_tickets.count_waiting(rivals))
         results = yield from retry_missing_table(session, QUEUE, lambda: self._apply_writes(items))
         self._lock.abandon(is_deleted=True)
         others_wait = asks_queue and bool(results[-1].rows_affected)
         if (
             self.conflicts > _ATTEMPTS_BEFORE_LOCK
-            or session.database.locks.count(shared)
+            or session.database.locks.count(rivals)
             or others_wait
         ):
             # Else a client that never conflicts takes no lock, and starves those that wait for one.

@@ -280,7 +280,7 @@ class TestOthersWhoWait:
         assert cache.schema is not None
         cache.put(replace(cache.schema, version=rows.schema().version))
         nodes = do(made, select, nobody_first, rows)
-        assert '"t:2"' in nodes.sent[0].statements[0][-1]
+        assert '"t:2 [2]"' in nodes.sent[0].statements[0][-1]
         assert not made.contended_names
 
     def test_in_this_process(self, made: EngineSession) -> None:

@@ -1,0 +1,121 @@
+"""Take only locks that are free: for SKIP LOCKED, NOWAIT and `lock(name, wait=False)`.
+
+rule                                                      without it
+
+Read the tickets first. If nothing is free, send nothing. Each refusal would be a Raft entry.
+
+Before passing a ticket with an old heartbeat, ask it,    The row of a dead worker would be skipped for ever.
+and wait for the outcome.
+
+Rows wait for the lock of the database, also with NOWAIT. Any short BEGIN IMMEDIATE would fail a NOWAIT.
+
+The holder of the database still skips rows.              It would run the job of another worker.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable, Sequence
+
+from pyrqlite._database.leases import Lock, evict_dead
+from pyrqlite._database.state.session import Session, send_query
+from pyrqlite._database.system_tables import lock_tickets as tickets
+from pyrqlite._plan.binding.system_table_names import QUEUE
+from pyrqlite._protocol.error_mapping import statement_error
+from pyrqlite._protocol.messages import Result
+from pyrqlite._transport.sans_io import Flow
+
+# Three heartbeats are missing. A time in the future is as doubtful.
+_STALE_MILLISECONDS = 1500
+
+
+def read_tickets(session: Session) -> Flow[Result]:
+    """Return the result of the query `lock_tickets.ALL`."""
+    [result] = (yield from send_query(session, [tickets.ALL])).results
+    return result
+
+
+def try_name(session: Session, lock: Lock, name: str) -> Flow[bool]:
+    """Take the lock that the program has named unless another transaction has it. Return whether it is held."""
+    while True:
+        holders = Holders(session, lock, (yield from read_tickets(session)), are_rows=False)
+        if (got := (yield from holders.take_first([*tickets.named_lock(name)], 1))) is not None:
+            return bool(got)
+
+
+class Holders:
+    """Who had which names at one reading of `lock_tickets.ALL`, from the view of the owner of `lock`."""
+
+    def __init__(
+        self, session: Session, lock: Lock, seen: Result, *, are_rows: bool = True
+    ) -> None:
+        self._session, self._lock, self._are_rows = session, lock, are_rows
+        self._needs_no_ticket = are_rows and lock.has_database
+        self._own: set[str] = set()
+        # The id and the heartbeat counter of the first other ticket with each name.
+        self._others: dict[str, tuple[int, int]] = {}
+        own, end = {each.id for each in lock.tickets}, math.inf
+        rows = [] if seen.error == f"no such table: {QUEUE}" else seen.check().values
+        for ticket, name, beats, number in rows:
+            if ticket in own:
+                self._own.add(name)
+                if self._needs_no_ticket and name in tickets.WHOLE_DATABASE:
+                    end = number  # later tickets for rows wait for this one
+            elif number < end:
+                self._others.setdefault(name, (ticket, beats))
+
+    def _is_held(self, name: str) -> bool:
+        return name in self._others and not self._has(name)
+
+    def _has(self, name: str) -> bool:
+        return name in self._own or not self._own.isdisjoint(tickets.shared([name]))
+
+    def has_any(self, regions: Iterable[str]) -> bool:
+        """Return whether a ticket that shares these regions would wait for another transaction."""
+        return not self._needs_no_ticket and any(map(self._is_held, regions))
+
+    def take_first(
+        self, names: Sequence[str], most: int, regions: Iterable[str] = ()
+    ) -> Flow[list[str] | None]:
+        """Lock the first `most` free ones of these names, and return them; None if the caller has to read again.
+
+        It shares the `regions`, and waits for those who have one alone. Raises the errors of `Lock.acquire`.
+        """
+        free = [name for name in names if not self._is_held(name)]
+        first = free[:most]
+        passed = names[: names.index(first[-1])] if first and len(first) == most else names
+        if (yield from self._ask_stale(filter(self._is_held, passed))):
+            return None
+        kept = [name for name in first if self._needs_no_ticket or name in self._own]
+        if kept == first:
+            return first
+        also = tickets.shared(each for each in regions if not self._has(each))
+        also |= tickets.SOME_ROWS if self._are_rows else frozenset()
+        # Others choose at the same time, so the server gets all candidates.
+        offered = [name for name in free if name not in self._own]
+        got = yield from self._lock.acquire_free(offered, most - len(kept), also)
+        return [*kept, *got] if got else None
+
+    def take_all(self, names: Sequence[str], regions: frozenset[str]) -> Flow[bool]:
+        """Lock all these rows, or none. Return False if the caller has to read again.
+
+        Raises OperationalError, "database is locked", if another transaction has one of them, or of the `regions`.
+        """
+        if names and (held := [*filter(self._is_held, [*names, *regions])]):
+            if (yield from self._ask_stale(held)):
+                return False
+            error = statement_error("database is locked")  # programs compare the complete text
+            error.add_note("Another transaction has locked a row of this query, which has NOWAIT.")
+            raise error
+        earlier = self._lock.tickets
+        got = yield from self.take_first(names, len(names), regions)
+        if got is not None and len(got) == len(names):
+            return True
+        yield from self._lock.release_all_but(earlier)
+        return False
+
+    def _ask_stale(self, names: Iterable[str]) -> Flow[bool]:
+        """Find out whether the holders of these names live. Return whether that took a request."""
+        now, holders = tickets.stamp(), map(self._others.__getitem__, names)
+        stale = {ticket for ticket, beats in holders if abs(now - beats) > _STALE_MILLISECONDS}
+        return evict_dead(self._session, stale)

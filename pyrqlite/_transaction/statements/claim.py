@@ -1,0 +1,197 @@
+"""Run a *claim*, a query with SKIP LOCKED or NOWAIT: look for candidates, lock free ones, and read them by key.
+
+rule                                                      without it
+
+One read gives the candidates and all tickets.            Each poll of an empty queue would be a Raft entry.
+
+The commit validates the read by key, which has the       An evicted worker would commit a job again.
+query's condition, at each isolation level.
+
+It does not validate the candidates.                      All claims would conflict.
+
+If the read by key comes short, look again.               A job just finished would make the queue seem empty.
+
+After own writes, look by a dry run.                      It would miss the transaction's own jobs.
+
+A claim shares the regions of its condition and table.    A plain FOR UPDATE of that region would get the same row.
+
+If NOWAIT has all rows, the query runs as it is.          The commit would miss a row that has appeared since.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import partial
+from itertools import chain
+
+from pyrqlite._database.prepare import Prepared, prepare
+from pyrqlite._database.reads.query import read, read_rows
+from pyrqlite._database.reads.snapshot import Snapshot
+from pyrqlite._database.state.session import CallOptions, Outcome, Session
+from pyrqlite._database.system_tables import lock_tickets, version_table
+from pyrqlite._database.try_lock import Holders, read_tickets
+from pyrqlite._plan.conflicts.regions import Region, is_of_table, row_name
+from pyrqlite._plan.plan import ReadPlan
+from pyrqlite._plan.row_locks import CannotClaimError, lock_names
+from pyrqlite._sql import tree
+from pyrqlite._sql.identifiers import fold
+from pyrqlite._sql.locking_clause import NOWAIT
+from pyrqlite._sql.statement import Query, Statement
+from pyrqlite._transaction.statements.transaction_read import (
+    read_in,
+    read_locked,
+    send_after_writes,
+)
+from pyrqlite._transaction.transaction import Transaction
+from pyrqlite._transport.sans_io import Flow
+from pyrqlite.errors import PerformanceWarning, warn
+from pyrqlite.types import Value
+
+Key = Sequence[Value]
+# So many more candidates are read than are needed, since others hold some. If that is too few, it grows.
+_SPARE_ROWS, _SPARE_GROWTH = 64, 4
+# Each is a parameter of the read by key, and each heartbeat writes a row for each key.
+MOST_KEY_VALUES = 10_000
+
+
+def claim(
+    session: Session, transaction: Transaction, prepared: Prepared, options: CallOptions
+) -> Flow[Outcome]:
+    """Run a query with SKIP LOCKED or NOWAIT. If its rows have no keys, warn, and wait as FOR UPDATE does."""
+    planned = ReadPlan.of(prepared.original, prepared.schema)
+    try:
+        return (yield from _Claim(session, transaction, planned, prepared, options).run())
+    except CannotClaimError as reason:
+        is_wrong = planned.has_unknown_table or isinstance(planned.statement.tree, tree.Unknown)
+        if not is_wrong:  # else the server has an error for it
+            warn_of_wait(session, planned.statement, str(reason))
+    return (yield from read_in(session, transaction, prepared, options))
+
+
+def warn_of_wait(session: Session, statement: Statement, reason: str) -> None:
+    """Warn that a claim waits, once for each reason and database."""
+    warned, policy = session.database.warned, statement.locking.wait_policy
+    if (policy, reason) not in warned:
+        warned.add((policy, reason))
+        warn(
+            f"this query waits for locks in spite of {policy}, because {reason}: {statement.text[:200]}",
+            PerformanceWarning,
+        )
+
+
+class _Claim:
+    """One run of a claim. Raises CannotClaimError."""
+
+    def __init__(
+        self,
+        session: Session,
+        transaction: Transaction,
+        planned: ReadPlan,
+        prepared: Prepared,
+        options: CallOptions,
+    ) -> None:
+        self._session, self._transaction, self._prepared = session, transaction, prepared
+        self._plan, self._values = planned.claim, prepared.given[0]
+        self._limit = self._plan.limit(self._values)
+        self._most_keys = MOST_KEY_VALUES // len(self._plan.table.primary_key)
+        # A follower or a replica would show jobs that are done, and locks that have ended.
+        level = options.level if options.level in ("strong", "linearizable") else "weak"
+        self._options = options.replace(
+            level=level, freshness=None, freshness_strict=False, batch_rows=0
+        )
+        self._rw_sets = rw_sets = prepared.completed.rw_sets_for(prepared.given)
+        names = lock_names(planned.statement, planned.locked, rw_sets.read_set, self._values)
+        table = fold(self._plan.table.name)
+        own = (each for each in names.regions | names.regions_of_rows if is_of_table(each, table))
+        self._regions = frozenset({*own, Region.whole_table(table)})
+
+    def run(self) -> Flow[Outcome]:
+        """Return the rows, which are locked."""
+        if self._prepared.original.locking.wait_policy == NOWAIT:
+            return self._all_or_error()
+        return self._skip_locked()
+
+    def _all_or_error(self) -> Flow[Outcome]:
+        while True:
+            rows, holders = yield from self._look(min(self._limit, self._most_keys + 1))
+            self._check_size(len(rows))
+            keys = dict(rows)
+            if not (yield from holders.take_all([*keys], self._regions)):
+                continue
+            if len(rows) < self._limit:
+                return (yield from self._read(self._prepared))
+            outcome = yield from self._read(self._by_keys(keys))
+            if len(outcome.rows) == self._limit:
+                return outcome
+
+    def _skip_locked(self) -> Flow[Outcome]:
+        taken: dict[str, Key] = {}
+        outcome, missing, spare = None, self._limit, _SPARE_ROWS
+        while missing:
+            count = min(self._limit, self._most_keys) + spare
+            rows, holders = yield from self._look(count)
+            keys, names = dict(rows), [name for name, _ in rows if name not in taken]
+            # In a join, several rows may have one key.
+            needed = len({*names[:missing]})
+            self._check_size(len(taken) + needed)
+            if names and holders.has_any(self._regions):
+                reason = "another transaction has locked rows of its table, and not by their keys"
+                warn_of_wait(self._session, self._prepared.original, reason)
+            wanted = [*dict.fromkeys(names)]
+            got = yield from holders.take_first(wanted, needed, self._regions)
+            if got is None:
+                continue
+            if got:
+                taken |= {name: keys[name] for name in got}
+                outcome = yield from self._read(self._by_keys(taken))
+                missing = self._limit - len(outcome.rows)
+            if len(got) < needed or len(got) == len(wanted):  # no candidate is left
+                if len(rows) < count:
+                    break
+                spare *= _SPARE_GROWTH
+        # Without rows, only the columns are needed.
+        return outcome or (yield from self._read_unlogged(self._by_keys({}), Snapshot()))
+
+    def _check_size(self, keys: int) -> None:
+        if keys > self._most_keys:
+            raise CannotClaimError(f"it locks more than {self._most_keys} rows")
+
+    def _look(self, count: int) -> Flow[tuple[list[tuple[str, Key]], Holders]]:
+        """Return the lock names and the keys of the first `count` rows, and who holds what."""
+        session, query = self._session, self._prepare(self._plan.candidates, [count])
+        if self._follows_writes:  # a dry run would end at a missing table of tickets
+            found = yield from self._read_unlogged(query, Snapshot())
+            tickets = yield from read_tickets(session)
+        else:
+            snapshot = Snapshot([version_table.CLOCK, lock_tickets.ALL])
+            found = yield from self._read_unlogged(query, snapshot)
+            tickets = snapshot.results[1]
+        if any(None in key for key in found.rows):
+            raise CannotClaimError("the primary key of one of its rows is NULL")
+        rows = [(row_name(self._plan.table, key), key) for key in found.rows]
+        return [*rows], Holders(session, self._transaction.lock, tickets)
+
+    @property
+    def _follows_writes(self) -> bool:
+        return self._transaction.log.has_changed(self._rw_sets.wide)
+
+    def _by_keys(self, keys: dict[str, Key]) -> Prepared:
+        return self._prepare(self._plan.by_keys(len(keys)), [*chain(*keys.values())])
+
+    def _prepare(self, statement: Statement, added: Sequence[Value]) -> Prepared:
+        planned, values = ReadPlan.of(statement, self._prepared.schema), [*self._values, *added]
+        return prepare(self._session, planned, [values], self._options, constant=True)
+
+    def _read(self, prepared: Prepared) -> Flow[Outcome]:
+        return read_locked(self._session, self._transaction, prepared, self._options)
+
+    def _read_unlogged(self, prepared: Prepared, snapshot: Snapshot) -> Flow[Outcome]:
+        query = Query(prepared.original, prepared.statement, prepared.values)
+        if not self._follows_writes:
+            return read(self._session, query, self._options, snapshot)
+        self._transaction.dry_runs.set_cause(
+            self._prepared.original.text,
+            "it claims rows after a write to their table",
+            self._rw_sets,
+        )
+        return read_rows(self._session, query, partial(send_after_writes, self._transaction))

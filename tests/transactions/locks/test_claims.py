@@ -1,0 +1,339 @@
+"""SKIP LOCKED, NOWAIT and `lock(wait=False)` take what is free, and a job is committed once."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+
+from pyrqlite import (
+    Connection,
+    OperationalError,
+    PerformanceWarning,
+    ProgrammingError,
+    SerializationError,
+)
+from pyrqlite._database.state.session import send_repeatable
+from pyrqlite._database.system_tables import lock_tickets
+from pyrqlite._plan.binding.system_table_names import QUEUE
+from pyrqlite._transaction.statements import claim
+from pyrqlite._transport.sans_io import Request
+from tests.support.worlds import one_world
+from tests.transactions.clients import Connect, counting, query
+from tests.transactions.waiting import PROCESSES, Clock, keep
+
+world = one_world
+NEW = "SELECT id FROM job WHERE state = 'new' ORDER BY id"
+NEXT = f"{NEW} LIMIT 1 FOR UPDATE SKIP LOCKED"
+ROW = "SELECT id FROM job WHERE id = ? FOR UPDATE"
+FINISH = "UPDATE job SET state = 'done' WHERE id = ?"
+
+
+@pytest.fixture(autouse=True)
+def jobs(other: Connection, clock: Clock, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Jobs 1 and 1025 share a region. Heartbeats have the time of `clock`."""
+    monkeypatch.setattr(lock_tickets, "stamp", lambda: int(clock.now * 500) * 2)
+    other.executescript("""
+        CREATE TABLE job (id INTEGER PRIMARY KEY, state TEXT, kind INTEGER DEFAULT 7);
+        CREATE INDEX job_state ON job (state);
+        INSERT INTO job (id, state) VALUES (1, 'new'), (2, 'new'), (1025, 'new');
+    """)
+
+
+@pytest.fixture
+def two(connect: Connect) -> Connection:
+    """A worker in another process."""
+    return connect(max_redirects=8)
+
+
+def before_the_take(connection: Connection, action: Callable[[], object]) -> None:
+    """Do something once, between the look of a claim and the request that takes its ticket."""
+    due = [action]
+
+    def before(request: Request) -> None:
+        if due and "ORDER BY key" in repr(request.body):
+            due.pop()()
+
+    counting(connection).before = before
+
+
+@PROCESSES
+def test_workers_get_different_jobs_and_all_commit(
+    process: int, one: Connection, connect: Connect, other: Connection
+) -> None:
+    workers = {1: one, 2: connect(max_redirects=process), 1025: connect(max_redirects=process)}
+    for key, worker in workers.items():
+        assert query(worker, NEXT) == [(key,)]
+    assert query(other, NEXT) == []
+    other.execute("INSERT INTO job (id, state) VALUES (0, 'new')")
+    for key, worker in workers.items():
+        worker.execute(FINISH, (key,))
+        worker.commit()
+    assert query(other, NEW) == [(0,)]
+    assert query(other, f"SELECT * FROM {QUEUE}") == []
+
+
+@pytest.mark.parametrize(
+    ("sql", "values", "keys"),
+    [
+        (f"{NEW} for no key update of JOB skip locked;", (), [2, 1025]),
+        (f"{NEW} FOR UPDATE SKIP LOCKED LIMIT ?", (1,), [2]),
+        (f"{NEW} LIMIT ? OFFSET ? FOR UPDATE SKIP LOCKED", (5, 0), [2, 1025]),
+        (f"{NEW} LIMIT 0 FOR UPDATE SKIP LOCKED", (), []),
+        (f"{NEW} DESC LIMIT 2 FOR UPDATE NOWAIT", (), [1025, 2]),
+        ("SELECT id FROM job ORDER BY 1 DESC LIMIT -1 FOR UPDATE SKIP LOCKED", (), [1025, 2]),
+        (
+            "SELECT id + :a AS n FROM job j WHERE n = 1 OR kind > :b -- why\n"
+            "ORDER BY n + :a LIMIT :c FOR UPDATE OF j SKIP LOCKED",
+            {"a": 0, "b": 1.5, "c": 1},
+            [2],
+        ),
+        ("SELECT id FROM job WHERE id < min(3, unixepoch()) FOR UPDATE SKIP LOCKED", (), [2]),
+    ],
+)
+def test_forms(sql: str, values: Any, keys: list[int], one: Connection, two: Connection) -> None:
+    query(one, ROW, 1)
+    cursor = two.execute(sql, values)
+    assert [key for (key,) in cursor] == keys
+    assert len(cursor.description or ()) == 1
+
+
+@pytest.mark.parametrize(
+    ("columns", "rows", "locked"),
+    [
+        ("a CHAR(32) PRIMARY KEY, b", [("0f", 0), ("it's", 0), ("é", 0)], ("0f", 0)),
+        ("a TEXT COLLATE NOCASE PRIMARY KEY, b", [("A", 0), ("b", 0), ("c", 0)], ("a", 0)),
+        ("a BLOB PRIMARY KEY, b", [(b"\0", 0), (b"a", 0), (b"\xff", 0)], (b"\0", 0)),
+        ("a INT, b TEXT, PRIMARY KEY (b, a)", [(1, "x"), (1, "y"), (2, "x")], (1, "x")),
+    ],
+)
+def test_keys(
+    columns: str, rows: list[Any], locked: Any, one: Connection, two: Connection, other: Connection
+) -> None:
+    query(two, NEW)  # its cached schema lacks the table
+    two.commit()
+    other.execute(f"CREATE TABLE task ({columns})")
+    other.executemany("INSERT INTO task VALUES (?, ?)", rows)
+    assert query(one, "SELECT * FROM task WHERE a = ? AND b = ? FOR UPDATE", *locked) == rows[:1]
+    assert query(two, "SELECT * FROM task ORDER BY a, b FOR UPDATE SKIP LOCKED") == rows[1:]
+    one.execute("DELETE FROM task WHERE a = ? AND b = ?", locked)
+    two.executemany("DELETE FROM task WHERE a = ? AND b = ?", rows[1:])
+    one.commit()
+    two.commit()
+    assert query(other, "SELECT * FROM task") == []
+
+
+@pytest.mark.parametrize(("tables", "of"), [("job JOIN tag", ""), ("tag JOIN job", 'OF "job"')])
+def test_a_join_locks_one_table(
+    tables: str, of: str, one: Connection, two: Connection, other: Connection
+) -> None:
+    other.executescript(
+        "CREATE TABLE tag (id INTEGER PRIMARY KEY, kind); INSERT INTO tag VALUES (1, 7), (2, 7)"
+    )
+    sql = f"SELECT job.id, tag.id FROM {tables} USING (kind) ORDER BY 1, 2 LIMIT 2 FOR UPDATE {of} SKIP LOCKED"
+    assert query(one, sql) == [(1, 1), (1, 2)]
+    assert query(two, sql) == [(2, 1), (2, 2)]
+
+
+def test_of_leaves_the_other_tables_free(one: Connection, two: Connection) -> None:
+    query(one, "SELECT * FROM t, job FOR UPDATE OF t")
+    assert query(two, f"{ROW} NOWAIT", 1) == [(1,)]
+    with pytest.raises(ProgrammingError, match="OF t: FROM has no such"):
+        query(two, f"{NEW} FOR UPDATE OF t")
+
+
+def test_the_clause_of_a_subquery_is_dropped(other: Connection) -> None:
+    sql = f"UPDATE job SET state = 'done' WHERE id IN ({NEXT}) RETURNING id"
+    assert [query(other, sql) for _ in range(4)] == [[(1,)], [(2,)], [(1025,)], []]
+
+
+def test_a_refusal_is_no_raft_entry(one: Connection, two: Connection) -> None:
+    query(one, f"{NEW} FOR UPDATE NOWAIT")
+    assert one.lock("report", wait=False)
+    query(two, NEXT)
+    sent = counting(two)
+    assert query(two, NEXT) == []
+    with pytest.raises(OperationalError, match=r"^database is locked"):
+        query(two, f"{ROW} NOWAIT", 2)
+    assert not two.lock("report", wait=False)
+    assert sent.paths == ["/db/query"] * 4
+    assert one.lock("report", wait=False)
+    one.rollback()
+    assert two.lock("report", wait=False)
+
+
+def test_a_take_that_is_sent_twice_takes_once(one: Connection, other: Connection) -> None:
+    one.lock("b")
+    for _ in range(2):
+        items = lock_tickets.take_free(5, ["lock b", "lock c", "lock a"], 1, ())
+        other.run(send_repeatable(other.session, items))
+    assert query(other, f"SELECT name FROM {QUEUE} WHERE ticket = 5") == [("lock c",)]
+
+
+def test_the_query_stays_out_of_the_log(one: Connection) -> None:
+    sent = counting(one)
+    assert query(
+        one, "SELECT id FROM job ORDER BY random(), id + 987654 LIMIT 1 FOR UPDATE SKIP LOCKED"
+    )
+    assert {each.path for each in sent.requests if "+ 987654" in repr(each.body)} == {"/db/query"}
+
+
+@pytest.mark.parametrize("level", ["SERIALIZABLE", "READ COMMITTED"])
+def test_a_silent_worker_loses_its_job(
+    level: str, connect: Connect, two: Connection, clock: Clock
+) -> None:
+    frozen = connect(isolation_level=level)
+    assert query(frozen, NEXT) == [(1,)]
+    frozen.execute(FINISH, (1,))
+    clock.now += 2
+    assert query(two, NEXT) == [(1,)]
+    two.execute(FINISH, (1,))
+    two.commit()
+    with pytest.raises(SerializationError):
+        frozen.commit()
+
+
+def test_nowait_and_a_name_evict_the_dead(one: Connection, two: Connection, clock: Clock) -> None:
+    one.lock("report")
+    query(one, ROW, 1)
+    clock.now += 2
+    assert two.lock("report", wait=False)
+    assert query(two, f"{ROW} NOWAIT", 1) == [(1,)]
+
+
+def test_a_worker_with_a_wrong_clock_is_believed(
+    one: Connection, two: Connection, clock: Clock
+) -> None:
+    def answer() -> None:
+        assert clock.now < 1, "it was asked again"
+        keep(one)
+
+    clock.now = 3600
+    query(one, NEXT)
+    clock.now, clock.each_round = 0, answer
+    assert query(two, NEXT) == [(2,)]
+    clock.now, clock.each_round = 6, lambda: None
+    assert query(two, NEXT) == [(1,)]
+
+
+@pytest.mark.parametrize("policy", ["SKIP LOCKED", "NOWAIT"])
+def test_a_job_that_was_just_finished_is_replaced(
+    policy: str, two: Connection, other: Connection
+) -> None:
+    before_the_take(two, lambda: other.execute(FINISH, (1,)))
+    assert query(two, f"{NEW} LIMIT 1 FOR UPDATE {policy}") == [(2,)]
+
+
+def test_of_two_that_saw_a_free_job_one_gets_it(one: Connection, two: Connection) -> None:
+    before_the_take(two, lambda: query(one, NEXT))
+    assert query(two, NEXT) == [(2,)]
+
+
+def test_a_refused_nowait_keeps_no_row(one: Connection, two: Connection) -> None:
+    before_the_take(two, lambda: query(one, ROW, 2))
+    with pytest.raises(OperationalError, match="database is locked"):
+        query(two, f"{NEW} FOR UPDATE NOWAIT")
+    assert query(one, NEXT) == [(1,)]
+
+
+def test_nowait_notices_a_new_row_at_the_commit(one: Connection, other: Connection) -> None:
+    query(one, f"{NEW} FOR UPDATE NOWAIT")
+    one.execute(FINISH, (1,))
+    other.execute("INSERT INTO job (state) VALUES ('new')")
+    with pytest.raises(SerializationError):
+        one.commit()
+
+
+def test_it_looks_past_thousands_of_held_rows(
+    one: Connection, two: Connection, other: Connection
+) -> None:
+    other.executemany("REPLACE INTO job VALUES (?, 'new', 7)", [(n,) for n in range(2001)])
+    assert len(query(one, f"{NEW} LIMIT 2000 FOR UPDATE SKIP LOCKED")) == 2000
+    assert query(two, NEXT) == [(2000,)]
+
+
+def test_it_sees_its_own_writes(one: Connection, other: Connection) -> None:
+    one.execute("INSERT INTO job (id, state) VALUES (0, 'new')")
+    for key in (0, 1, 2, 1025):
+        assert query(one, NEXT) == query(one, NEXT) == [(key,)]
+        one.execute(FINISH, (key,))
+    assert query(one, NEXT) == []
+    one.commit()
+    assert query(other, NEW) == []
+
+
+def test_nowait_waits_for_the_database(one: Connection, two: Connection, clock: Clock) -> None:
+    one.execute("BEGIN IMMEDIATE")
+    one.execute(FINISH, (1,))
+    clock.each_round = one.commit
+    assert query(two, f"{NEW} LIMIT 1 FOR UPDATE NOWAIT") == [(2,)]
+
+
+def test_the_holder_of_the_database_skips(one: Connection, two: Connection) -> None:
+    query(one, NEXT)
+    two.execute("BEGIN IMMEDIATE")
+    assert query(two, NEXT) == [(2,)]
+    assert one.lock("a", wait=False)
+    assert two.lock("b", wait=False)
+    assert not two.lock("a", wait=False)
+    assert not one.lock("b", wait=False)
+
+
+@pytest.mark.parametrize("plain", [f"{NEW} FOR UPDATE", "SELECT id FROM job FOR UPDATE"])
+def test_claims_and_locks_of_regions_wait_for_each_other(
+    plain: str, one: Connection, two: Connection, clock: Clock
+) -> None:
+    query(one, NEXT)
+    one.execute("DELETE FROM job WHERE id = 1")
+    clock.each_round = one.commit
+    assert query(two, plain) == [(2,), (1025,)]
+    two.execute(FINISH, (2,))
+    with pytest.raises(OperationalError, match="database is locked"):
+        query(one, f"{NEW} FOR UPDATE NOWAIT")
+    clock.each_round = two.commit
+    with pytest.warns(PerformanceWarning, match="not by their keys"):
+        assert query(one, NEXT) == [(1025,)]
+
+
+def test_it_does_not_wait_for_itself(one: Connection, clock: Clock) -> None:
+    for sql in (NEXT, f"{NEW} FOR UPDATE", f"{NEW} FOR UPDATE NOWAIT"):
+        assert query(one, sql)
+    assert clock.now == 0
+
+
+@pytest.mark.parametrize(
+    ("sql", "reason"),
+    [
+        ("SELECT DISTINCT state FROM job", "DISTINCT"),
+        ("SELECT count(*) FROM job", "aggregate"),
+        ("SELECT rank() OVER (ORDER BY id) FROM job", "window"),
+        (f"{NEW} LIMIT 1 OFFSET 1", "OFFSET"),
+        (f"{NEW} LIMIT 1 + 1", "plain integer"),
+        (f"WITH due AS ({NEW}) SELECT * FROM due", "WITH"),
+        (f"SELECT * FROM ({NEW})", "primary key"),
+        (NEW, "more than 2 rows"),
+    ],
+)
+def test_without_keys_it_waits_and_warns_once(
+    sql: str,
+    reason: str,
+    one: Connection,
+    two: Connection,
+    clock: Clock,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(claim, "MOST_KEY_VALUES", 2)
+    query(one, NEXT)
+    clock.each_round = one.commit
+    with pytest.warns(PerformanceWarning, match=reason) as caught:
+        results = [query(two, f"{sql} FOR UPDATE SKIP LOCKED") for _ in range(2)]
+    assert results == [query(one, sql)] * 2
+    assert len(caught) == 1
+    assert clock.now > 0
+
+
+@pytest.mark.parametrize("sql", ["SELECT * FROM missing", "SELECT missing FROM job"])
+def test_errors_are_those_of_the_query(sql: str, one: Connection) -> None:
+    with pytest.raises(OperationalError, match=r"no such \w+: missing"):
+        query(one, f"{sql} FOR UPDATE SKIP LOCKED")
