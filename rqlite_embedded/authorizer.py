@@ -19,14 +19,25 @@ _WITH_ARGUMENT = frozenset(
     )
 )
 _REFUSED_ALONE = frozenset(("wal_checkpoint",))
+_CREATE_RELATION = (
+    *(apsw.SQLITE_CREATE_TABLE, apsw.SQLITE_CREATE_VIEW, apsw.SQLITE_CREATE_VTABLE),
+    *(apsw.SQLITE_CREATE_TEMP_TABLE, apsw.SQLITE_CREATE_TEMP_VIEW),
+)
 
 
 def is_allowed(
-    operation: int, first: str | None, second: str | None, database: str | None, *, running: bool
+    operation: int,
+    first: str | None,
+    second: str | None,
+    database: str | None,
+    *,
+    running: bool,
+    trigger: str,
 ) -> bool:
     """Return whether a client's statement may do this; the arguments are those of SQLite.
 
     ``running`` tells what a statement does by itself, such as VACUUM, from what a client has written.
+    ``trigger`` is the name of the last trigger that a statement has begun to create.
     """
     if operation == apsw.SQLITE_PRAGMA:
         name = (first or "").lower()
@@ -35,5 +46,10 @@ def is_allowed(
         return running and first == ""  # VACUUM attaches a temporary database
     if operation == apsw.SQLITE_FUNCTION:
         return second != "fts3_tokenizer"  # it takes an address in memory, which SQLite then calls
-    # A TEMP table would hide the real one from all other clients.
-    return operation != apsw.SQLITE_INSERT or database != "temp"
+    if database != "temp":
+        return True
+    # A TEMP table would hide the real one from all other clients. The driver's triggers end with their request.
+    # Only its INSERT into the schema shows that `CREATE TRIGGER temp.name` is temporary.
+    if operation == apsw.SQLITE_INSERT:
+        return trigger.startswith("_pyrqlite_")
+    return operation not in _CREATE_RELATION

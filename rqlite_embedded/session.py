@@ -65,6 +65,7 @@ class Session:
         self._result_size = 0  # of this request, so far
         self._first_stored: StoredRows | None = None
         self._probing = False
+        self._trigger = ""
         self._started = False
         self._scripting = False
         self._empty = False
@@ -351,7 +352,10 @@ class Session:
         return True
 
     def _authorize(self, operation: int, *names: str | None) -> int:
-        allowed = is_allowed(operation, *names[:3], running=self._started and not self._scripting)
+        if operation in (apsw.SQLITE_CREATE_TRIGGER, apsw.SQLITE_CREATE_TEMP_TRIGGER):
+            self._trigger = names[0] or ""
+        running = self._started and not self._scripting
+        allowed = is_allowed(operation, *names[:3], running=running, trigger=self._trigger)
         return apsw.SQLITE_OK if allowed else apsw.SQLITE_DENY
 
     def _failure(self, error: Exception) -> Exception:

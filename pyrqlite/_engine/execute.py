@@ -18,7 +18,6 @@ Several functions return a flow and are no generators themselves. That saves a f
 from __future__ import annotations
 
 from collections.abc import Iterable
-from contextlib import suppress
 from functools import partial
 
 from pyrqlite import _monotonic
@@ -34,7 +33,7 @@ from pyrqlite._database.prepare import (
 from pyrqlite._database.reads.query import read, read_plain, writing_query_error
 from pyrqlite._database.schema_loader import current_schema
 from pyrqlite._database.state.session import CallOptions, Outcome
-from pyrqlite._database.writes.autocommit import KeysOffError, change_database, write
+from pyrqlite._database.writes.autocommit import NeedsTransactionError, change_database, write
 from pyrqlite._database.writes.feature_gate import LOGGED_KINDS, admit_write
 from pyrqlite._engine.engine_session import EngineSession
 from pyrqlite._engine.implicit_transaction import as_first_statement, in_own_transaction
@@ -65,11 +64,7 @@ from pyrqlite.errors import (
     DatabaseError,
     NotSupportedError,
     ProgrammingError,
-    SerializationError,
 )
-
-# After so many conflicts, a write with RETURNING is sent as it is. If that answer is lost, so are its rows.
-_RETURNING_ATTEMPTS = 3
 
 
 def execute(
@@ -180,20 +175,13 @@ def _write_in_autocommit(
     if RETURNING comes with foreign keys off or recursive triggers, or if each row needs its own random value.
     """
 
-    def in_transaction(attempts: int | None = None) -> Flow[Outcome]:
+    def in_transaction() -> Flow[Outcome]:
         run = partial(execute_in, session, statement=statement, rows=rows, options=options)
-        return in_own_transaction(session, run, is_hidden=True, attempts=attempts)
+        return in_own_transaction(session, run, is_hidden=True)
 
-    if session.options.exactly_once and statement.has_returning and not options.queue:
-        planned = WritePlan.of(statement, (yield from current_schema(session)))
-        if not (planned.without_returning or planned.returned_row):
-            # A transaction knows the rows before its commit, so a lost answer does not lose them. Other writers
-            # can defeat any transaction, but not a statement that is sent as it is.
-            with suppress(SerializationError):
-                return (yield from in_transaction(_RETURNING_ATTEMPTS))
     try:
         return (yield from write(session, statement, rows, options))
-    except KeysOffError:
+    except NeedsTransactionError:
         return (yield from in_transaction())
     except DatabaseError as caught:
         if type(caught) is NotSupportedError and _has_random_rows(session, statement, options):

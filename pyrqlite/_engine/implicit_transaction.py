@@ -31,15 +31,13 @@ def in_own_transaction(
     attempt: Callable[[Transaction], Flow[T]],
     *,
     is_hidden: bool = False,
-    attempts: int | None = None,
 ) -> Flow[T]:
     """Run `attempt` in a new transaction and commit it. After a conflict, run it again.
 
     All statements of the session join this transaction, unless it `is_hidden`. Hide it if other threads or tasks
     may be using the session: a conflict would undo their writes.
 
-    After repeated conflicts it locks the database. A caller that limits the `attempts` must have a fallback:
-    then no lock is taken, and the last SerializationError is raised.
+    After repeated conflicts it locks the database.
     """
     retries, conflicts = None, 0  # a policy costs as much as a request, and most writes need none
     while retries is None or (yield from retries.next()):
@@ -47,13 +45,13 @@ def in_own_transaction(
             transaction, state = Transaction(session, Isolation.SERIALIZABLE, is_block=True), None
         else:
             transaction, state = session.begin(is_block=True), copy(session.state)
-        locks = not attempts and conflicts >= _CONFLICTS_BEFORE_LOCK
+        locks = conflicts >= _CONFLICTS_BEFORE_LOCK
         try:
             return (yield from transaction.commit_after(_after_lock(transaction, attempt, locks)))
         except SerializationError as error:
             if state is not None:
                 vars(session.state).update(vars(state))  # its rows do not count
-            retries = retries or Retries(conflict_retry(attempts or CONFLICT_ATTEMPTS))
+            retries = retries or Retries(conflict_retry(CONFLICT_ATTEMPTS))
             conflicts += 1
             retries.failed(error)
         except (Error, NeedsServer):

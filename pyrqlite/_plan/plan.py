@@ -57,13 +57,12 @@ from pyrqlite._plan.fallback import NeedsServer
 from pyrqlite._plan.keys.key_injection import UnkeyedInsert, unkeyed_insert, with_key
 from pyrqlite._plan.keys.max_key_changes import KeyChangesPlan, plan_key_changes
 from pyrqlite._plan.packing.bulk_insert import has_independent_rows, is_packable
+from pyrqlite._plan.packing.captured_returning import Capture, plan_capture
 from pyrqlite._plan.packing.packed_query import PackedRead, columns_query
 from pyrqlite._plan.packing.packed_returning import (
     PackedReturning,
-    ReturnedRow,
     makes_rowid,
     pack_returning,
-    returned_row,
     returns_only_key,
 )
 from pyrqlite._plan.row_locks import ClaimPlan, locked_entries
@@ -321,6 +320,8 @@ class WritePlan(Plan):
 
     # A cache for `_database/writes/autocommit.py`: the `WriteForm` of the request that carries this write.
     form: Any = None
+    # A hint for the same module, on which no result depends: the last run with RETURNING has found no row.
+    was_idle = False
 
     @cached_property
     def keys(self) -> UnkeyedInsert | None:
@@ -364,9 +365,19 @@ class WritePlan(Plan):
         return None
 
     @cached_property
-    def returned_row(self) -> ReturnedRow | None:
-        """How a later query can find the row that RETURNING shows; None if none can."""
-        return returned_row(self.statement, self.schema, self.counts)
+    def capture(self) -> Capture | None:
+        """How triggers can collect the rows that RETURNING shows; None if they cannot."""
+        return plan_capture(self.statement, self.schema)
+
+    @cached_property
+    def probe(self) -> Split | None:
+        """A split whose query finds the rows that an UPDATE or DELETE would change; None if there is none."""
+        if self.schema is None or isinstance(self.statement.tree, tree.Insert):
+            return None
+        try:
+            return Split(self.statement, self.schema)
+        except NeedsServer:
+            return None
 
     @cached_property
     def is_packable(self) -> bool:

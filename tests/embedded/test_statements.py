@@ -316,6 +316,19 @@ def test_what_would_harm_others_is_refused(table: Ask, tmp_path: Path, statement
     assert (writer["synchronous"], writer["journal_mode"]) == ("0", "wal")
 
 
+def test_only_triggers_of_the_driver_may_be_temporary(table: Ask) -> None:
+    body = "AFTER INSERT ON t BEGIN SELECT 1; END"
+    own = f"CREATE TEMP TRIGGER _pyrqlite_r {body}; DROP TRIGGER temp._pyrqlite_r"
+    for other in (
+        *("TEMP TABLE u (id)", "TABLE temp.u (id)", "VIRTUAL TABLE temp.u USING fts5(a)"),
+        *("TEMP VIEW u AS SELECT 1", "VIEW temp.u AS SELECT 1"),
+        *(f"TEMP TRIGGER r {body}", f"TRIGGER temp.r {body}"),
+    ):
+        allowed, refused = table.execute(own, f"CREATE {other}").results
+        assert "error" not in allowed
+        assert "authoriz" in refused["error"], other
+
+
 def test_functions_that_the_real_server_lacks(table: Ask) -> None:
     for call in ("sqrt(4)", "LOG(2)", "log(2, 8)", "pi()", "median(id)", "sqrt()"):
         name = call.partition("(")[0]

@@ -45,7 +45,7 @@ def step_of(target: str, body: bytes) -> str:
     """What a request is to the driver."""
     if f"CREATE TABLE IF NOT EXISTS {INTERNAL_PREFIX}".encode() in body:
         return TABLE
-    if f"SELECT counts FROM {IDEMPOTENCY_KEYS}".encode() in body:
+    if f"SELECT counts FROM {IDEMPOTENCY_KEYS} WHERE slot = ?".encode() in body:
         return INVALIDATE
     if target.startswith("/db/execute"):
         return APPLY

@@ -1,4 +1,4 @@
-"""A write that returns columns of one row is one request. If its answer is lost, the row is still SQLite's."""
+"""A write that returns plain columns is one request. If its answer is lost, the rows are still SQLite's."""
 
 from __future__ import annotations
 
@@ -35,9 +35,6 @@ KEPT: list[Write] = [
     ("UPDATE doc SET id = 'z' WHERE code = ? AND shop = '1' RETURNING id, code", ["x'00'"]),
     ("UPDATE doc AS d SET data = NULL WHERE d.code = 7 AND shop = 1 RETURNING data, id", []),
     ("UPDATE pair SET n = n + 1 WHERE a = ?2 AND b = ?1 RETURNING n, a", [2, b"\1"]),
-]
-# A query after these would not find what they have returned.
-OTHERS: list[Write] = [
     ("INSERT INTO fired (n) VALUES (1) RETURNING n", []),
     ("INSERT INTO wide (c1) VALUES (1), (2) RETURNING c1", []),
     ("INSERT INTO doc (id) VALUES ('a') ON CONFLICT DO UPDATE SET shop = 3 RETURNING shop", []),
@@ -45,8 +42,10 @@ OTHERS: list[Write] = [
     ("UPDATE doc SET id = 'y' WHERE id = 'a' RETURNING id", []),
     ("UPDATE t SET rowid = 5 WHERE id = 1 RETURNING id", []),
     ("UPDATE doc SET note = '' WHERE id IN ('a', 'b') RETURNING note", []),
-    ("UPDATE doc SET price = 3 WHERE id = 'a' RETURNING price + ?", [1]),
     ("DELETE FROM doc WHERE id = 'b' RETURNING code", []),
+]
+OTHERS: list[Write] = [
+    ("UPDATE doc SET price = 3 WHERE id = 'a' RETURNING price + ?", [1]),
 ]
 
 
@@ -65,7 +64,7 @@ def test_rows_of_a_lost_answer(bank: Bank, writes: list[Write]) -> None:
         assert repr(cursor.fetchall()) == repr(expected), text
         assert cursor.rowcount == len(expected)
         assert proxy.unused() == []
-        is_kept = any(b"||char(10)||ifnull(" in each.body for each in proxy.seen)
+        is_kept = any(b"CREATE TEMP TRIGGER" in each.body for each in proxy.seen)
         assert is_kept == (writes is KEPT), text
     reader = bank.connect(bank.proxy({}))
     for query in "SELECT * FROM doc ORDER BY id", "SELECT * FROM pair", "SELECT c1 FROM wide":

@@ -62,6 +62,7 @@ from pyrqlite._plan.binding.system_table_names import (
 )
 from pyrqlite._plan.conflicts.regions import MOST_BUCKETS, SCHEMA, Region, short_write_set
 from pyrqlite._plan.keys.key_injection import FORGET_ROW_KEYS
+from pyrqlite._plan.packing.captured_returning import captured_rows
 from pyrqlite._protocol.endpoints import EXECUTE, REQUEST, Endpoint, as_transaction
 from pyrqlite._protocol.error_mapping import statement_error
 from pyrqlite._protocol.messages import Answer, Item, Result, first_error
@@ -101,7 +102,7 @@ def send_write(
     """Send a write with its version records (`notes`, of `checked_notes`). Return a result for each of `items`.
 
     If the answer was lost and the write was applied, the results have only the counts of a single statement (the
-    rowid only if it made one row), and -1 for several statements. They have rows only by the form's `row_query`.
+    rowid only if it made one row), and -1 for several statements. They have rows only if the form `keeps_rows`.
 
     `turn` is the ticket by which the caller holds the database lock. The write releases it, and the notes must
     not assert that the database is unlocked.
@@ -305,6 +306,9 @@ def _own_results(session: Session, request: WriteRequest, results: list[Result])
         session.database.record_write(time if results[-1].rows_affected else None)
     else:
         session.database.tell_replicas()
+    if request.form.keeps_rows and results[-1].error is None:
+        stored = results[stop + 1].values  # see `IdempotencyKey.store_rows`
+        return _Counts.read(stored[0][0] if stored else None).answer(1)
     return Answer(results[start:stop])
 
 
@@ -404,7 +408,7 @@ def retry_missing_table(session: Session, table: str, attempt: Callable[[], Flow
 
 
 class _Counts(NamedTuple):
-    """How many rows an applied write has changed, the rowid that it made, and the rows of its `row_query`."""
+    """How many rows an applied write has changed, the rowid that it made, and the rows of its RETURNING."""
 
     changes: int
     rowid: int | None
@@ -414,10 +418,10 @@ class _Counts(NamedTuple):
     def read(cls, text: Any) -> _Counts:
         """Return the counts that were stored with a key; -1 if the driver has not written them."""
         with suppress(ValueError, TypeError):
-            counts, *arrays = str(text).split("\n")
+            counts, has_rows, rows = str(text).partition("\n")
             changes, rowid = json.loads(counts)
             if isinstance(changes, int) and isinstance(rowid, (int, type(None))):
-                return cls(changes, rowid, [arrays] * any(arrays) if arrays else None)
+                return cls(changes, rowid, captured_rows(rows) if has_rows else None)
         return cls(-1, None)
 
     def answer(self, count: int) -> Answer:

@@ -66,10 +66,11 @@ class WriteForm:
     `makes_rowid` says that a single statement makes a rowid. If it `resets_rowid`, results have NO_ROWID until a
     statement inserts a row. If it `joins`, it may go in one request with other writes: see `may_join`.
 
-    The text of `row_query` is stored with the idempotency key. It takes the place of a lost row of RETURNING.
+    `capture` has the statements that begin and end the capture of the rows of a RETURNING
+    (`_plan/packing/captured_returning.py`). These rows are stored with the idempotency key.
     """
 
-    __slots__ = ("check", "closing", "joins", "makes_rowid", "opening", "row_query")
+    __slots__ = ("check", "closing", "joins", "keeps_rows", "makes_rowid", "opening")
 
     def __init__(
         self,
@@ -80,9 +81,9 @@ class WriteForm:
         makes_rowid: bool = False,
         resets_rowid: bool = False,
         joins: bool = False,
-        row_query: Item | None = None,
+        capture: tuple[str, str] | None = None,
     ) -> None:
-        self.makes_rowid, self.joins, self.row_query = makes_rowid, joins, row_query
+        self.makes_rowid, self.joins, self.keeps_rows = makes_rowid, joins, capture is not None
         self.check: list[Item] = [] if expected is None else [version_table.assert_schema(expected)]
         # These have no values.
         self.opening: list[Item] = [] if begins_with_write else [version_table.TAKE_LOCK]
@@ -92,6 +93,9 @@ class WriteForm:
             self.closing.append(capture_triggers.END)
         if resets_rowid:
             self.opening += set_rowid()
+        if capture is not None:
+            self.check.append(capture[0])  # after the assertion, since its table may be gone
+            self.closing.append(capture[1])
 
 
 @dataclass(slots=True, eq=False)
@@ -120,8 +124,10 @@ class WriteRequest:
         sent, closing, share = [*head], form.closing, None
         if key is not None:
             sent.append(key.use())
-            if len(self.items) == 1:
-                closing = [key.store_counts(form.makes_rowid, form.row_query), *closing]
+            if form.keeps_rows:
+                closing = [*key.store_rows(), *closing]
+            elif len(self.items) == 1:
+                closing = [key.store_counts(form.makes_rowid), *closing]
         if self.turn is not None:
             # An error of `lock_tickets.leave` is reported for the first statement, which must be the driver's.
             sent.append(version_table.TAKE_LOCK)

@@ -25,6 +25,7 @@ from typing import Any
 
 from pyrqlite._fork_safety import with_lock
 from pyrqlite._plan.binding.system_table_names import GENERATION, IDEMPOTENCY_KEYS
+from pyrqlite._plan.packing.captured_returning import CAPTURED_TEXT
 from pyrqlite._protocol.messages import Item
 from pyrqlite._sql.minify import one_line
 
@@ -117,19 +118,26 @@ class IdempotencyKey:
             self.generation,
         ], f"REPLACE INTO {IDEMPOTENCY_KEYS} VALUES ({row})"
 
-    def store_counts(self, makes_rowid: bool, row_query: Item | None = None) -> Item:
+    def store_counts(self, makes_rowid: bool) -> Item:
         """Return the statement that stores changes() and the rowid of the preceding statement with this key.
 
-        A client whose response was lost reads them from there. The text that `row_query` returns is appended after
-        a newline.
+        A client whose response was lost reads them from there.
         """
         # Of several rows the last rowid depends on the order in which a node has made them.
         rowid = "iif(changes() = 1, last_insert_rowid(), NULL)" if makes_rowid else "NULL"
         update = f"UPDATE {IDEMPOTENCY_KEYS} SET counts = json_array(changes(), {rowid})"
-        if row_query is None:
-            return f"{update} WHERE slot = {self.slot}"
-        query, *values = [row_query] if isinstance(row_query, str) else row_query
-        return [f"{update}||char(10)||ifnull(({query}),'') WHERE slot = {self.slot}", *values]
+        return f"{update} WHERE slot = {self.slot}"
+
+    def store_rows(self) -> list[Item]:
+        """Return two statements: one stores the counts, a line break and the captured rows; one returns that text.
+
+        They are two since old servers go on, and commit, after the failure of a statement that returns rows.
+        """
+        stored = f"json_array(changes(), NULL)||char(10)||{CAPTURED_TEXT}"
+        return [
+            f";UPDATE {IDEMPOTENCY_KEYS} SET counts = {stored} WHERE slot = {self.slot}",
+            f"UPDATE {IDEMPOTENCY_KEYS} SET sequence = sequence WHERE slot = {self.slot} RETURNING counts",
+        ]
 
     def invalidate(self) -> list[Item]:
         """Return the statements that use up this key, and read its counts.

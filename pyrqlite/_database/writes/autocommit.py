@@ -48,7 +48,7 @@ from pyrqlite._database.writes.key_reservation import (
     check_key_taken,
     with_next_key,
 )
-from pyrqlite._database.writes.returning import row_query
+from pyrqlite._database.writes.returning import capture_texts, finds_no_row
 from pyrqlite._database.writes.write_batch import Batch, make_batch
 from pyrqlite._plan.binding.system_table_names import ROW_KEYS, VERSIONS
 from pyrqlite._plan.conflicts.read_write_sets import DEFINITION, UNKNOWN, ReadWriteSets
@@ -62,6 +62,7 @@ from pyrqlite._plan.effects.pragma_effects import (
     refuse_other_effect,
     with_recursion,
 )
+from pyrqlite._plan.packing.captured_returning import TOO_LARGE, Capture
 from pyrqlite._plan.plan import WritePlan
 from pyrqlite._protocol.endpoints import (
     EXECUTE,
@@ -76,7 +77,7 @@ from pyrqlite._sql.identifiers import quote_text
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement, StatementKind
 from pyrqlite._transport.sans_io import Flow, RequestKind
-from pyrqlite.errors import DatabaseError, NotSupportedError, OutcomeUnknownError, ProgrammingError
+from pyrqlite.errors import DatabaseError, NotSupportedError, ProgrammingError
 
 # DDL that has nothing to do need not wait for the database lock. A query can find that out.
 
@@ -100,8 +101,8 @@ def _objects_named(name: tree.Name) -> str:
 _MISSING = ("no such column", "has no column named", "no such table")
 
 
-class KeysOffError(Exception):
-    """A write with RETURNING needs foreign keys off, or recursive triggers: nothing was applied."""
+class NeedsTransactionError(Exception):
+    """A write with RETURNING cannot be a single request: nothing was applied."""
 
 
 def write(
@@ -109,7 +110,8 @@ def write(
 ) -> Flow[Outcome]:
     """Apply an INSERT, REPLACE, UPDATE or DELETE once for each row of values: for all of them, or for none.
 
-    Raises KeysOffError if it has RETURNING and needs a setting of the server: only a transaction can do both.
+    Raises NeedsTransactionError if it has RETURNING and needs a setting of the server, or a lost answer
+    would lose its rows. A transaction knows them before its commit.
     """
     if not rows:
         return Outcome(rowcount=0)
@@ -164,11 +166,24 @@ def _attempt_returning(
 ) -> Flow[Outcome]:
     """Apply a write with RETURNING once. If that only asks for the new rowid, send the write without it."""
     plain = plan.without_returning
-    if plain is None and options.pragmas and not options.queue:
-        raise KeysOffError
-    outcome = yield from _attempt(session, plain or plan, schema, rows, options)
-    if plain is not plan and plain is not None and not options.queue:
-        _show_rowid(outcome, plan)
+    if plain is not None or options.queue:
+        outcome = yield from _attempt(session, plain or plan, schema, rows, options)
+        if not options.queue:
+            _show_rowid(outcome, plan)
+        return outcome
+    if options.pragmas:
+        raise NeedsTransactionError
+    if not session.options.exactly_once:
+        return (yield from _attempt(session, plan, schema, rows, options))
+    if plan.capture is None:
+        raise NeedsTransactionError
+    try:
+        outcome = yield from _attempt(session, plan, schema, rows, options, plan.capture)
+    except DatabaseError as error:
+        if TOO_LARGE in str(error):
+            raise NeedsTransactionError from None
+        raise
+    plan.was_idle = not outcome.rowcount
     return outcome
 
 
@@ -179,7 +194,12 @@ def _show_rowid(outcome: Outcome, plan: WritePlan) -> None:
 
 
 def _attempt(
-    session: Session, plan: WritePlan, schema: Schema | None, rows: Rows, options: CallOptions
+    session: Session,
+    plan: WritePlan,
+    schema: Schema | None,
+    rows: Rows,
+    options: CallOptions,
+    capture: Capture | None = None,
 ) -> Flow[Outcome]:
     """Make one attempt at a write that was planned with the cached `schema`. `write` handles the retries."""
     if session.state.settings:  # this may be a newer schema than the one that was checked
@@ -195,10 +215,14 @@ def _attempt(
             keyed = yield from avoid_reserved_keys(session, plan, rows, keyed)
         unkeyed, prepared = keyed.unkeyed, prepare(session, keyed.plan, keyed.rows, options)
     rw_sets = prepared.completed.rw_sets_for(prepared.given)
-    batch = yield from make_batch(session, prepared, options, unkeyed)
-    counts, returns_rows = plan.counts, batch.packed is not None
+    batch = yield from make_batch(
+        session, prepared, options, unkeyed, is_captured=capture is not None
+    )
+    returns_rows = batch.packed is not None
+    if capture and plan.was_idle and (yield from finds_no_row(session, prepared, _expected(plan))):
+        return _with_counts(Outcome([*plan.returning.columns], [], 0), plan, 1)
     if is_queued or returns_rows:
-        form = _uncached_form(session, plan, rows, is_queued=is_queued)
+        form = _uncached_form(session, plan, capture, is_queued=is_queued)
     else:
         form = plan.form or _finish_form(plan)
     batch.makes_rowid = form.makes_rowid
@@ -208,8 +232,6 @@ def _attempt(
             session, batch.items, options, rw_sets, schema, form, endpoint
         )
         results = answer.results
-        if returns_rows:
-            _check_rows_arrived(session, results[0])
         outcome = Outcome() if is_queued else batch.outcome(results)
     except DatabaseError as error:
         if keyed is not None:
@@ -217,6 +239,12 @@ def _attempt(
         raise
     if (runs := len(rows)) > 1:
         _count_last_run(outcome, batch, results, runs)
+    return _with_counts(outcome, plan, runs)
+
+
+def _with_counts(outcome: Outcome, plan: WritePlan, runs: int) -> Outcome:
+    """Complete an outcome with what its row count implies for the counters of the connection."""
+    counts = plan.counts
     outcome.infer_changes(counts, runs)
     if outcome.lastrowid is None:
         outcome.infer_rowid(counts)
@@ -242,12 +270,14 @@ def _expected(plan: WritePlan) -> Fingerprint | None:
     return expected_definitions(plan.schema, plan.asserted_names | {ROW_KEYS})
 
 
-def _uncached_form(session: Session, plan: WritePlan, rows: Rows, *, is_queued: bool) -> WriteForm:
+def _uncached_form(
+    session: Session, plan: WritePlan, capture: Capture | None, *, is_queued: bool
+) -> WriteForm:
     """Return the form of a queued write, or of one with RETURNING. It depends on the call, so no plan caches it."""
     if is_queued:
         return WriteForm(plan.schema)
-    query = row_query(session, plan, rows[0])
-    return WriteForm(plan.schema, _expected(plan), row_query=query)
+    texts = capture_texts(session, capture) if capture else None
+    return WriteForm(plan.schema, _expected(plan), capture=texts)
 
 
 def _finish_form(plan: WritePlan) -> WriteForm:
@@ -261,18 +291,6 @@ def _finish_form(plan: WritePlan) -> WriteForm:
         joins=may_join(plan.schema, plan.rw_sets.wide.write_set),
     )
     return form
-
-
-def _check_rows_arrived(session: Session, result: Result) -> None:
-    """Raise OutcomeUnknownError if this result of a RETURNING has only the counts that were stored with its key."""
-    if not session.options.exactly_once or result.check().columns is not None:
-        return
-    error = OutcomeUnknownError(
-        "the write was applied, but the answer with the rows of its RETURNING was lost: "
-        "do not repeat it, read them by a SELECT"
-    )
-    error.applied = True
-    raise error
 
 
 def change_database(session: Session, prepared: Prepared, options: CallOptions) -> Flow[Outcome]:

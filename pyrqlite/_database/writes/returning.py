@@ -2,28 +2,32 @@
 
 rqlite's JSON does not preserve every value, and a write cannot be repeated to read its rows in another way. So
 the clause is rewritten beforehand to make SQLite encode them (`_plan/packing/packed_returning.py`).
+
+Outside of transactions, the rows have to survive a lost answer. There, triggers capture them in place of the
+clause (`_plan/packing/captured_returning.py`). A text that begins with a semicolon is hidden from rqlite's parser,
+which might rewrite it.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from typing import NoReturn
 
 from pyrqlite._database.delivery.dry_run import dry_run
+from pyrqlite._database.prepare import Prepared
 from pyrqlite._database.schema_loader import current_schema, learn_columns
-from pyrqlite._database.state.session import Outcome, Session
+from pyrqlite._database.state.session import Outcome, Session, send_query
 from pyrqlite._plan.binding.result_columns import EXACT, HEX, with_long_reals
+from pyrqlite._plan.conflicts.schema_fingerprint import Fingerprint
+from pyrqlite._plan.packing.captured_returning import Capture
 from pyrqlite._plan.packing.packed_returning import PackedReturning, view_returned
 from pyrqlite._plan.plan import WritePlan
 from pyrqlite._protocol.error_mapping import statement_error
-from pyrqlite._protocol.messages import Item, Result, item
+from pyrqlite._protocol.messages import Result, item
 from pyrqlite._sql import tree
-from pyrqlite._sql.parameters import bind_stored
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement
 from pyrqlite._transport.sans_io import Flow
 from pyrqlite.errors import NotSupportedError
-from pyrqlite.types import Value
 
 
 def returning_text(session: Session, plan: WritePlan) -> Flow[tuple[str, PackedReturning]]:
@@ -55,22 +59,29 @@ def _packing(session: Session) -> str:
     )
 
 
-def row_query(session: Session, plan: WritePlan, values: Sequence[Value]) -> Item | None:
-    """Return a query for the single row of a RETURNING clause, as one text with a line for each packed array.
+def capture_texts(session: Session, capture: Capture) -> tuple[str, str]:
+    """Return the statements before and after a write whose rows are captured."""
+    return f";{capture.begin(_packing(session))}", f";{capture.end()}"
 
-    The text is stored with the idempotency key, so that the row survives a lost answer. Return None without
-    `exactly_once`, or if the plan cannot identify the row.
+
+def finds_no_row(session: Session, prepared: Prepared, expected: Fingerprint | None) -> Flow[bool]:
+    """Return whether a read proves that a write would change nothing, and its definitions are the `expected` ones.
+
+    That saves a worker which polls an empty queue the entry in the Raft log.
     """
-    if not session.options.exactly_once or (row := plan.returned_row) is None:
-        return None
-    bound = bind_stored([operand.value(values) for _, operand in row.key if operand])
-    terms = [
-        f"{column} = {bound.templates.get(n, '{}').format('?') if operand else 'last_insert_rowid()'}"
-        for n, (column, operand) in enumerate(row.key, 1)
+    probe = WritePlan.of(prepared.statement, prepared.completed.schema).probe
+    if probe is None or expected is None:
+        return False
+    queries = [
+        item(f"SELECT 1 FROM ({probe.query.text}) LIMIT 1", probe.query_values(prepared.values)),
+        [f"SELECT 1 WHERE {expected.differs}", *expected.values],
     ]
-    lines = "||char(10)||".join(plan.returning.arrays(_packing(session)))
-    text = f"SELECT {lines} FROM {row.table} WHERE changes() = 1 AND {' AND '.join(terms)}"
-    return item(text, bound.values)
+    # It stands for a write, which a deposed leader could not answer either.
+    answer = yield from send_query(session, queries, "linearizable")
+    if any(each.values or each.error for each in answer.results):
+        return False
+    session.database.tell_replicas()  # later reads must show why there was no row
+    return True
 
 
 def returned(result: Result, packed: PackedReturning) -> Outcome:

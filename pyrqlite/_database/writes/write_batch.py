@@ -54,10 +54,16 @@ class Batch:
 
 
 def make_batch(
-    session: Session, prepared: Prepared, options: CallOptions, unkeyed: UnkeyedInsert | None = None
+    session: Session,
+    prepared: Prepared,
+    options: CallOptions,
+    unkeyed: UnkeyedInsert | None = None,
+    *,
+    is_captured: bool = False,
 ) -> Flow[Batch]:
     """Return the batch for a write. An `unkeyed` INSERT gets SQL for keys after all reserved ones.
 
+    If it `is_captured`, triggers collect its rows, and it goes without its RETURNING.
     Raises DataError if many rows are too large for one request.
     """
     completed = prepared.completed
@@ -76,6 +82,9 @@ def make_batch(
     if unkeyed is not None or prepared.statement is not plan.statement:
         plan = _with_next_key(completed.variant(prepared.statement), unkeyed)
     statement = plan.statement
+    if is_captured:
+        packed = plan.returning
+        return Batch([item(f";{packed.head}{packed.tail}", prepared.values)], packed=packed)
     if statement.has_returning and not (options.queue or session.is_pipelined):
         text, packed = yield from returning_text(session, plan)
         return Batch([item(text, prepared.values)], packed=packed)

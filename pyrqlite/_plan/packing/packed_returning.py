@@ -15,18 +15,12 @@ never sees the user's statement, and can neither overlook nor rewrite it. The fi
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from contextlib import suppress
 from dataclasses import dataclass
 from functools import lru_cache
 from typing import NamedTuple
 
-from pyrqlite._plan.binding.column_values import Operand
 from pyrqlite._plan.binding.result_columns import MAX_ARGUMENTS
 from pyrqlite._plan.binding.system_table_names import VERSIONS
-from pyrqlite._plan.binding.where_terms import operands_of, own_entries
-from pyrqlite._plan.conflicts.predicate import layouts_of
-from pyrqlite._plan.effects.change_counters import Counts
-from pyrqlite._plan.fallback import NeedsServer
 from pyrqlite._plan.packing.packed_query import unpack_rows
 from pyrqlite._protocol.error_mapping import statement_error
 from pyrqlite._protocol.messages import Rows
@@ -47,7 +41,8 @@ class PackedReturning:
     head: str
     # ORDER BY and LIMIT, which follow it.
     tail: str
-    # The SQL of each value. If `with_rowid`, the last one is the rowid.
+    # The SQL of each value; only that of a plain column begins with the quoted table and a dot.
+    # If `with_rowid`, the last one is the rowid.
     values: tuple[str, ...]
     # Names and declared types.
     columns: tuple[tuple[str, str], ...]
@@ -114,51 +109,6 @@ def returns_only_key(statement: Statement, schema: Schema | None) -> bool:
         isinstance(entry, tree.ResultColumn) and _cell(statement, entry, table).sql == key
         for entry in insert.returning.columns
     )
-
-
-class ReturnedRow(NamedTuple):
-    """The table and the key by which a query finds the one row of a RETURNING after its write."""
-
-    table: str  # quoted, as the columns are
-    key: Sequence[tuple[str, Operand | None]]  # None stands for the last rowid
-
-
-def returned_row(statement: Statement, schema: Schema | None, counts: Counts) -> ReturnedRow | None:
-    """Return the key by which a later query can read the row of a RETURNING again.
-
-    Return None unless the write has no side effects, affects one row, and returns only columns of its table.
-    """
-    write, table = statement.tree, written_table(statement, schema)
-    if schema is None or table is None or counts.has_side_effects:
-        return None
-    if not isinstance(write, tree.Write) or write.returning is None:
-        return None
-    if not _shows_only_columns(statement, write.returning, table):
-        return None
-    inserts_one_row = counts.is_one_row and counts.may_insert and not counts.is_ambiguous
-    if inserts_one_row and table.rowid_name:
-        return ReturnedRow(quote_name(table.name), [(_qualify(table, table.rowid_name), None)])
-    return _updated_row(write, table, schema) if isinstance(write, tree.Update) else None
-
-
-def _shows_only_columns(statement: Statement, clause: tree.Returning, table: Table) -> bool:
-    stored = {_qualify(table, column.name) for column in table.columns}
-    return stored.issuperset(cell.sql for cell in _cells(statement, clause, table))
-
-
-def _updated_row(write: tree.Update, table: Table, schema: Schema) -> ReturnedRow | None:
-    """Return the unique key that the WHERE of an UPDATE fixes and its SET leaves alone; None if there is none."""
-    name = quote_name(table.name)
-    assigned = {column.folded for each in write.assignments for column in each.columns}
-    if any(map(table.is_rowid, assigned)):
-        return None
-    found = operands_of(own_entries(write, schema)[0].terms)
-    known = {each: values[0] for each, values in found.items() if len(values) == 1}
-    with suppress(NeedsServer):
-        for key in layouts_of(schema)[fold(table.name)].keys:
-            if known.keys() - assigned >= {*key}:
-                return ReturnedRow(name, [(_qualify(table, each), known[each]) for each in key])
-    return None
 
 
 def view_returned(statement: Statement, schema: Schema) -> View | Table | None:
@@ -243,7 +193,7 @@ def _cell(statement: Statement, entry: tree.ResultColumn, table: Table | None) -
             if column := table.rowid_column if is_rowid else table.column(name):
                 return _column_cell(table, column)
             if is_rowid:
-                return _Cell("rowid", "integer", sql)
+                return _Cell("rowid", "integer", _qualify(table, name))
     return _Cell(entry.label, "", sql)
 
 

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
+from pyrqlite._plan.binding.system_table_names import IDEMPOTENCY_KEYS
 from pyrqlite._sql.identifiers import fold, quote_name
 from pyrqlite._sql.parameters import bind_stored
 from pyrqlite._sql.schema import INTERNAL_PREFIX, ROWID_NAMES
@@ -116,6 +117,9 @@ def find_tables(connection: Connection, names: Sequence[str]) -> list[ComparedTa
 
 
 def _table(name: str, without_rowid: bool, columns: list[str], key: list[str]) -> ComparedTable:
+    if name == IDEMPOTENCY_KEYS:
+        # This has the rows of a RETURNING, in an order that each node may choose.
+        columns = [column for column in columns if column != "counts"]
     folded = [fold(column) for column in columns]
     rowids = [rowid for rowid in ROWID_NAMES if rowid not in folded]
     order = key if without_rowid else rowids[:1]

@@ -1,0 +1,45 @@
+"""The triggers that capture a RETURNING leave all nodes equal, also one that replays its log."""
+
+from __future__ import annotations
+
+import pytest
+
+from pyrqlite._plan.binding.system_table_names import IDEMPOTENCY_KEYS
+from pyrqlite._plan.packing.captured_returning import MOST_BYTES
+from pyrqlite.admin import verify
+from tests.determinism.nodes import differing_tables, execute, replay, rows, settle
+from tests.determinism.workload import connected
+from tests.exactly_once.test_captured_rows_are_sqlites import CAPTURED, SCHEMA, result_of
+from tests.support.rqlited import RqlitedCluster
+
+pytestmark = [
+    pytest.mark.cluster,
+    pytest.mark.filterwarnings("ignore::pyrqlite.DeterminismWarning"),
+]
+
+
+def test_all_nodes_agree(uneven: RqlitedCluster) -> None:
+    too_large = f"UPDATE item SET b = zeroblob({MOST_BYTES}) WHERE id = 2 RETURNING b"
+    with connected(uneven, autocommit=True) as connection:
+        connection.executescript(SCHEMA)
+        for text in [*CAPTURED, too_large, "UPDATE page SET edits = 777 RETURNING edits"]:
+            result_of(connection, text)
+    settle(uneven)
+    replay(uneven, uneven.followers()[:1])
+    assert differing_tables(uneven) == set()
+    assert verify(uneven.leader().url).equal
+    for node in uneven.nodes:
+        assert rows(node, f"SELECT 1 FROM {IDEMPOTENCY_KEYS} WHERE counts LIKE '%[777]'") == [(1,)]
+
+
+def test_verify_ignores_the_stored_rows(uneven: RqlitedCluster) -> None:
+    """Their order depends on the query plan of a node. Here the path of its file stands for that."""
+    with connected(uneven, autocommit=True) as connection:
+        connection.execute("CREATE TABLE t (a)")
+    execute(
+        uneven, f"UPDATE {IDEMPOTENCY_KEYS} SET counts = (SELECT file FROM pragma_database_list)"
+    )
+    settle(uneven)
+    stored = {rows(node, f"SELECT counts FROM {IDEMPOTENCY_KEYS}")[0] for node in uneven.nodes}
+    assert len(stored) == len(uneven.nodes)
+    assert verify(uneven.leader().url).equal

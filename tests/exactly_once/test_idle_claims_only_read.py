@@ -1,0 +1,45 @@
+"""After an UPDATE or DELETE has returned no row, a read looks first. The result is still that of the write."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.costs.meter import measure
+from tests.exactly_once.conftest import Bank
+
+NEXT = "(SELECT id FROM t WHERE n = :n AND CURRENT_TIMESTAMP > '2000' ORDER BY id LIMIT 1)"
+
+
+@pytest.mark.parametrize("write", ["UPDATE t SET n = :done", "DELETE FROM t"])
+def test_polls_read_and_claims_write(bank: Bank, write: str) -> None:
+    connection = bank.connect(bank.proxy({}))
+
+    def paths(*expected: tuple[int]) -> list[str]:
+        def claim() -> None:
+            cursor = connection.execute(
+                f"{write} WHERE id = {NEXT} RETURNING id", {"n": 5, "done": 6}
+            )
+            assert (cursor.fetchall(), cursor.rowcount) == ([*expected], len(expected))
+            assert [each[0] for each in cursor.description or ()] == ["id"]
+
+        return [each.target.partition("?")[0] for each in measure(claim).requests]
+
+    paths()
+    paths()  # the first write of a process may load the schema again
+    connection.execute("UPDATE t SET n = 1")
+    assert paths() == ["/db/query"]
+    assert connection.execute("SELECT changes()").fetchall() == [(0,)]
+    bank.execute("INSERT INTO t VALUES (2, 5), (3, 5)")()
+    assert paths((2,)) == ["/db/query", "/db/execute"]
+    assert paths((3,)) == ["/db/execute"]
+
+
+def test_a_poll_asks_a_confirmed_leader_and_sees_new_columns(bank: Bank) -> None:
+    connection = bank.connect(bank.proxy({}), level="none")
+    claim = "DELETE FROM t WHERE n = 5 RETURNING *"
+    connection.execute(claim)
+    connection.execute(claim)
+    [poll] = measure(lambda: connection.execute(claim)).requests
+    assert "level=linearizable" in poll.target or "level=strong" in poll.target
+    bank.execute("ALTER TABLE t ADD owner")()
+    assert len(connection.execute(claim).description or ()) == 3
