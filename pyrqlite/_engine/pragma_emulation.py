@@ -147,7 +147,9 @@ def apply_settings(session: EngineSession, statement: Statement) -> Flow[Stateme
     """Return the statement as the settings of the connection want it, or raise the error that they lead to."""
     settings = session.state.settings
     if "case_sensitive_like" in settings:
-        statement = with_case_sensitive_like(statement)
+        locking, statement = statement.locking, with_case_sensitive_like(statement)
+        if statement.locking != locking:  # the rewritten text lacks the clause
+            statement = statement.variant(statement.text + locking.text)
     if "query_only" in settings and (
         statement.kind in (StatementKind.WRITE, StatementKind.DEFINITION, StatementKind.MAINTENANCE)
         or (

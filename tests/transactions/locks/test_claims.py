@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -19,6 +20,7 @@ from pyrqlite._database.system_tables import lock_tickets
 from pyrqlite._plan.binding.system_table_names import QUEUE
 from pyrqlite._transaction.statements import claim
 from pyrqlite._transport.sans_io import Request
+from tests.support.rqlited import wait_until
 from tests.support.worlds import one_world
 from tests.transactions.clients import Connect, counting, query
 from tests.transactions.waiting import PROCESSES, Clock, keep
@@ -337,3 +339,63 @@ def test_without_keys_it_waits_and_warns_once(
 def test_errors_are_those_of_the_query(sql: str, one: Connection) -> None:
     with pytest.raises(OperationalError, match=r"no such \w+: missing"):
         query(one, f"{sql} FOR UPDATE SKIP LOCKED")
+
+
+def test_a_rewritten_query_keeps_its_clause(one: Connection, two: Connection) -> None:
+    query(one, NEXT)
+    two.execute("PRAGMA case_sensitive_like = ON")
+    assert query(two, NEXT.replace("=", "LIKE")) == [(2,)]
+
+
+def test_a_stream_and_a_script(one: Connection, two: Connection, other: Connection) -> None:
+    other.executescript(f"DELETE FROM job WHERE id IN ({NEXT}); SELECT 1")
+    query(one, NEXT)
+    assert [*two.cursor().stream(f"{NEW} FOR UPDATE SKIP LOCKED")] == [(1025,)]
+
+
+def test_a_temp_table_and_a_null_key_warn(one: Connection, other: Connection) -> None:
+    other.executescript("CREATE TABLE task (id TEXT PRIMARY KEY); INSERT INTO task VALUES (NULL)")
+    with pytest.warns(PerformanceWarning, match="is NULL"):
+        assert query(one, "SELECT * FROM task FOR UPDATE SKIP LOCKED") == [(None,)]
+    one.execute("CREATE TEMP TABLE mine AS SELECT 2 AS id")
+    with pytest.warns(PerformanceWarning, match="only this connection"):
+        assert query(one, "SELECT id FROM job JOIN mine USING (id) FOR UPDATE NOWAIT") == [(2,)]
+
+
+def test_a_table_of_its_own_transaction(one: Connection) -> None:
+    one.execute("BEGIN")
+    one.execute("CREATE TABLE task (id INTEGER PRIMARY KEY)")
+    assert query(one, "SELECT * FROM task FOR UPDATE SKIP LOCKED") == []
+    one.execute("INSERT INTO task VALUES (4)")
+    assert query(one, "SELECT * FROM task FOR UPDATE SKIP LOCKED") == [(4,)]
+    one.commit()
+
+
+def test_a_job_takes_two_reads_and_two_entries(one: Connection) -> None:
+    sent = counting(one)
+    for _ in range(3):
+        sent.requests.clear()
+        one.execute(FINISH, query(one, NEXT)[0])
+        one.commit()
+    assert [path == "/db/query" for path in sent.paths] == [True, False, True, False]
+
+
+def test_a_claim_after_a_read_of_a_late_replica(
+    connect: Connect, other: Connection, tmp_path: Path
+) -> None:
+    worker = connect(replica=tmp_path / "replica.db", max_redirects=8)
+    sent = counting(worker)
+
+    def reads_the_file() -> bool:
+        worker.rollback()
+        worker.execute("BEGIN")
+        sent.requests.clear()
+        query(worker, "SELECT kind + 987654 FROM job WHERE id = 1025")
+        return not any("+ 987654" in repr(each.body) for each in sent.requests)
+
+    wait_until(reads_the_file, what="a read from the file")
+    other.execute(FINISH, (1,))
+    other.execute("UPDATE job SET kind = 8 WHERE id = 2")
+    assert query(worker, NEXT) == [(2,)]
+    assert query(worker, f"{FINISH} RETURNING kind", 2) == [(8,)]
+    worker.commit()
