@@ -84,7 +84,7 @@ class Holders:
         free = [name for name in names if not self._is_held(name)]
         first = free[:most]
         passed = names[: names.index(first[-1])] if first and len(first) == most else names
-        if (yield from self._ask_stale(filter(self._is_held, passed))):
+        if (yield from self.ask_stale(filter(self._is_held, passed))):
             return None
         kept = [name for name in first if self._needs_no_ticket or name in self._own]
         if kept == first:
@@ -102,7 +102,7 @@ class Holders:
         Raises OperationalError, "database is locked", if another transaction has one of them, or of the `regions`.
         """
         if names and (held := [*filter(self._is_held, [*names, *regions])]):
-            if (yield from self._ask_stale(held)):
+            if (yield from self.ask_stale(held)):
                 return False
             error = statement_error("database is locked")  # programs compare the complete text
             error.add_note("Another transaction has locked a row of this query, which has NOWAIT.")
@@ -114,7 +114,7 @@ class Holders:
         yield from self._lock.release_all_but(earlier)
         return False
 
-    def _ask_stale(self, names: Iterable[str]) -> Flow[bool]:
+    def ask_stale(self, names: Iterable[str]) -> Flow[bool]:
         """Find out whether the holders of these names live. Return whether that took a request."""
         now, holders = tickets.stamp(), map(self._others.__getitem__, names)
         stale = {ticket for ticket, beats in holders if abs(now - beats) > _STALE_MILLISECONDS}

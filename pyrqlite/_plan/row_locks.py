@@ -80,6 +80,24 @@ def lock_names(
     return LockNames(regions.difference(rows.values()), frozenset(rows), frozenset(rows.values()))
 
 
+def every_row(table: str) -> str:
+    """Return the name by which a ticket tells claims to skip all rows of a table.
+
+    The region of the table cannot tell that: a query for a few rows locks it too, if no index serves.
+    """
+    return f"{Region.whole_table(fold(table))} all"
+
+
+def tables_locked_in_full(statement: Statement, entries: Sequence[ScopeEntry]) -> frozenset[str]:
+    """Return the name `every_row` of its table if a query has one table, no condition and no LIMIT."""
+    query = statement.tree
+    if not isinstance(query, tree.Query) or query.limit or not query.select or query.select.where:
+        return frozenset()
+    may_be_join = len(entries) != 1 or statement.locking.tables
+    table = None if may_be_join else entries[0].table
+    return frozenset([every_row(table.name)] if table else [])
+
+
 class ClaimPlan:
     """The queries of a claim, which locks rows of the first of the `entries`. Raises CannotClaimError."""
 

@@ -32,7 +32,7 @@ from pyrqlite._database.system_tables import lock_tickets, version_table
 from pyrqlite._database.try_lock import Holders, read_tickets
 from pyrqlite._plan.conflicts.regions import Region, is_of_table, row_name
 from pyrqlite._plan.plan import ReadPlan
-from pyrqlite._plan.row_locks import CannotClaimError, lock_names
+from pyrqlite._plan.row_locks import CannotClaimError, every_row, lock_names
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.locking_clause import NOWAIT
@@ -135,6 +135,11 @@ class _Claim:
             needed = len({*names[:missing]})
             self._check_size(len(taken) + needed)
             if names and holders.has_any(self._regions):
+                whole = [every_row(self._plan.table.name)]
+                if holders.has_any(whole) and not self._follows_writes:
+                    if (yield from holders.ask_stale(whole)):
+                        continue
+                    break
                 reason = "another transaction has locked rows of its table, and not by their keys"
                 warn_of_wait(self._session, self._prepared.original, reason)
             wanted = [*dict.fromkeys(names)]

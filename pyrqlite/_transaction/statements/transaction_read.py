@@ -36,7 +36,7 @@ from pyrqlite._plan.conflicts.read_write_sets import (
 from pyrqlite._plan.fallback import NeedsServer
 from pyrqlite._plan.packing.packed_query import SpooledRows, check_texts
 from pyrqlite._plan.plan import ReadPlan
-from pyrqlite._plan.row_locks import lock_names
+from pyrqlite._plan.row_locks import lock_names, tables_locked_in_full
 from pyrqlite._plan.sandboxing.sandbox_plan import CachedRead
 from pyrqlite._protocol.messages import Item, Result, item
 from pyrqlite._sql import tree
@@ -174,6 +174,7 @@ class _Read:
         entries = ReadPlan.of(prepared.original, prepared.schema).locked
         names = lock_names(prepared.original, entries, self._rw_sets.read_set, prepared.given[0])
         if not lock.has_all(exclusive := names.regions | names.rows):
+            exclusive |= tables_locked_in_full(prepared.original, entries)
             shared = lock_tickets.shared(names.regions_of_rows)
             yield from lock.acquire_rows(exclusive | shared, may_yield=not self._log.has_used_data)
 

@@ -282,7 +282,7 @@ def test_the_holder_of_the_database_skips(one: Connection, two: Connection) -> N
     assert not one.lock("b", wait=False)
 
 
-@pytest.mark.parametrize("plain", [f"{NEW} FOR UPDATE", "SELECT id FROM job FOR UPDATE"])
+@pytest.mark.parametrize("plain", [f"{NEW} FOR UPDATE", "SELECT id FROM job LIMIT 2 FOR UPDATE"])
 def test_claims_and_locks_of_regions_wait_for_each_other(
     plain: str, one: Connection, two: Connection, clock: Clock
 ) -> None:
@@ -296,6 +296,17 @@ def test_claims_and_locks_of_regions_wait_for_each_other(
     clock.each_round = two.commit
     with pytest.warns(PerformanceWarning, match="not by their keys"):
         assert query(one, NEXT) == [(1025,)]
+
+
+def test_a_table_that_is_locked_in_full_is_skipped(
+    one: Connection, two: Connection, clock: Clock
+) -> None:
+    query(one, "SELECT id FROM job FOR UPDATE")
+    assert query(two, NEXT) == []
+    assert query(one, NEXT) == [(1,)]
+    one.rollback()
+    assert query(two, NEXT) == [(1,)]
+    assert clock.now == 0
 
 
 def test_it_does_not_wait_for_itself(one: Connection, clock: Clock) -> None:
