@@ -37,6 +37,9 @@ class DatabaseFeatures(SQLiteFeatures):
     supports_uuid7_function = True
     has_select_for_update = True
     has_select_for_update_skip_locked = True
+    has_select_for_update_nowait = True
+    has_select_for_update_of = True
+    has_select_for_no_key_update = True
 
     django_test_expected_failures: ClassVar[set[str]] = {
         # As on SQLite, a date plus a duration is a date; the test compares it with a date and time.

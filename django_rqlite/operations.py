@@ -27,16 +27,6 @@ class DatabaseOperations(SQLiteOperations):
 
     compiler_module = "django_rqlite.compiler"
 
-    def for_update_sql(
-        self,
-        nowait: bool = False,
-        skip_locked: bool = False,
-        of: Sequence[str] = (),
-        no_key: bool = False,
-    ) -> str:
-        """Return FOR UPDATE. With `skip_locked` it waits too: then no row is locked that could be skipped."""
-        return str(super().for_update_sql(nowait=nowait, of=of, no_key=no_key))
-
     # Dates and times.
 
     def _zones(self, tzname: str | None) -> Zones:

@@ -38,9 +38,6 @@ _ALWAYS = {
         for version in (4, 7)
         if django.VERSION >= (6, 1)
     },
-    "skip_locked waits, and skips nothing.": {
-        "select_for_update.tests.SelectForUpdateTests.test_skip_locked_skips_locked_rows",
-    },
     "SQLite stores values rounded to 15 significant digits.": {
         "model_fields.test_decimalfield.DecimalFieldTests.test_fetch_from_db_without_float_rounding",
     },

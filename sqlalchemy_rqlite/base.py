@@ -18,6 +18,7 @@ from sqlalchemy.dialects.sqlite.base import (
 )
 from sqlalchemy.engine.cursor import CursorFetchStrategy
 from sqlalchemy.sql.compiler import InsertmanyvaluesSentinelOpts
+from sqlalchemy.sql.util import surface_selectables_only
 
 import pyrqlite
 from pyrqlite.errors import hides_locals
@@ -56,8 +57,18 @@ class RqliteCompiler(SQLiteCompiler):
     """SQLite's compiler, without the functions that only Python's `sqlite3` has."""
 
     def for_update_clause(self, select: Any, **kw: Any) -> str:
-        """Return the lock clause. The driver has one kind of lock, which waits, and none in subqueries."""
-        return " FOR UPDATE" if len(self.stack) == 1 else ""
+        """Return the lock clause. The driver has only exclusive locks, and none in subqueries."""
+        if len(self.stack) > 1:
+            return ""
+        lock, clause = select._for_update_arg, " FOR UPDATE"
+        if lock.of:
+            tables = (table for each in lock.of for table in surface_selectables_only(each))
+            as_name = {**kw, "ashint": True, "use_schema": False}
+            names = dict.fromkeys(self.process(table, **as_name) for table in tables)
+            clause += f" OF {', '.join(names)}"
+        if lock.read:  # a reader must not miss a row, or fail, because another reader has it
+            return clause
+        return clause + " NOWAIT" * bool(lock.nowait) + " SKIP LOCKED" * bool(lock.skip_locked)
 
     def visit_floordiv_binary(self, binary: BinaryExpression[Any], operator: Any, **kw: Any) -> str:
         """Return the SQL for `//`. The server has no FLOOR(), which keeps the type of its argument."""

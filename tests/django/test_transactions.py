@@ -288,13 +288,31 @@ class TestSelectForUpdate:
             Customer.objects.create(name=f"not {ann.name}")
         assert names() == ["ann"]
 
-    @pytest.mark.parametrize("skip_locked", [False, True])
-    def test_others_wait(self, skip_locked: bool) -> None:
+    @pytest.mark.parametrize("options", [{}, {"of": ["self"]}, {"no_key": True}])
+    def test_skip_locked(self, options: dict[str, Any]) -> None:
+        ann = Customer.objects.create(name="ann")
+        first, second = (ann.orders.create(at=timezone.now()) for _ in range(2))
+        unpaid = Order.objects.filter(paid=False).select_related("customer")
+
+        def pay() -> Any:
+            order = unpaid.select_for_update(skip_locked=True, **options).first()
+            if order is not None:
+                order.paid = True
+                order.save()
+            return order
+
+        with transaction.atomic():
+            assert pay() == first
+            assert in_a_thread(transaction.atomic(pay)) == second
+            assert in_a_thread(transaction.atomic(pay)) is None
+        assert not unpaid.exists()
+
+    def test_others_wait(self) -> None:
         Customer.objects.create(name="ann", balance=100)
 
         def take() -> None:
             with transaction.atomic():
-                ann = Customer.objects.select_for_update(skip_locked=skip_locked).get()
+                ann = Customer.objects.select_for_update().get()
                 ann.balance -= 1
                 ann.save()
 

@@ -89,6 +89,7 @@ OPEN = (
     "independent_connections",
     "savepoints",
     "tuple_in",  # SQLAlchemy looks for a version of SQLite in the driver's module
+    "update_nowait",
 )
 CLOSED = {
     "schemas": "a second schema is an attached file, and rqlite has one database",

@@ -1,0 +1,78 @@
+"""The options of with_for_update() reach the driver, from both dialects."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+from sqlalchemy import Engine, select
+from sqlalchemy.exc import OperationalError
+from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
+from sqlalchemy.orm import Session, aliased, joinedload
+
+from tests.dialect.models import Author, Base, Book
+
+Run = Callable[[Callable[[Session, Session], None]], None]
+FIRST = select(Book).where(Book.price.is_(None)).order_by(Book.id).limit(1)
+ALIAS = aliased(Book)
+
+
+@pytest.fixture(params=["blocking", "asyncio"])
+def run(request: pytest.FixtureRequest, engine: Engine) -> Run:
+    """Calls a function with two sessions. There are two books of one author."""
+    Base.metadata.create_all(engine)
+    with Session(engine) as session, session.begin():
+        session.add(Author(name="ann", books=[Book(id=1, title="a"), Book(id=2, title="b")]))
+
+    def blocking(function: Callable[[Session, Session], None]) -> None:
+        with Session(engine) as one, Session(engine) as two:
+            function(one, two)
+
+    async def in_a_loop(function: Callable[[Session, Session], None]) -> None:
+        twin = create_async_engine(engine.url.set(drivername="rqlite+aiopyrqlite"))
+        try:
+            async with AsyncSession(twin) as one, AsyncSession(twin) as two:
+                await one.run_sync(function, two.sync_session)
+        finally:
+            await twin.dispose()
+
+    return blocking if request.param == "blocking" else lambda each: asyncio.run(in_a_loop(each))
+
+
+@pytest.mark.parametrize(
+    ("query", "options"),
+    [
+        (FIRST, {}),
+        (FIRST, {"key_share": True}),
+        (FIRST.join(Author), {"of": Book}),
+        (FIRST.options(joinedload(Book.author)), {"of": [Book.id, Book.title]}),
+        (select(ALIAS).order_by(ALIAS.id).limit(1), {"of": ALIAS}),
+    ],
+)
+def test_skip_locked(run: Run, query: Any, options: dict[str, Any]) -> None:
+    def claim(*sessions: Session) -> None:
+        locking = query.with_for_update(skip_locked=True, **options)
+        books = [session.scalars(locking).one() for session in sessions]
+        assert [book.id for book in books] == [1, 2]
+        for session, book in zip(sessions, books, strict=True):
+            book.price = 1
+            session.commit()
+
+    run(claim)
+
+
+def test_nowait(run: Run) -> None:
+    def lock(one: Session, two: Session) -> None:
+        one.get_one(Book, 1, with_for_update=True)
+        with pytest.raises(OperationalError, match=r"(?s)lock.*NOWAIT"):
+            two.get_one(Book, 1, with_for_update={"nowait": True})
+        assert two.get_one(Book, 2, with_for_update={"nowait": True}).title == "b"
+
+    run(lock)
+
+
+def test_readers_do_not_skip_each_other(engine: Engine) -> None:
+    shared = FIRST.with_for_update(read=True, skip_locked=True)
+    assert str(shared.compile(engine)).endswith(" FOR UPDATE")
