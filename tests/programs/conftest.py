@@ -68,6 +68,15 @@ class Process:
         assert self._process.wait(seconds) == 0, self.output
         return self.output
 
+    @property
+    def was_killed(self) -> bool:
+        """Whether SIGKILL has ended it."""
+        return self._process.poll() == -signal.SIGKILL
+
+    def send_signal(self, number: int) -> None:
+        """Send it a signal, unless it has ended."""
+        self._process.send_signal(number)
+
     def kill(self) -> None:
         """Kill it at once, as a power failure does."""
         if self._process.poll() is None:
@@ -207,3 +216,9 @@ def compare(tmp_path: Path, cluster_factory: ClusterFactory) -> Comparison:
 def foreign_keys(request: pytest.FixtureRequest) -> bool:
     """Whether the nodes are started with -fk."""
     return bool(request.param)
+
+
+@pytest.fixture
+def three_nodes(cluster_factory: ClusterFactory, foreign_keys: bool) -> RqlitedCluster:
+    """A cluster with rqlite's own timeouts, without and with -fk."""
+    return cluster_factory(options=NodeOptions(foreign_keys=foreign_keys, raft_timeout="1s"))

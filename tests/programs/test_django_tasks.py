@@ -1,14 +1,24 @@
-"""Two workers share the tasks of a Django project."""
+"""Workers share the tasks of a Django project."""
 
 from __future__ import annotations
 
+import re
 import sys
+from contextlib import closing
+from pathlib import Path
 
 import pytest
 
 import pyrqlite
-from tests.programs.conftest import PATIENCE, Program
-from tests.support.rqlited import wait_until
+from tests.programs.conftest import PATIENCE, Program, Site
+from tests.programs.faults import (
+    WORKERS,
+    hosts,
+    rows_of_all_nodes,
+    wait_for_count,
+    work_through_faults,
+)
+from tests.support.rqlited import RqlitedCluster, wait_until
 
 # If the whole module were skipped, pytest would fail for lack of tests, and `make programs` with it.
 IS_OLD = sys.version_info < (3, 12)
@@ -20,7 +30,20 @@ PROGRAM = "Django's tasks"
 ADD = """python manage.py shell --command "
 from mysite.tasks import greet
 for number in range(50): greet.enqueue(number)" """
-STATES = "SELECT status, count(*) FROM django_tasks_database_dbtaskresult GROUP BY status"
+TABLE = "django_tasks_database_dbtaskresult"
+STATES = f"SELECT status, count(*) FROM {TABLE} GROUP BY status"
+SETTINGS = """
+INSTALLED_APPS = ["django_tasks_db"]
+TASKS = {"default": {"BACKEND": "django_tasks_db.DatabaseBackend"}}
+DATABASES = {"default": {"ENGINE": "django_rqlite", "HOST": "%s"}}
+"""
+JOBS = """
+from django.tasks import task
+
+@task
+def report(number):
+    print("running job", number, flush=True)
+"""
 
 
 def test_tasks(program: Program) -> None:
@@ -50,3 +73,29 @@ def test_tasks(program: Program) -> None:
     # A worker reports a task only after it has committed the result.
     done = wait_until(reported, what="the workers have reported their tasks", seconds=PATIENCE)
     assert len(done) == len({*done})
+
+
+@pytest.mark.slow
+@pytest.mark.cluster
+def test_each_task_is_claimed_once(three_nodes: RqlitedCluster, tmp_path: Path) -> None:
+    (tmp_path / "settings.py").write_text(SETTINGS % hosts(three_nodes))
+    (tmp_path / "jobs.py").write_text(JOBS)
+    manage = "env DJANGO_SETTINGS_MODULE=settings python -m django"
+    add = f"{manage} shell --command 'import jobs; [*map(jobs.report.enqueue, %r)]'"
+    count = f"SELECT count(*) FROM {TABLE} WHERE status"
+    with closing(Site(tmp_path, "")) as site:
+        site.run(f"{manage} migrate")
+        workers = [site.start(f"{manage} db_worker --no-reload") for _ in range(WORKERS)]
+        for worker in workers:
+            worker.wait_for("Starting worker")
+        jobs = work_through_faults(
+            three_nodes, workers, lambda numbers: site.start(add % numbers), f"{count} != 'READY'"
+        )
+        # django-tasks-db does not repeat the task of the worker that was killed.
+        wait_for_count(three_nodes, f"{count} = 'SUCCESSFUL'", len(jobs) - 1)
+    states = dict(rows_of_all_nodes(three_nodes, STATES))
+    assert states["SUCCESSFUL"] + states.get("RUNNING", 0) == sum(states.values()) == len(jobs)
+    runs = re.findall(r"running job (\d+)", "".join(worker.output for worker in workers))
+    assert len(runs) == len({*runs}) >= states["SUCCESSFUL"]
+    for worker in workers[2:]:  # the frozen one may have lost its lock, and so its commit
+        assert "Traceback" not in worker.output, worker.output
