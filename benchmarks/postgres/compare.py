@@ -116,7 +116,7 @@ def _compare(systems: Mapping[str, System], name: str, options: argparse.Namespa
         flush=True,
     )
     details = f"{row.title}: the ratio is between {ratio.low:.2f} and {ratio.high:.2f}"
-    if row.transaction:
+    if row.transaction or row.claim:
         details += f"; conflicts for each commit: {ours.conflicts:.2f} and {theirs.conflicts:.2f}"
     return details
 

@@ -14,15 +14,19 @@ from pathlib import Path
 from typing import Any
 
 
-def _make_system(url: str, tree: Path) -> object:
-    # The checkout has benchmarks and tests too. Those of this one are imported already, and stay.
-    import tests  # noqa: F401
-
+def import_driver(tree: Path) -> None:
+    """Import the driver of a checkout into a new process."""
     sys.path.insert(0, str(tree))
     import pyrqlite
+
+    sys.path.remove(str(tree))  # its benchmarks and tests must not replace ours
+    assert Path(pyrqlite.__file__).is_relative_to(tree), "another driver was imported too early"
+
+
+def _make_system(url: str, tree: Path) -> object:
+    import_driver(tree)
     from benchmarks.postgres.system import System
 
-    assert Path(pyrqlite.__file__).is_relative_to(tree), "another driver was imported too early"
     return System(url)
 
 

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import NamedTuple
 
 from benchmarks.cases import CASES, Case
+from benchmarks.postgres.queues import Claim, returning, skip_locked
 from benchmarks.postgres.workloads import Single, Workload, insert, order_entry, point_read, tpcb
 
 
 class TableRow(NamedTuple):
-    """One of its last three fields is set. Each client has its own connection, and all are in one process."""
+    """One of its last four fields is set. Each client has its own connection."""
 
     title: str
     unit: str  # what is counted
@@ -18,6 +20,7 @@ class TableRow(NamedTuple):
     transaction: Workload | None = None
     single: Single | None = None  # a statement in autocommit mode
     case: Case | None = None  # one call for many rows
+    claim: Claim | None = None  # of a job; only these clients are processes
 
 
 ROWS = {
@@ -39,5 +42,17 @@ ROWS = {
     ),
     "order_entry_8": TableRow(
         "an order of a shop, 8 threads", "commits", 8, transaction=order_entry
+    ),
+    "claim_returning": TableRow(
+        "claim a job by RETURNING, 8 processes", "jobs", 8, claim=returning
+    ),
+    "claim_skip_locked": TableRow(
+        "claim a job by SKIP LOCKED, 8 processes", "jobs", 8, claim=skip_locked
+    ),
+    "long_job_1": TableRow(
+        "a job of one second with SKIP LOCKED", "jobs", claim=partial(skip_locked, seconds=1)
+    ),
+    "long_job_8": TableRow(
+        "a job of one second, 8 processes", "jobs", 8, claim=partial(skip_locked, seconds=1)
     ),
 }

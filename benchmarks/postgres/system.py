@@ -13,6 +13,7 @@ from benchmarks import worker
 from benchmarks.cases import Session
 from benchmarks.postgres import workloads
 from benchmarks.postgres.clients import AsyncClient, Transactions, connect
+from benchmarks.postgres.queues import Queue
 from benchmarks.postgres.rows import ROWS, TableRow
 from tests.support.plain_http import send_once
 
@@ -36,7 +37,9 @@ class System:
         self._async_clients: list[AsyncClient] = []
         self._inserts = 0
         worker.load(self._session)
-        workloads.load(self._session.client, "BIGSERIAL" if self._is_postgres else "INTEGER")
+        serial = "BIGSERIAL" if self._is_postgres else "INTEGER"
+        workloads.load(self._session.client, serial)
+        self._queue = Queue(url, self._session.client, serial)
 
     def begin(self, name: str, seconds: float) -> None:
         """Connect the clients of a row, and warm them up. Raises AssertionError if they get wrong rows."""
@@ -46,7 +49,9 @@ class System:
                 raise AssertionError(f"{name}: {', '.join(wrong)}")
             return
         for _ in range(row.clients):
-            if row.has_tasks:
+            if row.claim:
+                self._queue.add_worker()
+            elif row.has_tasks:
                 self._async_clients.append(self._loop.run(AsyncClient.connect(self._url)))
             else:
                 self._clients.append(connect(self._url, autocommit=row.transaction is None))
@@ -54,6 +59,7 @@ class System:
 
     def end(self) -> None:
         """Close the connections of the row."""
+        self._queue.stop_workers()
         while self._clients:
             self._clients.pop().close()
         while self._async_clients:
@@ -65,8 +71,12 @@ class System:
         if row.case:
             count = row.case.operations
             return Sample(worker.run(self._session, row.case, count) / count, 0, 0)
+        if row.claim:
+            self._queue.fill()
         first_entry, start = self._last_entry(), perf_counter()
-        if row.has_tasks:
+        if row.claim:
+            shares = self._queue.work(row.claim, seconds)
+        elif row.has_tasks:
             shares = self._loop.run(self._run_tasks(row, start + seconds))
         else:
             with ThreadPoolExecutor(row.clients) as pool:
@@ -101,7 +111,8 @@ class System:
 
     def is_consistent(self) -> bool:
         """Return whether the sums in the tables agree."""
-        return workloads.is_consistent(self._session.client, self._inserts)
+        client = self._session.client
+        return workloads.is_consistent(client, self._inserts) and self._queue.is_consistent()
 
     def _last_entry(self) -> int:
         if self._is_postgres:

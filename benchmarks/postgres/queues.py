@@ -1,0 +1,107 @@
+"""A queue of jobs, and workers that are processes: threads of one process would share their requests."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from concurrent.futures import ProcessPoolExecutor
+from functools import cache
+from multiprocessing import get_context
+from pathlib import Path
+from time import perf_counter, sleep
+from typing import Any
+
+import psycopg
+
+import pyrqlite
+from benchmarks.clients import Client
+from benchmarks.postgres.process import import_driver
+
+# Takes one job with a connection in autocommit mode. Returns whether there was one.
+Claim = Callable[[Any], bool]
+
+BACKLOG = 5000  # jobs that wait at the start of a round
+_NEXT = "SELECT id FROM job WHERE claims = 0 ORDER BY id LIMIT 1"
+_TAKE = "UPDATE job SET claims = claims + 1 WHERE id ="
+
+
+def returning(connection: Any) -> bool:
+    """Claim a job in one statement. Without the lock, PostgreSQL would give it to several workers."""
+    lock = " FOR UPDATE SKIP LOCKED" if isinstance(connection, psycopg.Connection) else ""
+    return bool(connection.execute(f"{_TAKE} ({_NEXT}{lock}) RETURNING id, body").fetchall())
+
+
+def skip_locked(connection: Any, seconds: float = 0) -> bool:
+    """Lock a job, hold it for so many seconds, and mark it as done, in one transaction."""
+    placeholder = "%s" if isinstance(connection, psycopg.Connection) else "?"
+    with connection.transaction():
+        keys = connection.execute(f"{_NEXT} FOR UPDATE SKIP LOCKED").fetchall()
+        for key in keys:
+            sleep(seconds)
+            connection.execute(f"{_TAKE} {placeholder}", key)
+    return bool(keys)
+
+
+class Queue:
+    """The table of jobs, and its workers. `serial` is the type of a key that the server makes."""
+
+    def __init__(self, url: str, client: Client, serial: str) -> None:
+        self._url, self._client = url, client
+        self._workers: list[ProcessPoolExecutor] = []
+        self._added = self._claimed = 0
+        client.execute(f"CREATE TABLE job (id {serial} PRIMARY KEY, claims INTEGER, body TEXT)")
+        client.execute("CREATE INDEX waiting ON job (claims, id)")
+
+    def add_worker(self) -> None:
+        """Start a process with the same driver as this one."""
+        tree = Path(pyrqlite.__file__).parents[1]
+        self._workers.append(ProcessPoolExecutor(1, get_context("spawn"), import_driver, (tree,)))
+
+    def stop_workers(self) -> None:
+        """Close the connections of the workers, and end their processes."""
+        while self._workers:
+            with self._workers.pop() as worker:
+                worker.submit(_disconnect, self._url).result()
+
+    def fill(self) -> None:
+        """Replace the jobs that have been claimed."""
+        jobs = [(0, "send a mail")] * (BACKLOG + self._claimed - self._added)
+        self._client.executemany("INSERT INTO job (claims, body) VALUES (?, ?)", jobs)
+        self._added += len(jobs)
+        if self._url.startswith("postgresql:"):
+            self._client.execute("VACUUM ANALYZE job")  # autovacuum comes only once a minute
+
+    def work(self, claim: Claim, seconds: float) -> list[tuple[int, int]]:
+        """Let all workers claim jobs for so long. Return the numbers of jobs and of conflicts of each."""
+        futures = [each.submit(_work, self._url, claim, seconds) for each in self._workers]
+        shares = [future.result() for future in futures]
+        self._claimed += sum(jobs for jobs, _ in shares)
+        return shares
+
+    def is_consistent(self) -> bool:
+        """Return whether each claim has got a job of its own."""
+        sql = "SELECT count(*), coalesce(sum(claims), 0) FROM job WHERE claims > 0"
+        return self._client.query(sql) == [(self._claimed, self._claimed)]
+
+
+@cache
+def _connection(url: str) -> Any:
+    """Each system has its default isolation level: at SERIALIZABLE, the claims of PostgreSQL conflict."""
+    if url.startswith("postgresql:"):
+        return psycopg.connect(url, autocommit=True)
+    return pyrqlite.connect(url, autocommit=True)
+
+
+def _disconnect(url: str) -> None:
+    _connection(url).close()
+
+
+def _work(url: str, claim: Claim, seconds: float) -> tuple[int, int]:
+    connection, end, jobs, conflicts = _connection(url), perf_counter() + seconds, 0, 0
+    while not jobs or perf_counter() < end:
+        try:
+            if not claim(connection):
+                break
+            jobs += 1
+        except pyrqlite.SerializationError:
+            conflicts += 1
+    return jobs, conflicts
