@@ -55,8 +55,10 @@ _OPTIONAL_SECONDS, _OPTIONAL_WAIT_SECONDS = 2.0, 3.5
 _BELIEVED_SECONDS = 5.0
 _DEADLOCK_SECONDS = 2.0
 _RELEASE_SECONDS = 2.0
-# Nothing can wake another process. It asks after a pause for each ticket ahead, which grows while the first stays.
+# The pauses between the polls of a waiter that is next.
 _FIRST_PAUSE_SECONDS, _PAUSE_GROWTH, _LONGEST_PAUSE_SECONDS = 0.004, 1.5, 0.1
+# Further back, a pause may be so long for each ticket ahead. It must leave time to answer a question.
+_PAUSE_PER_TICKET_SECONDS, _FAR_PAUSE_SECONDS = 0.025, 0.75
 
 
 class Lock:
@@ -282,6 +284,33 @@ class Silence:
         }
 
 
+class _Pace:
+    """The pauses between the polls of one waiter: nothing can wake another process.
+
+    They follow the speed of the queue. At a fixed rate, the polls of many waiters would slow the holder down, which
+    would give them time for yet more polls.
+    """
+
+    def __init__(self) -> None:
+        # How many tickets were ahead at the last poll, since when, and the seconds of the pause after it.
+        self._ahead, self._since, self._pause = 0, 0.0, 0.0
+
+    def pause(self, ahead: int) -> float:
+        """Return the seconds until the next poll, after one that has found so many tickets ahead."""
+        if ahead == self._ahead:
+            # They may be dead, and a longer pause would not count in full towards their eviction.
+            pause = min(self._pause * _PAUSE_GROWTH, _POLL_SECONDS)
+        else:
+            gone, now = self._ahead - ahead, monotonic()
+            turn = (now - self._since) / gone if gone > 0 else 0.0
+            # Half of the expected wait: a waiter that oversleeps its turn delays all those behind it.
+            pause = max(turn * (ahead - 1) / 2, _FIRST_PAUSE_SECONDS * ahead)
+            self._ahead, self._since = ahead, now
+        longest = max(_PAUSE_PER_TICKET_SECONDS * ahead, _LONGEST_PAUSE_SECONDS)
+        self._pause = min(pause, longest, _FAR_PAUSE_SECONDS)
+        return self._pause
+
+
 class _Wait:
     """The wait of one ticket: first for those of this process, then for all others."""
 
@@ -299,8 +328,7 @@ class _Wait:
         self._silence = Silence()
         # The counters at the first poll, as if all had been asked. Any change since then is a sign of life.
         self._first_signs: dict[int, int] | None = None
-        # The seconds of the last pause between polls.
-        self._backoff = 0.0
+        self._pace = _Pace()
 
     def run(self) -> Flow[None]:
         """Wait for the lock. Raises _GaveUpError."""
@@ -353,16 +381,14 @@ class _Wait:
 
     def _pause(self, ahead: dict[int, int]) -> Flow[None]:
         """Sleep until the next poll. Raises _GaveUpError."""
-        is_same = self._see_first(next(iter(ahead)))
+        self._see_first(next(iter(ahead)))
         living = [each for each in map(of_this_process, ahead) if each and each.is_renewed]
         signs = {each: beats | 1 for each, beats in ahead.items()}
         self._first_signs = self._first_signs or signs
         # Giving up before a sign of life would leave a dead ticket to the next waiter, who may do the same.
         if living or signs != self._first_signs or self._ticket.is_optional:
             yield from self._consider_giving_up(living)
-        pause = self._backoff * _PAUSE_GROWTH if is_same else _FIRST_PAUSE_SECONDS * len(ahead)
-        self._backoff = min(pause or _FIRST_PAUSE_SECONDS, _LONGEST_PAUSE_SECONDS)
-        yield Sleep(self._backoff)
+        yield Sleep(self._pace.pause(len(ahead)))
 
     def _deadline(self) -> float:
         """Return when to give up, by monotonic(). Time in which the cluster has not answered does not count."""
@@ -378,12 +404,10 @@ class _Wait:
             return True
         return not other.is_alive() or (is_spare and _age(other) > _OPTIONAL_SECONDS)
 
-    def _see_first(self, first: int) -> bool:
-        """Record the id of the first ticket ahead, and return whether it is unchanged since the last call."""
-        is_same = first == self._first
-        if not is_same:
+    def _see_first(self, first: int) -> None:
+        """Record the id of the first ticket ahead."""
+        if first != self._first:
             self._first, self._first_since = first, monotonic()
-        return is_same
 
     def _consider_giving_up(self, of_process: Iterable[Ticket]) -> Flow[None]:
         """Raise _GaveUpError after a timeout or a likely deadlock.

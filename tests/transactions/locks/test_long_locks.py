@@ -18,7 +18,7 @@ from pyrqlite._database.state.session import send_repeatable
 from pyrqlite._database.system_tables import lock_tickets
 from pyrqlite._plan.binding.system_table_names import QUEUE
 from pyrqlite._runner import run
-from pyrqlite._transport.sans_io import Request, Response, SendAll, SendResult
+from pyrqlite._transport.sans_io import Response, SendAll, SendResult
 from pyrqlite.node import Node, node_from_url
 from tests.support.rqlited import wait_until
 from tests.support.servers import RunningServer
@@ -106,23 +106,6 @@ def test_a_waiter_that_was_overtaken_waits_again(
     clock.each_round = overtake_waiter
     with pytest.raises(OperationalError, match="database is locked"):
         waiter.lock("report")
-
-
-def test_a_stalled_cluster_does_not_count_against_the_holder(
-    connect: Connect, clock: Clock
-) -> None:
-    holder = connect(isolation_level="")
-    waiter = connect(isolation_level="", lock_timeout=12, max_redirects=8)
-    clock.each_round = lambda: keep(holder) if clock.now > 8 else None
-    holder.execute(INSERT)
-
-    def stall(_: Request) -> None:
-        if 1 <= clock.now < 8:
-            clock.now = 8
-
-    counting(waiter).before = stall
-    with pytest.raises(OperationalError, match="database is locked"):
-        waiter.execute(INSERT)
 
 
 def test_a_beat_that_comes_just_before_the_eviction_counts(connect: Connect, clock: Clock) -> None:

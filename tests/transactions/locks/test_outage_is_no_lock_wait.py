@@ -1,0 +1,66 @@
+"""The time in which the cluster does not answer counts neither against `lock_timeout` nor against the holder."""
+
+from __future__ import annotations
+
+import math
+
+import pytest
+
+from pyrqlite import Connection, OperationalError
+from pyrqlite._transport.sans_io import Request
+from tests.support.worlds import one_world
+from tests.transactions.clients import Connect, counting
+from tests.transactions.waiting import PROCESSES, Clock, keep
+
+world = one_world
+
+
+@PROCESSES
+@pytest.mark.parametrize(("outage", "end"), [(0, 5), (10, 14), (33, 35)])
+def test_the_wait_is_extended_by_up_to_30_seconds(
+    outage: int, end: int, process: int, one: Connection, connect: Connect, clock: Clock
+) -> None:
+    def each_round() -> None:
+        if clock.now == 1:
+            clock.now += outage
+        keep(one)
+
+    one.lock("report")
+    clock.each_round = each_round
+    waiter = connect(max_redirects=process, lock_timeout=5)
+    for seconds in (end, 5):  # the next wait gains nothing from it
+        began = clock.now
+        with pytest.raises(OperationalError, match="database is locked"):
+            waiter.lock("report")
+        assert seconds <= clock.now - began <= seconds + 0.5
+
+
+def test_a_holder_that_was_asked_before_it_may_answer_after_it(
+    one: Connection, connect: Connect, clock: Clock
+) -> None:
+    def stall(_: Request) -> None:
+        if clock.now == 1.5:
+            clock.now = 10
+
+    one.lock("report")
+    waiter = connect(max_redirects=8, lock_timeout=5)
+    counting(waiter).before = stall
+    clock.each_round = lambda: keep(one) if clock.now > 10 else None
+    with pytest.raises(OperationalError, match="database is locked"):
+        waiter.lock("report")
+
+
+@PROCESSES
+def test_an_endless_wait_stays_endless(
+    process: int, one: Connection, connect: Connect, clock: Clock
+) -> None:
+    def each_round() -> None:
+        clock.now += 1000
+        keep(one)
+        if clock.now > 3000:
+            one.commit()
+
+    one.lock("report")
+    clock.each_round = each_round
+    connect(max_redirects=process, lock_timeout=math.inf).lock("report")
+    assert clock.now > 3000

@@ -1,0 +1,124 @@
+"""A waiter writes only to ask a silent ticket or to answer, and its polls follow the speed of the queue."""
+
+from __future__ import annotations
+
+import pytest
+
+from pyrqlite import Connection, OperationalError
+from pyrqlite._database import leases
+from pyrqlite._database.state.session import send_repeatable
+from pyrqlite._database.system_tables import lock_tickets
+from pyrqlite._plan.binding.system_table_names import QUEUE
+from pyrqlite._protocol.messages import Item
+from pyrqlite._transport.sans_io import Sleep
+from tests.support.worlds import one_world
+from tests.transactions.clients import Connect, counting, query
+from tests.transactions.waiting import Clock, keep
+
+world = one_world
+COUNTERS = f"SELECT ticket, beats FROM {QUEUE} ORDER BY number"
+
+
+def send(connection: Connection, *items: Item) -> None:
+    connection.run(send_repeatable(connection.session, items))
+
+
+def line_up(connection: Connection, count: int) -> None:
+    """Put tickets of other processes in the queue, with ids from 0."""
+    connection.lock("report")  # that creates the table
+    connection.rollback()
+    send(connection, *(lock_tickets.take(each, ["lock report"]) for each in range(count)))
+
+
+def test_it_writes_nothing_while_the_holder_beats(
+    one: Connection, other: Connection, connect: Connect, clock: Clock
+) -> None:
+    one.lock("report")
+    waiter, seen = connect(max_redirects=8), set()
+
+    def each_round() -> None:
+        keep(one)
+        keep(waiter)
+        seen.add(query(other, COUNTERS)[1])
+        if clock.now == 5:
+            one.commit()
+
+    clock.each_round, sent = each_round, counting(waiter)
+    waiter.lock("report")
+    assert len(seen) == 1
+    assert sum(path != "/db/query" for path in sent.paths) == 1
+
+
+def test_nobody_is_asked_while_the_queue_moves(
+    one: Connection, connect: Connect, clock: Clock
+) -> None:
+    """Each ticket has long been silent when it becomes the first."""
+    line_up(one, 8)
+    waiter, ids = connect(max_redirects=8), iter(range(8))
+    clock.each_round = lambda: send(one, lock_tickets.release([next(ids)]))
+    sent = counting(waiter)
+    waiter.lock("report")
+    assert sum(path != "/db/query" for path in sent.paths) == 1
+
+
+def test_it_answers_a_question(
+    one: Connection, other: Connection, connect: Connect, clock: Clock
+) -> None:
+    one.lock("report")
+    seen: list[int] = []
+
+    def ask() -> None:
+        keep(one)
+        _, (ticket, beats) = query(other, COUNTERS)
+        seen.append(beats)
+        send(other, lock_tickets.ask([ticket]))
+
+    clock.each_round = ask
+    with pytest.raises(OperationalError, match="database is locked"):
+        connect(max_redirects=8, lock_timeout=2).lock("report")
+    assert len({*seen}) == 4
+    assert not any(map(lock_tickets.is_asked, seen))
+
+
+@pytest.mark.parametrize("stamp", [0, 2**50], ids=["a clock behind", "a clock ahead"])
+def test_only_those_who_do_not_answer_are_evicted(
+    stamp: int,
+    one: Connection,
+    other: Connection,
+    connect: Connect,
+    clock: Clock,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    def answer() -> None:
+        if lock_tickets.is_asked(dict(query(other, COUNTERS))[1]):
+            send(other, lock_tickets.beat([1]))
+
+    monkeypatch.setattr(lock_tickets, "stamp", lambda: stamp)
+    line_up(one, 3)
+    clock.each_round = answer
+    with pytest.raises(OperationalError, match="database is locked"):
+        connect(max_redirects=8, lock_timeout=8).lock("report")
+    assert query(other, f"SELECT ticket FROM {QUEUE}") == [(1,)]
+
+
+@pytest.mark.parametrize(("turn", "most_polls"), [(0.005, 10), (0.05, 25), (0.2, 45)])
+def test_a_long_queue_costs_few_polls_and_no_delay(
+    turn: float,
+    most_polls: int,
+    one: Connection,
+    connect: Connect,
+    clock: Clock,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    def sleep(seconds: float) -> Sleep:
+        clock.now += seconds
+        send(one, lock_tickets.forget(range(int(clock.now / turn))))
+        return Sleep(0)
+
+    line_up(one, 31)
+    monkeypatch.setattr(leases, "Sleep", sleep)
+    waiter = connect(max_redirects=8)
+    sent = counting(waiter)
+    waiter.lock("report")
+    assert len(sent.requests) <= most_polls
+    assert 31 <= clock.now / turn < 32
