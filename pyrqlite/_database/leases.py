@@ -41,7 +41,7 @@ T = TypeVar("T")
 # Each ticket costs an entry of the Raft log, which a loop must not pay for each row.
 MOST_TICKETS = 10
 BEAT_SECONDS = 0.5
-# If the first ticket is silent for so long, a waiter asks all those ahead of it for a heartbeat.
+# If the first ticket is silent for so long, waiters begin to ask all those ahead of them for a heartbeat.
 _ASK_SECONDS = 1.0
 # It evicts a ticket after it has seen the question unanswered for so long.
 _EVICT_SECONDS = 2.0
@@ -268,9 +268,13 @@ class Silence:
         step = min(self._polled_at - before, _POLL_SECONDS)
         self._seconds = {each: self._seconds.get(each, -step) + step for each in counters.items()}
 
-    def to_ask(self) -> set[int]:
-        """Return the tickets that have been silent for long, and that nobody has asked yet."""
-        return self._silent_for(_ASK_SECONDS, is_asked=False)
+    def to_ask(self, ahead: int) -> set[int]:
+        """Return the silent tickets that nobody has asked yet, for a waiter with so many tickets ahead.
+
+        One further back has up to twice the patience, so the next in line asks alone. Otherwise a slow holder would
+        make all waiters ask and answer at once, and their writes would make the next holder slow.
+        """
+        return self._silent_for(_ASK_SECONDS * (2 - 1 / ahead), is_asked=False)
 
     def to_evict(self) -> set[int]:
         """Return the tickets that were asked, and have not answered in time."""
@@ -377,7 +381,7 @@ class _Wait:
         dead |= {each.id for each in known if self._has_ended(each)}
         if dead:
             return [tickets.evict(each, ahead[each]) for each in sorted(dead)]
-        return [tickets.ask(ahead)] if self._silence.to_ask() else []
+        return [tickets.ask(ahead)] if self._silence.to_ask(len(ahead)) else []
 
     def _pause(self, ahead: dict[int, int]) -> Flow[None]:
         """Sleep until the next poll. Raises _GaveUpError."""

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import math
-
 import pytest
 
 from pyrqlite import Connection, OperationalError
@@ -62,5 +60,5 @@ def test_an_endless_wait_stays_endless(
 
     one.lock("report")
     clock.each_round = each_round
-    connect(max_redirects=process, lock_timeout=math.inf).lock("report")
+    connect(max_redirects=process, timeout=None).lock("report")
     assert clock.now > 3000

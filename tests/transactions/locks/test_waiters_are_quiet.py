@@ -61,6 +61,18 @@ def test_nobody_is_asked_while_the_queue_moves(
     assert sum(path != "/db/query" for path in sent.paths) == 1
 
 
+@pytest.mark.parametrize(("ahead", "questions"), [(1, 1), (8, 0)])
+def test_only_the_next_in_line_asks_a_slow_holder(
+    ahead: int, questions: int, one: Connection, connect: Connect, clock: Clock
+) -> None:
+    line_up(one, ahead)
+    waiter, release = connect(max_redirects=8), lock_tickets.release(range(ahead))
+    clock.each_round = lambda: send(one, release) if clock.now == 1.5 else None
+    sent = counting(waiter)
+    waiter.lock("report")
+    assert sum(path != "/db/query" for path in sent.paths) == 1 + questions
+
+
 def test_it_answers_a_question(
     one: Connection, other: Connection, connect: Connect, clock: Clock
 ) -> None:
