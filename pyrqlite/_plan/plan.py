@@ -320,8 +320,8 @@ class WritePlan(Plan):
 
     # A cache for `_database/writes/autocommit.py`: the `WriteForm` of the request that carries this write.
     form: Any = None
-    # A hint for the same module, on which no result depends: the last run with RETURNING has found no row.
-    was_idle = False
+    # For the same module: the values of the last run with RETURNING, if that has found no row.
+    idle_values: tuple[object, ...] | None = None
 
     @cached_property
     def keys(self) -> UnkeyedInsert | None:

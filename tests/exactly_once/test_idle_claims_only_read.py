@@ -34,12 +34,20 @@ def test_polls_read_and_claims_write(bank: Bank, write: str) -> None:
     assert paths((3,)) == ["/db/execute"]
 
 
-def test_a_poll_asks_a_confirmed_leader_and_sees_new_columns(bank: Bank) -> None:
-    connection = bank.connect(bank.proxy({}), level="none")
-    claim = "DELETE FROM t WHERE n = 5 RETURNING *"
-    connection.execute(claim)
-    connection.execute(claim)
-    [poll] = measure(lambda: connection.execute(claim)).requests
-    assert "level=linearizable" in poll.target or "level=strong" in poll.target
+@pytest.mark.every_case
+@pytest.mark.parametrize(
+    ("level", "value", "is_confirmed"),
+    [("none", 5, False), ("none", 6, True), ("linearizable", 5, True)],
+)
+def test_the_read_asks_the_leader_and_sees_new_columns(
+    bank: Bank, level: str, value: int, is_confirmed: bool
+) -> None:
+    connection = bank.connect(bank.proxy({}), level=level)
+    claim = "DELETE FROM t WHERE n = ? RETURNING *"
+    for _ in range(3):
+        connection.execute(claim, (5,))
+    [poll] = measure(lambda: connection.execute(claim, (value,))).requests
+    assert "level=none" not in poll.target
+    assert ("level=linearizable" in poll.target or "level=strong" in poll.target) == is_confirmed
     bank.execute("ALTER TABLE t ADD owner")()
-    assert len(connection.execute(claim).description or ()) == 3
+    assert len(connection.execute(claim, (5,)).description or ()) == 3

@@ -183,7 +183,7 @@ def _attempt_returning(
         if TOO_LARGE in str(error):
             raise NeedsTransactionError from None
         raise
-    plan.was_idle = not outcome.rowcount
+    plan.idle_values = None if outcome.rowcount else tuple(rows[0])
     return outcome
 
 
@@ -219,8 +219,10 @@ def _attempt(
         session, prepared, options, unkeyed, is_captured=capture is not None
     )
     returns_rows = batch.packed is not None
-    if capture and plan.was_idle and (yield from finds_no_row(session, prepared, _expected(plan))):
-        return _with_counts(Outcome([*plan.returning.columns], [], 0), plan, 1)
+    if capture and plan.idle_values is not None:
+        level = _probe_level(options, is_poll=plan.idle_values == tuple(rows[0]))
+        if (yield from finds_no_row(session, prepared, _expected(plan), level)):
+            return _with_counts(Outcome([*plan.returning.columns], [], 0), plan, 1)
     if is_queued or returns_rows:
         form = _uncached_form(session, plan, capture, is_queued=is_queued)
     else:
@@ -240,6 +242,16 @@ def _attempt(
     if (runs := len(rows)) > 1:
         _count_last_run(outcome, batch, results, runs)
     return _with_counts(outcome, plan, runs)
+
+
+def _probe_level(options: CallOptions, *, is_poll: bool) -> str:
+    """Return the level of the read that stands for a write which has found no row the last time.
+
+    A poll repeats the values of that run. It may be as late as any read at the leader, since the next poll finds
+    what it has missed. With other values it is a new write, which a deposed leader must not answer.
+    """
+    wants_latest = (options.level or "").lower() in ("linearizable", "strong")
+    return "weak" if is_poll and not wants_latest else "linearizable"
 
 
 def _with_counts(outcome: Outcome, plan: WritePlan, runs: int) -> Outcome:

@@ -64,7 +64,9 @@ def capture_texts(session: Session, capture: Capture) -> tuple[str, str]:
     return f";{capture.begin(_packing(session))}", f";{capture.end()}"
 
 
-def finds_no_row(session: Session, prepared: Prepared, expected: Fingerprint | None) -> Flow[bool]:
+def finds_no_row(
+    session: Session, prepared: Prepared, expected: Fingerprint | None, level: str
+) -> Flow[bool]:
     """Return whether a read proves that a write would change nothing, and its definitions are the `expected` ones.
 
     That saves a worker which polls an empty queue the entry in the Raft log.
@@ -76,8 +78,7 @@ def finds_no_row(session: Session, prepared: Prepared, expected: Fingerprint | N
         item(f"SELECT 1 FROM ({probe.query.text}) LIMIT 1", probe.query_values(prepared.values)),
         [f"SELECT 1 WHERE {expected.differs}", *expected.values],
     ]
-    # It stands for a write, which a deposed leader could not answer either.
-    answer = yield from send_query(session, queries, "linearizable")
+    answer = yield from send_query(session, queries, level)
     if any(each.values or each.error for each in answer.results):
         return False
     session.database.tell_replicas()  # later reads must show why there was no row
