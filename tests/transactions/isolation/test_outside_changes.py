@@ -311,7 +311,10 @@ def test_no_version_depends_on_the_rowid_of_an_earlier_request(
 ) -> None:
     """A node that has restarted has another one. It would refuse a commit that the others apply."""
     run(shell, "INSERT INTO u (id, name) VALUES (77, 'taken')")
-    other.execute(insert, queue=queue, wait=queue)
+    if queue:
+        write_by_queue(other, insert)
+    else:
+        other.execute(insert)
     assert query(other, "SELECT name FROM _pyrqlite_versions WHERE name = 'u:77'") == []
 
 

@@ -77,7 +77,9 @@ def test_rows_that_are_sent_one_by_one_keep_off_reserved_keys(
     value: str, queue: bool, one: Connection, other: Connection
 ) -> None:
     one.execute("INSERT INTO t(a) VALUES (0)")
-    other.executemany(f"INSERT INTO t(a) VALUES ({value})", [(1,), (2,)], queue=queue, wait=queue)
+    other.executemany(f"INSERT INTO t(a) VALUES ({value})", [(1,), (2,)], queue=queue)
+    if queue:  # an awaited write comes after all queued ones
+        other.execute("DELETE FROM t WHERE 0", queue=True, wait=True)
     one.commit()
     assert query(other, "SELECT id, a FROM t") == [(1, 0), (2, 1), (3, 2)]
 
