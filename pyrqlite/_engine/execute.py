@@ -33,7 +33,12 @@ from pyrqlite._database.prepare import (
 from pyrqlite._database.reads.query import read, read_plain, writing_query_error
 from pyrqlite._database.schema_loader import current_schema
 from pyrqlite._database.state.session import CallOptions, Outcome
-from pyrqlite._database.writes.autocommit import NeedsTransactionError, change_database, write
+from pyrqlite._database.writes.autocommit import (
+    NeedsTransactionError,
+    change_database,
+    wait_for_queue,
+    write,
+)
 from pyrqlite._database.writes.feature_gate import LOGGED_KINDS, admit_write
 from pyrqlite._engine.engine_session import EngineSession
 from pyrqlite._engine.implicit_transaction import as_first_statement, in_own_transaction
@@ -174,6 +179,10 @@ def _write_in_autocommit(
     Most are sent directly. An internal transaction is used if a lost response would lose the rows of RETURNING,
     if RETURNING comes with foreign keys off or recursive triggers, or if each row needs its own random value.
     """
+    if rows and options.queue and options.wait:
+        # The queue reports no error, and with -write-queue-tx it drops a whole batch if one write fails.
+        yield from wait_for_queue(session, options.timeout)
+        options = options.replace(queue=False, wait=False)
 
     def in_transaction() -> Flow[Outcome]:
         run = partial(execute_in, session, statement=statement, rows=rows, options=options)

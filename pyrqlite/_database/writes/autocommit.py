@@ -115,10 +115,6 @@ def write(
     """
     if not rows:
         return Outcome(rowcount=0)
-    if options.queue and options.wait:
-        # The queue reports no error, and with -write-queue-tx it drops a whole batch if one write fails.
-        yield from wait_for_queue(session, options.timeout)
-        options = replace(options, queue=False, wait=False)
     database, is_schema_new = session.database, False
     for _ in range(MOST_PREPARATIONS):
         try:
