@@ -157,7 +157,7 @@ class OutcomeUnknownError(OperationalError):
     """The response to a write was lost: it may have been applied, or may still be applied later.
 
     It was not sent again. Look whether it took effect before you repeat it. `applied` is True if the driver has
-    found out that it was applied: after an interrupt, or if only the rows of its RETURNING were lost.
+    found out that it was applied: after an interrupt, or if only the commit of an attached file failed.
     """
 
     applied = False

@@ -183,20 +183,23 @@ def _write_in_autocommit(
         # The queue reports no error, and with -write-queue-tx it drops a whole batch if one write fails.
         yield from wait_for_queue(session, options.timeout)
         options = options.replace(queue=False, wait=False)
-
-    def in_transaction() -> Flow[Outcome]:
-        run = partial(execute_in, session, statement=statement, rows=rows, options=options)
-        return in_own_transaction(session, run, is_hidden=True)
-
     try:
         return (yield from write(session, statement, rows, options))
     except NeedsTransactionError:
-        return (yield from in_transaction())
+        return (yield from _in_hidden_transaction(session, statement, rows, options))
     except DatabaseError as caught:
         if type(caught) is NotSupportedError and _has_random_rows(session, statement, options):
-            return (yield from in_transaction())
+            return (yield from _in_hidden_transaction(session, statement, rows, options))
         error = yield from resolve_violation(session, None, statement, caught)
         raise error from error.__cause__
+
+
+def _in_hidden_transaction(
+    session: EngineSession, statement: Statement, rows: Rows, options: CallOptions
+) -> Flow[Outcome]:
+    """Run a statement in a transaction of its own, which the program does not see."""
+    run = partial(execute_in, session, statement=statement, rows=rows, options=options)
+    return in_own_transaction(session, run, is_hidden=True)
 
 
 def _has_random_rows(session: EngineSession, statement: Statement, options: CallOptions) -> bool:
@@ -285,11 +288,9 @@ def _by_kind(
         return (yield from _execute_other(session, prepared, options))
     if flow := _in_transaction(session, statement, rows, options, statement.locks):
         return (yield from flow)
-    if (
-        statement.locking.wait_policy
-    ):  # its own locks end at once, but it has to notice those of others
-        run = partial(execute_in, session, statement=statement, rows=rows, options=options)
-        return (yield from in_own_transaction(session, run, is_hidden=True))
+    if statement.locking.wait_policy:
+        # Its own locks end at once, but it has to notice those of others.
+        return (yield from _in_hidden_transaction(session, statement, rows, options))
     if kind is StatementKind.DEFINITION and (yield from needs_keys_off(session, None, [statement])):
         options = options.with_pragma(FOREIGN_KEYS_OFF)
     schema = None

@@ -302,9 +302,8 @@ def read_end(
     """Return the position at the end of the log, and the anchor of some tables (folded) there."""
     queries = [LAST_ROW] if names is None else [LAST_ROW, Subset(names, None).newest_after(0)]
     last, *newest = (yield from send_query(session, queries, "linearizable")).results
-    return Position.at_end(last.check().values[0], schema_version), _anchor_in(
-        newest[0]
-    ) if newest else None
+    end = Position.at_end(last.check().values[0], schema_version)
+    return end, _anchor_in(newest[0]) if newest else None
 
 
 def skip_trimmed(session: Session, position: Position, subset: Subset) -> Flow[Position | None]:

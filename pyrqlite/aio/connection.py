@@ -234,7 +234,7 @@ class AsyncConnection(BaseConnection[R]):
 
         Return True. With `wait=False`, return False instead of waiting; the transaction stays usable.
 
-        If this process dies or freezes, others go on after about two seconds. The commit still detects conflicts.
+        If this process dies or freezes, others go on after about three seconds. The commit still detects conflicts.
 
         Raises ProgrammingError in autocommit mode, unless a transaction is open. Raises OperationalError if the
         wait takes more than `lock_timeout` seconds, and SerializationError if it looks like a deadlock.
