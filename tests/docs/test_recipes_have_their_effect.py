@@ -34,3 +34,31 @@ def test_the_health_check_ends_at_its_deadline() -> None:
         assert not names["healthy"]()
     assert names["connection"].options.deadline == 2
     names["connection"].close()
+
+
+DJANGO_APP = """
+import django
+from django.conf import settings
+from django.db import connection, models
+
+settings.configure(DATABASES={"default": {"ENGINE": "django_rqlite", "NAME": ":memory:"}})
+django.setup()
+
+class Job(models.Model):
+    address = models.TextField()
+
+    class Meta:
+        app_label = "mail"
+
+with connection.schema_editor() as editor:
+    editor.create_model(Job)
+Job.objects.bulk_create([Job(address="ann"), Job(address="bob")])
+send_mail = print
+"""
+
+
+def test_the_django_worker_runs_each_job_once() -> None:
+    worker = example("guides/workers-and-queues.md", "def run_first_job")
+    loop = "for _ in range(3): print(run_first_job(Job.objects.all()))"
+    printed = subprocess.check_output([sys.executable, "-c", DJANGO_APP + worker + loop], text=True)
+    assert printed.split() == ["ann", "True", "bob", "True", "False"]

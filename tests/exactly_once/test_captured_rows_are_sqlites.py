@@ -123,6 +123,23 @@ def test_large_results_are_not_stored(bank: Bank) -> None:
     assert longest < 100
 
 
+def test_rows_are_joined_only_once(bank: Bank) -> None:
+    connection = bank.connect(bank.proxy({}))
+    connection.executemany("INSERT INTO t VALUES (?, 0)", [(key,) for key in range(2, 201)])
+    bank.execute("CREATE TABLE stored AS SELECT 0 AS size")()
+    for event in "INSERT", "UPDATE":
+        bank.execute(
+            f"CREATE TRIGGER count_{event} AFTER {event} ON {IDEMPOTENCY_KEYS}"
+            " BEGIN UPDATE stored SET size = size + ifnull(length(NEW.counts), 0); END"
+        )()
+    value = -(10**18)
+    rows = connection.execute("UPDATE t SET n = ? RETURNING n", [value]).fetchall()
+    assert rows == [(value,)] * 200
+    [(size,)] = connection.execute("SELECT size FROM stored").fetchall()
+    # Each row is collected, joined and returned. Appending to one text would store it 100 times on average.
+    assert 1 < size / (len(str(value)) * len(rows)) < 4
+
+
 def test_the_limit_does_not_depend_on_how_numbers_are_printed(bank: Bank) -> None:
     proxy = bank.proxy({})
     connection = bank.connect(proxy)

@@ -344,6 +344,7 @@ def test_what_goes_alone_waits_for_no_group(site: Site) -> None:
         CREATE TRIGGER copy AFTER INSERT ON notes BEGIN INSERT INTO words VALUES (new.body); END
     """)
     other, locking = site.connect(exactly_once=False), site.connect(autocommit=False)
+    capturing = site.connect()
 
     def with_lock() -> None:
         locking.lock("a name")
@@ -352,6 +353,7 @@ def test_what_goes_alone_waits_for_no_group(site: Site) -> None:
 
     alone: list[tuple[Call, Any]] = [
         (lambda: other.execute(f"{INSERT} RETURNING n", [2]).fetchall(), [(2,)]),
+        (lambda: capturing.execute("UPDATE t SET n = 3 RETURNING n").fetchall(), [(3,)]),
         # At a savepoint FTS5 writes its index, and so changes the count.
         (site.write("INSERT INTO words VALUES ('a'), ('b'), ('c')"), (3, 3)),
         (site.write("INSERT INTO notes VALUES ('a'), ('b')"), (2, 2)),
