@@ -36,6 +36,7 @@ from pyrqlite._database.state.session import CallOptions, Outcome
 from pyrqlite._database.writes.autocommit import (
     NeedsTransactionError,
     change_database,
+    record_if_idle,
     wait_for_queue,
     write,
 )
@@ -185,8 +186,10 @@ def _write_in_autocommit(
         options = options.replace(queue=False, wait=False)
     try:
         return (yield from write(session, statement, rows, options))
-    except NeedsTransactionError:
-        return (yield from _in_hidden_transaction(session, statement, rows, options))
+    except NeedsTransactionError as needed:
+        outcome = yield from _in_hidden_transaction(session, statement, rows, options)
+        record_if_idle(needed.plan, rows, outcome)
+        return outcome
     except DatabaseError as caught:
         if type(caught) is NotSupportedError and _has_random_rows(session, statement, options):
             return (yield from _in_hidden_transaction(session, statement, rows, options))

@@ -35,6 +35,24 @@ def test_polls_read_and_claims_write(bank: Bank, write: str) -> None:
 
 
 @pytest.mark.every_case
+@pytest.mark.parametrize(("column", "has_trigger"), [("n", True), ("n + 0", False)])
+def test_a_claim_that_needs_a_transaction(bank: Bank, column: str, has_trigger: bool) -> None:
+    connection = bank.connect(bank.proxy({}))
+    if has_trigger:
+        connection.execute(
+            "CREATE TRIGGER touch AFTER UPDATE ON t BEGIN UPDATE t SET n = 7 WHERE id = NEW.id; END"
+        )
+    claim, cursor = f"UPDATE t SET n = 6 WHERE id = {NEXT} RETURNING {column}", connection.cursor()
+    for _ in range(4):
+        sent = measure(lambda: cursor.execute(claim, {"n": 5})).requests
+        assert (cursor.fetchall(), cursor.rowcount) == ([], 0)
+        assert [each[0] for each in cursor.description or ()] == [column]
+    assert [each.target.partition("?")[0] for each in sent] == ["/db/query"]
+    bank.execute("INSERT INTO t VALUES (2, 5)")()
+    assert cursor.execute(claim, {"n": 5}).fetchall() == [(6,)]
+
+
+@pytest.mark.every_case
 @pytest.mark.parametrize(
     ("level", "value", "is_confirmed"),
     [("none", 5, False), ("none", 6, True), ("linearizable", 5, True)],

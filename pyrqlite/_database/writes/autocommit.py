@@ -104,6 +104,10 @@ _MISSING = ("no such column", "has no column named", "no such table")
 class NeedsTransactionError(Exception):
     """A write with RETURNING cannot be a single request: nothing was applied."""
 
+    def __init__(self, plan: WritePlan) -> None:
+        super().__init__()
+        self.plan = plan
+
 
 def write(
     session: Session, statement: Statement, rows: Rows, options: CallOptions
@@ -167,20 +171,38 @@ def _attempt_returning(
         if not options.queue:
             _show_rowid(outcome, plan)
         return outcome
-    if options.pragmas:
-        raise NeedsTransactionError
-    if not session.options.exactly_once:
+    if not (session.options.exactly_once or options.pragmas):
         return (yield from _attempt(session, plan, schema, rows, options))
-    if plan.capture is None:
-        raise NeedsTransactionError
+    if (yield from _is_still_idle(session, plan, rows, options)):
+        return _with_counts(Outcome([*plan.returning.columns], [], 0), plan, 1)
+    if options.pragmas or plan.capture is None:
+        raise NeedsTransactionError(plan)
     try:
         outcome = yield from _attempt(session, plan, schema, rows, options, plan.capture)
     except DatabaseError as error:
         if TOO_LARGE in str(error):
-            raise NeedsTransactionError from None
+            raise NeedsTransactionError(plan) from None
         raise
-    plan.idle_values = None if outcome.rowcount else tuple(rows[0])
+    record_if_idle(plan, rows, outcome)
     return outcome
+
+
+def record_if_idle(plan: WritePlan, rows: Rows, outcome: Outcome) -> None:
+    """Remember whether a write with RETURNING has found no row. If so, its next run looks by a read first."""
+    plan.idle_values = None if outcome.rowcount else tuple(rows[0])
+
+
+def _is_still_idle(
+    session: Session, plan: WritePlan, rows: Rows, options: CallOptions
+) -> Flow[bool]:
+    """Return whether a write has found no row the last time, and a read shows that it would find none now."""
+    if plan.idle_values is None or plan.probe is None:
+        return False
+    if session.state.settings:
+        refuse_other_effect(plan.statement, plan.schema, session.state.settings)
+    level = _probe_level(options, is_poll=plan.idle_values == tuple(rows[0]))
+    prepared = prepare(session, plan, rows, options)
+    return (yield from finds_no_row(session, prepared, _expected(plan), level))
 
 
 def _show_rowid(outcome: Outcome, plan: WritePlan) -> None:
@@ -215,10 +237,6 @@ def _attempt(
         session, prepared, options, unkeyed, is_captured=capture is not None
     )
     returns_rows = batch.packed is not None
-    if capture and plan.idle_values is not None:
-        level = _probe_level(options, is_poll=plan.idle_values == tuple(rows[0]))
-        if (yield from finds_no_row(session, prepared, _expected(plan), level)):
-            return _with_counts(Outcome([*plan.returning.columns], [], 0), plan, 1)
     if is_queued or returns_rows:
         form = _uncached_form(session, plan, capture, is_queued=is_queued)
     else:

@@ -117,7 +117,7 @@ def _causes_in(write: tree.Write, triggers: Iterable[Trigger], schema: Schema) -
             if table:
                 yield from _of_defaults(write, table)
         case tree.Update():
-            if write.from_ and not constant_rows(write):
+            if write.from_ and not constant_rows(write) and _may_use_match(write, table):
                 yield _cause("from", target)
             if table and _moves_unique_values(write, table) and not is_found_by_key(write, schema):
                 yield _cause("steps", target)
@@ -176,6 +176,19 @@ def _takes_any_order(insert: tree.Insert, table: Table | None) -> bool:
     if query is None or query.order or has_limit(query) or has_one_row(insert):
         return False  # if rows can tie, `find_ties` tells
     return depends_on_order(insert, table) and not constant_rows(insert)
+
+
+def _may_use_match(update: tree.Update, table: Table | None) -> bool:
+    """Return whether it may matter which row of FROM matches. It does not if SET uses none of its columns."""
+    if table is None or update.limit:
+        return True
+    own = (update.target.alias or update.target.name).folded
+    used = (each for part in update.assignments for each in part.value.walk(tree.Reference))
+    # If FROM has a column of the same name, SQLite refuses it as ambiguous.
+    return any(
+        not table.column(each.name.folded) or (each.table and each.table.folded != own)
+        for each in used
+    )
 
 
 def _moves_unique_values(update: tree.Update, table: Table) -> bool:

@@ -85,6 +85,12 @@ def causes(sql: str) -> list[tuple[str, ...]]:
             [("order", "t")],
         ),
         ("UPDATE t SET a = u.a FROM keyless AS u WHERE u.b = t.b", [("from", "t")]),
+        ("UPDATE t SET a = (SELECT number) FROM place WHERE list = b", [("from", "t")]),
+        ("UPDATE t AS x SET a = t.a FROM t WHERE t.b = x.b", [("from", "t")]),
+        (
+            "WITH n AS (SELECT id FROM t LIMIT 1) UPDATE t SET a = a + t.b FROM n WHERE t.id = n.id",
+            [],
+        ),
         ("DELETE FROM t WHERE id IN (SELECT id FROM t LIMIT 5)", []),  # it gets an order
         ("DELETE FROM t WHERE id IN (SELECT DISTINCT a FROM t LIMIT 5)", [("ties", "t")]),
         ("DELETE FROM t WHERE id IN (SELECT id FROM t ORDER BY id LIMIT 5)", []),
