@@ -13,6 +13,7 @@ from contextlib import suppress
 from time import monotonic
 
 from pyrqlite import _monotonic
+from pyrqlite._cluster.leader_probe import LEADER_READ
 from pyrqlite._database.leases import BEAT_SECONDS
 from pyrqlite._database.state.database import Database
 from pyrqlite._database.state.lock_queue import Ticket
@@ -34,13 +35,17 @@ from pyrqlite._transport.sans_io import (
     Send,
     SendAll,
     SendResult,
+    Sleep,
 )
 from pyrqlite.errors import InternalError
+from pyrqlite.node import Node
 from pyrqlite.options import Options
 
 _IDLE_SECONDS = 30.0
 # How long a heartbeat may still reach the leader, although the thread no longer waits for its response.
 _TIMEOUT_SECONDS = 5.0
+# A leader that answers a read in this time is only slow. Reads do not wait for the Raft log.
+_READ_SECONDS = 0.25
 
 
 def start_lease_renewal(session: Session) -> None:
@@ -98,6 +103,9 @@ def _send(session: Session, items: Sequence[Item]) -> Flow[bool]:
     They go to the leader, and after BEAT_SECONDS to all other nodes, which forward them. The usual failover would
     not do: it takes longer to detect a frozen leader than waiters need to evict a ticket at the new one. And a
     leader that is only slow must not count as failed for the other requests of the process.
+
+    A slow leader gets a pause in place of the copies. Each copy would be one more Raft entry, so with many holders
+    it would get slower still. The statements are in its log ahead of any later eviction.
     """
     kind, nodes = RequestKind.REPEATABLE_WRITE, session.cluster.nodes
     body, parameters = dumps(items), parameters_of(EXECUTE)
@@ -105,11 +113,20 @@ def _send(session: Session, items: Sequence[Item]) -> Flow[bool]:
     # Requests that wait for a slow leader must not use up the sockets of the program.
     request = request._replace(has_own_socket=True)
     first = nodes.choose(kind) if nodes.proxy is None else nodes.proxy.node
-    for asked in ([first], [each for each in nodes.known if each != first]):
-        sends = [Send(each, request) for each in asked]
-        if sends and _has_arrived((yield SendAll(sends, BEAT_SECONDS, _has_arrived))):
-            return True
-    return False
+    results = yield SendAll([Send(first, request)], BEAT_SECONDS, _has_arrived)
+    if _has_arrived(results):
+        return True
+    # Behind a load balancer, the read may reach another node than the statements did.
+    if not results and nodes.proxy is None and (yield from _still_leads(first)):
+        yield Sleep(BEAT_SECONDS)
+        return False
+    sends = [Send(each, request) for each in nodes.known if each != first]
+    return bool(sends) and _has_arrived((yield SendAll(sends, BEAT_SECONDS, _has_arrived)))
+
+
+def _still_leads(node: Node) -> Flow[bool]:
+    read = Send(node, LEADER_READ._replace(has_own_socket=True))
+    return _has_arrived((yield SendAll([read], _READ_SECONDS, _has_arrived)))
 
 
 def _has_arrived(results: Sequence[SendResult]) -> bool:

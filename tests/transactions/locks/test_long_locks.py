@@ -7,7 +7,6 @@ import gc
 import os
 import threading
 from collections.abc import Callable, Iterator
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -17,9 +16,6 @@ from pyrqlite import Connection, OperationalError, _lease_renewal, aio
 from pyrqlite._database.state.session import send_repeatable
 from pyrqlite._database.system_tables import lock_tickets
 from pyrqlite._plan.binding.system_table_names import QUEUE
-from pyrqlite._runner import run
-from pyrqlite._transport.sans_io import Response, SendAll, SendResult
-from pyrqlite.node import Node, node_from_url
 from tests.support.rqlited import wait_until
 from tests.support.servers import RunningServer
 from tests.support.worlds import one_world
@@ -262,28 +258,6 @@ def test_a_late_beat_deletes_no_later_ticket(one: Connection, other: Connection)
     one.lock("report")
     other.run(send_repeatable(other.session, [late]))
     assert query(other, f"SELECT name FROM {QUEUE}") == [("lock report",)]
-
-
-def test_the_keeper_asks_the_other_nodes_if_the_leader_is_silent(
-    one: Connection, clock: Clock, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    one.lock("report")
-    session, others = one.session, [node_from_url(f"http://other:{port}") for port in (1, 2)]
-    [leader] = session.cluster.nodes.known
-    nodes = SimpleNamespace(proxy=None, known=[leader, *others], choose=lambda _: leader)
-    asked: list[tuple[list[Node], float]] = []
-
-    def send_all(step: SendAll, _: object) -> list[SendResult]:
-        asked.append(([each.node for each in step.sends], step.seconds))
-        assert not any(each.request.wants_redirect for each in step.sends)
-        answer = Response(200, {}, b'{"results": []}', others[0])
-        return [SendResult(others[0], answer, 0.0)] if len(asked) > 1 else []
-
-    with monkeypatch.context() as patch:
-        patch.setattr(session.cluster, "nodes", nodes)
-        flow = _lease_renewal.beat(session, {*session.database.locks.tickets()})
-        run(flow, session.cluster.transport.send, send_all=send_all)
-    assert asked == [([leader], 0.5), (others, 0.5)]
 
 
 @pytest.fixture

@@ -1,0 +1,63 @@
+"""A heartbeat goes to the other nodes only if the leader may be lost: each copy is a Raft entry."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+
+import pytest
+
+from pyrqlite import Connection, _lease_renewal
+from pyrqlite._runner import run
+from pyrqlite._transport.sans_io import Response, SendAll, SendResult
+from pyrqlite.node import Node, node_from_url
+from tests.support.worlds import one_world
+
+world = one_world
+LEADER, *FOLLOWERS = NODES = [node_from_url(f"http://node:{port}") for port in (1, 2, 3)]
+WRITE, READ = "/db/execute", "/db/query"
+
+
+@pytest.mark.every_case
+@pytest.mark.usefixtures("clock")
+@pytest.mark.parametrize(
+    ("statuses", "is_proxy", "receivers", "seconds"),
+    [
+        pytest.param({WRITE: 200}, False, [LEADER], 0, id="healthy"),
+        pytest.param({READ: 200}, False, [LEADER], 1, id="slow"),
+        pytest.param({}, False, NODES, 0.75, id="frozen"),
+        pytest.param({READ: 301}, False, NODES, 0.5, id="deposed"),
+        pytest.param({WRITE: 503, READ: 200}, False, NODES, 0, id="refusing"),
+        pytest.param({READ: 200}, True, NODES, 0.5, id="load balancer"),
+    ],
+)
+def test_one_round(
+    statuses: dict[str, int],
+    is_proxy: bool,
+    receivers: list[Node],
+    seconds: float,
+    one: Connection,
+) -> None:
+    """The leader answers only the paths in `statuses`."""
+    written: list[Node] = []
+    waits: list[float] = []
+
+    def send_all(step: SendAll, _: object) -> list[SendResult]:
+        results = []
+        for each in step.sends:
+            node, path = each.node, each.request.path
+            assert each.request.wants_redirect == (path == READ)
+            if path == WRITE:
+                written.append(node)
+            if status := 200 if node in FOLLOWERS else statuses.get(path):
+                results.append(SendResult(node, Response(status, {}, b'{"results": []}', node), 0))
+        waits.append(0 if results else step.seconds)
+        return results
+
+    one.lock("report")
+    session, proxy = one.session, SimpleNamespace(node=LEADER) if is_proxy else None
+    nodes = SimpleNamespace(proxy=proxy, known=NODES, choose=lambda _: LEADER)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(session.cluster, "nodes", nodes)
+        flow = _lease_renewal.beat(session, {*session.database.locks.tickets()})
+        run(flow, session.cluster.transport.send, waits.append, send_all)
+    assert (written, sum(waits)) == (receivers, seconds)
