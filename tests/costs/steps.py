@@ -1,0 +1,83 @@
+"""Count the steps of SQLite's virtual machine. Unlike CPU time, they are the same on a busy machine.
+
+A step is not always cheap: `count(*)` of a whole table is one. Compiling a statement counts a few steps, as does
+each entry of a schema that a connection loads. So do the work once before you count it.
+"""
+
+from __future__ import annotations
+
+import tempfile
+from collections import Counter
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import apsw
+
+from rqlite_embedded import EmbeddedServer, Options
+
+
+class StepCounter:
+    """Counts the steps of some connections, with those of triggers and virtual tables."""
+
+    def __init__(self, *connections: apsw.Connection) -> None:
+        self.by_statement: Counter[str] = Counter()  # of the last work, to explain a failure
+        self._running: Counter[str] = Counter()
+        self._sql = ""
+        self._steps = 0
+        for connection in connections:
+            self.watch(connection)
+
+    def watch(self, connection: apsw.Connection) -> None:
+        """Count the steps of this connection too."""
+        connection.set_progress_handler(self._step, 1, id="steps")
+        connection.trace_v2(apsw.SQLITE_TRACE_STMT, self._begin, id="steps")
+
+    def steps(self, work: Callable[[], object]) -> int:
+        """Do the work, and return the steps that the connections have taken meanwhile."""
+        self._running.clear()
+        self._steps = 0
+        work()
+        self._end_statement()
+        self.by_statement = self._running.copy()
+        return self.by_statement.total()
+
+    def _step(self) -> bool:
+        self._steps += 1
+        return False
+
+    def _begin(self, event: dict[str, Any]) -> None:
+        if not event["trigger"]:
+            self._end_statement()
+            self._sql = event["sql"]
+
+    def _end_statement(self) -> None:
+        self._running[self._sql] += self._steps
+        self._steps = 0
+
+
+class CountedServer(NamedTuple):
+    """An embedded server. `counter.steps(work)` counts all that it runs, and nothing that the driver runs."""
+
+    url: str
+    counter: StepCounter
+
+
+@contextmanager
+def counted_server(*, foreign_keys: bool = False) -> Iterator[CountedServer]:
+    """Start a server with an empty database."""
+    counter = StepCounter()
+    with tempfile.TemporaryDirectory() as folder:
+        file = Path(folder, "counted.db").resolve()
+
+        def watch(connection: apsw.Connection) -> None:
+            if Path(connection.filename) == file:
+                counter.watch(connection)
+
+        apsw.connection_hooks.append(watch)
+        try:
+            with EmbeddedServer(f"file:{file}", Options(fk=foreign_keys, fsync="off")) as server:
+                yield CountedServer(server.url, counter)
+        finally:
+            apsw.connection_hooks.remove(watch)
