@@ -51,8 +51,10 @@ update update_only_fields validation xor_lookups
 
 SETTINGS = """
 from tests.support.known_syntax import require_known_syntax
+from tests.support.recorded_queries import record_queries
 
 require_known_syntax()
+record_queries()
 DATABASES = {{
     alias: {{"ENGINE": "django_rqlite", "NAME": ":memory:", "TEST": {{"NAME": name}}}}
     for alias, name in {names!r}.items()

@@ -3,7 +3,7 @@
 That keeps every value exact, and is several times faster than rqlite's own encoding of rows. For a query Q of n
 columns, the request holds
 
-    WITH _pyrqlite_q(c1, ..., cn) AS (SELECT * FROM (Q) WHERE 1 LIMIT -1)
+    WITH _pyrqlite_q(c1, ..., cn) AS (SELECT * FROM (Q) WHERE 1 OR changes() LIMIT -1)
       SELECT json_group_array(e(c1)), ..., json_group_array(e(cn)) FROM _pyrqlite_q
 
 where e() is one of the expressions in `_plan/binding/result_columns.py`.
@@ -17,7 +17,7 @@ query in the same snapshot:
 
 SQLite passes the LIMIT of a simple query to a virtual table, which may give it a meaning: for sqlite-vec it is the
 number of neighbors. It does not if it has a condition left to test itself. So wherever the driver adds a LIMIT, it
-also adds the condition 1.
+also adds a condition that is always true.
 """
 
 from __future__ import annotations
@@ -47,6 +47,9 @@ from pyrqlite.errors import DataError, NotSupportedError, OperationalError
 from pyrqlite.types import Value
 
 RELOAD_SCHEMA = "SELECT 1 FROM sqlite_schema LIMIT 0"
+# SQLite pushes a plain 1 down into an aggregate, which then scans for min(), max() and count(*). It pushes no
+# condition with a volatile function. This one is never called, so it costs nothing and is the same on all nodes.
+_OUTER_TRUE = "1 OR changes()"
 # By the bytes of the letter "a".
 _ENCODINGS = {"61": "utf-8", "6100": "utf-16-le", "0061": "utf-16-be"}
 _OF_COMPOUNDS = frozenset({"UNION", "EXCEPT", "INTERSECT", "VALUES"})
@@ -238,7 +241,7 @@ def _co_routine(statement: Statement, width: int) -> str:
     if isinstance(query, tree.Query) and query.limit is not None:
         return text
     # Without a LIMIT, SQLite would compute a value anew for each use in its packing.
-    return f"SELECT * FROM ({text}) WHERE 1 LIMIT -1"
+    return f"SELECT * FROM ({text}) WHERE {_OUTER_TRUE} LIMIT -1"
 
 
 def _selects_constants(query: tree.Node) -> bool:

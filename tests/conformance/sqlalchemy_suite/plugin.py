@@ -11,6 +11,7 @@ from pyrqlite import DeterminismWarning
 from tests.conformance.sqlalchemy_suite import known
 from tests.conformance.sqlalchemy_suite.server import running_server
 from tests.support.known_syntax import require_known_syntax
+from tests.support.recorded_queries import record_queries
 
 _servers = contextlib.ExitStack()
 
@@ -19,6 +20,7 @@ _servers = contextlib.ExitStack()
 def pytest_configure(config: pytest.Config) -> None:
     """Start the server, one for each worker of xdist, and tell the plugin its URL."""
     require_known_syntax()
+    record_queries()
     config.add_cleanup(_servers.close)
     config.option.dburi = [_servers.enter_context(running_server())]
 

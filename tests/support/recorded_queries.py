@@ -1,0 +1,59 @@
+"""Record the queries that the suites of others run, each with the definitions of its tables."""
+
+from __future__ import annotations
+
+import marshal
+import os
+from pathlib import Path
+from typing import Any, NamedTuple
+from unittest import mock
+
+from pyrqlite import Cursor
+from pyrqlite._database.prepare import adapt_row
+from pyrqlite._plan.plan import plan
+from pyrqlite._sql.statement import parse
+
+VARIABLE = "PYRQLITE_RECORDED_QUERIES"
+
+
+class Query(NamedTuple):
+    """A query as the program wrote it, and the CREATE statements that it needs."""
+
+    schema: tuple[str, ...]
+    sql: str
+    values: tuple[Any, ...] = ()
+
+
+def record_queries() -> None:
+    """If `VARIABLE` names a folder, store each new query of tables there from now on. It sends no request."""
+    if not (folder := os.environ.get(VARIABLE)):
+        return
+    execute, seen = Cursor.execute, set[str]()
+
+    def recording(self: Cursor[Any], sql: str, parameters: Any = None, **options: Any) -> Any:
+        result = execute(self, sql, parameters, **options)
+        if sql not in seen and (schema := _definitions(self, sql)):
+            seen.add(sql)
+            query = (schema, str(sql), tuple(adapt_row(parse(sql), parameters)))
+            Path(folder, f"{os.getpid()}-{len(seen)}").write_bytes(marshal.dumps(query))
+        return result
+
+    mock.patch.object(Cursor, "execute", recording).start()
+
+
+def recorded_queries(folder: Path) -> list[Query]:
+    """Return the queries that were stored in a folder."""
+    return sorted({Query(*marshal.loads(file.read_bytes())) for file in folder.iterdir()}, key=repr)
+
+
+def _definitions(cursor: Cursor[Any], sql: str) -> tuple[str, ...]:
+    """Return the tables and indexes of a query; none for another statement, or if the cached schema lacks one."""
+    statement, schema = parse(sql), cursor.connection._session.database.schema_cache.schema
+    if schema is None or not statement.is_stateless:
+        return ()
+    names = plan(statement, schema).rw_sets.wide.tables
+    if not names <= schema.tables.keys() or any(name.startswith("sqlite_") for name in names):
+        return ()
+    tables = [schema.tables[name] for name in sorted(names)]
+    indexes = [index.sql for table in tables for index in table.indexes if index.sql]
+    return (*(table.sql for table in tables), *indexes)
