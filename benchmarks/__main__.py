@@ -5,12 +5,13 @@ from __future__ import annotations
 import argparse
 import sys
 
-from benchmarks import change_log, peers
+from benchmarks import change_log, peers, scale
 from benchmarks.postgres import compare
 from benchmarks.replica import compare as replica
 
 BENCHMARKS = {
     "peers": peers,
+    "scale": scale,
     "postgres": compare,
     "replica": replica,
     "change_log": change_log,
@@ -18,15 +19,16 @@ BENCHMARKS = {
 
 
 def main() -> None:
-    """Run the benchmark that the command line names, or else `peers`."""
+    """Run the benchmark that the command line names, or else `scale` and `peers`."""
     parser = argparse.ArgumentParser(prog="python -m benchmarks", description=__doc__)
     commands = parser.add_subparsers(required=True)
     for name, module in BENCHMARKS.items():
         command = commands.add_parser(name, help=module.__doc__, description=module.__doc__)
         module.add_arguments(command)
         command.set_defaults(run=module.run)
-    options = parser.parse_args(sys.argv[1:] or ["peers"])
-    options.run(options)
+    for arguments in [sys.argv[1:]] if sys.argv[1:] else [["scale"], ["peers"]]:
+        options = parser.parse_args(arguments)
+        options.run(options)
 
 
 if __name__ == "__main__":
