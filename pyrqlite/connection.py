@@ -134,7 +134,10 @@ class Connection(BaseConnection[R]):
         self, operation: str | Template, parameters: Parameters | None = None, **options: Any
     ) -> Cursor[R]:
         """Run one statement on a new cursor and return that: see `Cursor.execute`."""
-        return self._cursor_class(self).execute(operation, parameters, **options)
+        cursor = self._cursor_class(self)
+        if options:  # `**` makes a call slow, even with nothing in it
+            return cursor.execute(operation, parameters, **options)
+        return cursor.execute(operation, parameters)
 
     def executemany(
         self, operation: str, seq_of_parameters: Iterable[Parameters], **options: Any

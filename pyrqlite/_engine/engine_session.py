@@ -111,7 +111,9 @@ class EngineSession(Session):
         Not with client-only objects: a statement that uses them may begin a transaction, and the statements of
         other threads would become part of it.
         """
-        return self.mode.autocommit and self.client is None and self.transaction is None
+        if not self.mode.autocommit or self.client is not None:
+            return False
+        return self._transaction is None or self.transaction is None
 
     def begin(self, *, ends_with_release: bool = False, is_block: bool = False) -> Transaction:
         """Begin an explicit transaction.

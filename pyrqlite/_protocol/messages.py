@@ -168,15 +168,18 @@ def first_error(results: Sequence[Result]) -> DatabaseError | None:
 
 # JSON
 
+# `json.dumps` with options makes a new encoder for each call.
+_encode = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":")).encode
+
 
 def _std_dumps(value: Any) -> bytes:
-    text = json.dumps(value, ensure_ascii=False, allow_nan=False, separators=(",", ":"))
-    return text.encode()  # UnicodeEncodeError for lone surrogates
+    return _encode(value).encode()  # UnicodeEncodeError for lone surrogates
 
 
 def _std_loads(data: bytes | str) -> Any:
     try:
-        return json.loads(data)
+        # Given bytes, `json.loads` first guesses their encoding.
+        return json.loads(data if isinstance(data, str) else data.decode("utf-8", "surrogatepass"))
     except RecursionError:
         raise ValueError("it is nested too deeply") from None
 

@@ -17,19 +17,11 @@ from pyrqlite.types import Value
 
 # The results of calls that read the clock, by function and arguments. Each run of a statement gets the same ones.
 ClockReadings = dict[tuple[Value, ...], Value]
+_NO_TABLES = frozenset[str]()
 
 
 class Attempt:
     """One run of a statement. If predicates are `missing`, it was undone, and the other fields mean nothing."""
-
-    # Defaults in the class, since these fields are rarely set.
-    error: apsw.ConstraintError | None = None
-    has_implicit_rowid = (
-        False  # its last new row has a rowid that is no column: the commit makes it
-    )
-    shows_next_key = False  # a new rowid of its target follows from the other rows
-    with_automatic_keys: frozenset[str] = frozenset()  # tables in which SQLite made a key
-    ticks = 0
 
     def __init__(self, plan: SandboxPlan, reserved: range, readings: ClockReadings) -> None:
         self.plan, self.readings = plan, readings
@@ -45,6 +37,12 @@ class Attempt:
         self.checked: set[str] = set()  # tables that could only make it fail
         self.refusal = ""  # why the server has to run it
         self.new_rowids: list[tuple[str, int]] = []  # implicit ones, with their tables
+        self.error: apsw.ConstraintError | None = None
+        # Its last new row has a rowid that is no column: the commit makes it.
+        self.has_implicit_rowid = False
+        self.shows_next_key = False  # a new rowid of its target follows from the other rows
+        self.with_automatic_keys = _NO_TABLES  # tables in which SQLite made a key
+        self.ticks = 0
 
     @property
     def columns(self) -> list[tuple[str, str]]:

@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING, Any
 
 from pyrqlite._database.prepare import Prepared
 from pyrqlite._database.state.outcome import Outcome
-from pyrqlite._database.state.transaction_mode import Isolation
 from pyrqlite._plan.binding.schema_copy import empty_copy
 from pyrqlite._plan.conflicts.predicate import Row
 from pyrqlite._plan.replaced_builtins import operations_in
@@ -42,7 +41,7 @@ def can_reflect(log: Log, cost: DryRunCost, prepared: Prepared, capabilities: Ca
     if not log.changes_schema or cost.count < _DRY_RUNS_BEFORE_COPY:
         return False
     # ANALYZE makes tables without DDL. At READ COMMITTED each statement has to see the DDL of others.
-    if log.has_pragma or log.isolation is not Isolation.SERIALIZABLE:
+    if log.has_pragma or not log.is_serializable:
         return False
     node = prepared.frozen.tree
     if isinstance(node, tree.Pragma):

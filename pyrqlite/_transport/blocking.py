@@ -217,7 +217,7 @@ class Urllib3Transport:
         with_lock(self, Urllib3Transport._close_idle)
 
     def send(self, node: Node, request: Request) -> Response:
-        if request.is_transfer:
+        if request.is_transfer():
             with fork_barrier():
                 from pyrqlite._transport.file_transfer import Transfer
 

@@ -94,7 +94,7 @@ class AsyncioTransport:
 
     async def send(self, node: Node, request: Request) -> Response:
         """Return the response, whatever its status; raises NotSent or AnswerLost. Redirects are not followed."""
-        if request.is_transfer:
+        if request.is_transfer():
             return await self._send_in_thread(node, request)
         limit = None if request.has_own_socket else self._limits[node]
         if limit is not None and not limit.take():

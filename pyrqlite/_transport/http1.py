@@ -62,7 +62,7 @@ class ResponseParser:
         if self._is_between_responses and self.download is None:
             rest = data.removeprefix(self._start)
             length, end, body = rest.partition(b"\r\n\r\n")
-            if end and len(rest) < len(data) and length == str(len(body)).encode():
+            if end and len(rest) < len(data) and length == b"%d" % len(body):
                 return Response(200, self._last_headers, body, self._node, True)
             head, end, body = data.partition(b"\r\n\r\n")
             if end and (parsed := _parse_head(head)) and parsed[2] == len(body):

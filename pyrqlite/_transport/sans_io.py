@@ -163,9 +163,8 @@ class Request(_Record):
             made.target = target_of(made.path, made.parameters, made.wants_redirect)
         return made
 
-    @property
     def is_transfer(self) -> bool:
-        """Whether it is a backup or a load, which gets a connection of its own."""
+        """Return whether it is a backup or a load, which gets a connection of its own."""
         return self.upload is not None or (self.download is not None and not self.body)
 
 

@@ -125,6 +125,10 @@ class LocalQueue:
     def __contains__(self, ticket: Ticket) -> bool:
         return ticket.id in self._tickets
 
+    def has_tickets(self) -> bool:
+        """Return whether this process holds a lock or waits for one."""
+        return bool(self._tickets)
+
     def tickets(self) -> list[Ticket]:
         """Return the tickets that hold a lock or wait for one, oldest first."""
         with self._lock:

@@ -489,9 +489,7 @@ def send_query(
 ) -> Flow[Answer]:
     """Ask the leader for the rows of these queries, in one snapshot."""
     endpoint = query_endpoint(level, len(items) > 1)
-    return send_statements(
-        session, endpoint, items, session.options.timeout, RequestKind.READ, share
-    )
+    return send_statements(session, endpoint, items, session.options.timeout, _READ, share)
 
 
 def send_repeatable(

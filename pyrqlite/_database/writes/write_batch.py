@@ -50,7 +50,7 @@ class Batch:
             return Outcome(rowcount=count)
         # The server leaves out a rowid of 0. If an answer was lost, only that of a single row is there.
         lastrowid = results[-1].last_insert_id or (0 if count == 1 else None)
-        return Outcome(rowcount=count, lastrowid=lastrowid)
+        return Outcome(None, (), count, lastrowid)
 
 
 def make_batch(
@@ -88,7 +88,7 @@ def make_batch(
     if statement.has_returning and not (options.queue or session.is_pipelined):
         text, packed = yield from returning_text(session, plan)
         return Batch([item(text, prepared.values)], packed=packed)
-    text = with_tracking(statement)
+    text = statement.text if statement.is_dml else with_tracking(statement)
     return Batch([item(text, prepared.values)], statement.is_dml, completed.makes_rowid)
 
 

@@ -138,7 +138,7 @@ class Log:
     """The steps of one transaction, and summaries that let the commit validate them without running them again."""
 
     def __init__(self, isolation: Isolation, replica_reads: ReplicaReads | None = None) -> None:
-        self.isolation, self.is_serializable = isolation, isolation is _SERIALIZABLE
+        self.is_serializable = isolation is _SERIALIZABLE
         # There is something to apply or to validate.
         self.has_used_data = False
         # The statements of the program, also those that failed or were undone. At READ COMMITTED, plain reads
@@ -196,7 +196,8 @@ class Log:
 
     def without_statements(self, replica_reads: ReplicaReads | None) -> Log:
         """Return a log with only the savepoints and settings of this one."""
-        log = Log(self.isolation, replica_reads)
+        isolation = _SERIALIZABLE if self.is_serializable else Isolation.READ_COMMITTED
+        log = Log(isolation, replica_reads)
         if self.checks_keys:
             log.check_keys_at_commit()
         for savepoint in self.savepoints:

@@ -161,28 +161,27 @@ class Commit:
 
     def _apply_and_unlock(self) -> Flow[Sequence[Result]]:
         """Apply the writes. The same request deletes the tickets of the lock, and asks whether others wait."""
-        session, log = self._session, self._log
+        session, log, locks = self._session, self._log, self._session.database.locks
         items = [item for write in log.writes for item in write.items]
         if log.checks_keys:
             items.append(check_keys())
-        turn = self._lock.turn
-        if others := [each.id for each in self._lock.tickets if each is not turn]:
-            items.append(lock_tickets.release(others))
+        if tickets := self._lock.tickets:
+            turn = self._lock.turn
+            if others := [each.id for each in tickets if each is not turn]:
+                items.append(lock_tickets.release(others))
         # Other transactions that read these regions conflict with this one.
         # In the queue, the name of EVERYTHING is the lock of the database, which may be this one's own.
         shared = log.read_set.shown_of(log.write_set) - {EVERYTHING}
         schema = session.database.schema_cache.schema
         asks_queue = bool(shared) and schema is not None and QUEUE in schema.tables
-        # The lock of a row shares its bucket. Claims share a whole table, but are no reason to lock that.
-        rivals = shared | lock_tickets.shared(filter(is_bucket, shared))
         if asks_queue:
-            items.append(lock_tickets.count_waiting(rivals))
+            items.append(lock_tickets.count_waiting(_rival_locks(shared)))
         results = yield from retry_missing_table(session, QUEUE, lambda: self._apply_writes(items))
         self._lock.abandon(is_deleted=True)
         others_wait = asks_queue and bool(results[-1].rows_affected)
         if (
             self.conflicts > _ATTEMPTS_BEFORE_LOCK
-            or session.database.locks.count(rivals)
+            or (locks.has_tickets() and locks.count(_rival_locks(shared)))
             or others_wait
         ):
             # Else a client that never conflicts takes no lock, and starves those that wait for one.
@@ -256,6 +255,12 @@ class Commit:
                 self.conflicts, has_waited = self.conflicts + 1, False
                 yield from lock.come_back()
         raise too_busy()
+
+
+def _rival_locks(regions: frozenset[Region]) -> frozenset[str]:
+    """Return the names of the locks that other writers of these regions take."""
+    # The lock of a row shares its bucket. Claims share a whole table, but are no reason to lock that.
+    return regions | lock_tickets.shared(filter(is_bucket, regions))
 
 
 def _may_meet_new_keys(log: Log) -> bool:
