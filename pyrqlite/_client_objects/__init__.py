@@ -7,6 +7,7 @@ cluster. This package is a leaf: the core reaches it only through the protocol `
 |---|---|
 | `routing`, `name_resolution` | decide whether a statement needs the client |
 | `executor`, `split_executor` | run such a statement |
+| `pushdown`, `projection`, `inlined_tables` | leave most of a query to the server |
 | `prefetch_plan`, `constant_folding` | limit the rows that are fetched for it |
 | `client_state`, `connection_sandbox` | keep the objects of a connection |
 | `python_functions`, `attach` | register functions, and open files |

@@ -5,7 +5,8 @@ private SQLite that has these objects. A statement that neither side can run rai
 
 | statement | how it runs |
 |---|---|
-| a query, or a write to a private table | in the sandbox, on rows fetched from the cluster's tables |
+| a query that can be pushed down | on the server, but for the functions in its select list |
+| any other query, or a write to a private table | in the sandbox, on rows fetched from the cluster's tables |
 | a copy from the cluster into a private table | its query on the server |
 | a write to the cluster | split: its query as above, then a write of constants |
 """
@@ -23,6 +24,7 @@ from pyrqlite._client_objects.client_state import state_of
 from pyrqlite._client_objects.constant_folding import constant_calls
 from pyrqlite._client_objects.name_resolution import TEMP, Placement
 from pyrqlite._client_objects.prefetch_plan import query_predicates
+from pyrqlite._client_objects.pushdown import push_down
 from pyrqlite._client_objects.routing import (
     client_cause,
     operations_of,
@@ -193,6 +195,12 @@ class _ClientRun:
                 return (yield from self._send(query, values, given.locking.text))
         placement = yield from place(session, client, query)
         schema = yield from self._schema_for(placement)
+        if schema is not None and not given.locks:
+            outcome = yield from push_down(
+                session, query, values, placement, schema, self._options, self._send
+            )
+            if outcome is not None:
+                return outcome
         if given.locking.wait_policy:
             warn_of_wait(session, given, "it uses something that only this connection has")
         found = yield from self._fetch(query, values, placement, schema, given.locks)
@@ -420,7 +428,7 @@ class _ClientRun:
         schema = yield from self._schema_for(placement)
         if len(rows) > 1 and schema is not None and not placement.shared.isdisjoint(schema.objects):
             return (yield from self._as_one(lambda: self._write_each(write, rows, sandbox)))
-        source = yield from self._source_on_server(write, rows, placement)
+        source = yield from self._source_on_server(write, rows, placement, schema)
         found: _Fetched = []
         if rows and source is None:
             found = yield from self._fetch(write, [*rows[0]], placement, schema, False)
@@ -436,7 +444,7 @@ class _ClientRun:
             return self._copy(write, rows[0], source, sandbox)
 
     def _source_on_server(
-        self, write: Statement, rows: Rows, placement: Placement
+        self, write: Statement, rows: Rows, placement: Placement, schema: Schema | None
     ) -> Flow[Outcome | None]:
         """Return the rows that a write copies, if the server can run its query. That has no limits."""
         match write.tree:
@@ -448,10 +456,15 @@ class _ClientRun:
                 tables = {
                     each for each in write.tree.walk(tree.Table) if each not in placement.private
                 }
-                if tables <= {*root.walk(tree.Table)} and not (
-                    yield from client_cause(self._session, query, self._options)
-                ):
+                if schema is None or not tables <= {*root.walk(tree.Table)}:
+                    return None
+                session, options = self._session, self._options
+                if not (yield from client_cause(session, query, options)):
                     return (yield from self._send(query, rows[0]))
+                used = yield from place(session, self._client, query)
+                return (
+                    yield from push_down(session, query, rows[0], used, schema, options, self._send)
+                )
         return None
 
     def _copy(

@@ -24,7 +24,7 @@ from pyrqlite._plan.replaced_builtins import operations_in
 from pyrqlite._plan.sandboxing.scans import Link, Scan, Scans
 from pyrqlite._plan.sandboxing.supported_sql import check_supported
 from pyrqlite._sql import tree
-from pyrqlite._sql.identifiers import quote_name
+from pyrqlite._sql.identifiers import fold, quote_name
 from pyrqlite._sql.schema import Schema, Table
 from pyrqlite._sql.statement import Statement
 from pyrqlite._sql.volatile_functions import DATE_FUNCTIONS
@@ -47,17 +47,7 @@ def query_predicates(
     It only reads the cluster's tables. The server evaluates no condition with one of the `client_names`; with None,
     none at all. Raises NeedsServer.
     """
-
-    class QueryScans(_QueryScans):
-        names, given, places = client_names or frozenset(), values, placement
-
-    try:
-        scans = QueryScans(
-            statement.tree, statement.text, schema, layouts_of(schema).__getitem__
-        ).all
-    except RecursionError:
-        raise NeedsServer("its queries are nested too deeply") from None
-    scans = [scan for scan in scans if not isinstance(scan, _PrivateScan)]
+    scans = _scans(statement, values, schema, placement, client_names or frozenset())
     if client_names is None:
         scans = [Scan(scan.layout) for scan in scans]
 
@@ -85,6 +75,48 @@ def query_predicates(
         for each, layout in predicates.items()
         if not each.condition or Predicate(each.table) not in predicates
     }
+
+
+def is_fetched_by_keys(
+    statement: Statement, values: Sequence[Value], schema: Schema, placement: Placement
+) -> bool:
+    """Return whether all rows that a statement needs of the cluster are found by unique keys."""
+    try:
+        return all(
+            scan.key for scan in _scans(statement, [*values], schema, placement, frozenset())
+        )
+    except NeedsServer:
+        return False
+
+
+def uses_time_zone(node: tree.Node, values: Sequence[Value]) -> bool:
+    """Return whether a result may depend on the time zone. The server may have another one."""
+    constants = [each.value for each in node.walk(tree.Literal)]
+    constants += (values[each.number - 1] for each in node.walk(tree.Parameter))
+    return not operations_in(node).isdisjoint(DATE_FUNCTIONS) and any(
+        isinstance(each, str) and each.lower() in ("localtime", "utc") for each in constants
+    )
+
+
+def _scans(
+    statement: Statement,
+    values: list[Value],
+    schema: Schema,
+    placement: Placement,
+    client_names: frozenset[str],
+) -> list[Scan]:
+    """Return the scans of the cluster's tables. Raises NeedsServer."""
+
+    class QueryScans(_QueryScans):
+        names, given, places = client_names, values, placement
+
+    try:
+        scans = QueryScans(
+            statement.tree, statement.text, schema, layouts_of(schema).__getitem__
+        ).all
+    except RecursionError:
+        raise NeedsServer("its queries are nested too deeply") from None
+    return [scan for scan in scans if not isinstance(scan, _PrivateScan)]
 
 
 @dataclass(eq=False)
@@ -179,6 +211,9 @@ class _QueryScans(Scans):
                                 cell.table, cell.column, other.table, other.column
                             )
                         ):
+                            if (own := self._scan_of.get(source)) is not None:
+                                link = Link(scan, fold(other.column.name))
+                                own.terms.setdefault(fold(cell.column.name), link)
                             listed = scan.listed(other.column.name, self.places, self.given)
                             return (
                                 None
@@ -214,15 +249,9 @@ class _QueryScans(Scans):
             check_supported(condition)
         except NeedsServer:
             return False
-        constants = [each.value for each in condition.walk(tree.Literal)]
-        constants += (self.given[each.number - 1] for each in condition.walk(tree.Parameter))
-        operations = operations_in(condition)
-        uses_time_zone = not operations.isdisjoint(DATE_FUNCTIONS) and any(
-            isinstance(each, str) and each.lower() in ("localtime", "utc") for each in constants
-        )
         return (
-            self.names.isdisjoint(operations)
-            and not uses_time_zone  # the server may have another one
+            self.names.isdisjoint(operations_in(condition))
+            and not uses_time_zone(condition, self.given)
             and not has_subquery(condition)
             and all(_is_of_table(each, scope) for each in condition.walk(tree.Reference))
         )

@@ -187,14 +187,14 @@ def test_only_the_needed_rows_are_fetched(
         "pyrqlite._transaction.workspace.predicate_queries.LARGEST_LIMITS", Limits(2, 1000)
     )
     for narrow in (
-        "SELECT shout(name) FROM customer JOIN sale ON customer = id WHERE id = '6f1e'",
+        "SELECT DISTINCT shout(name), number FROM customer JOIN sale ON customer = id WHERE id = '6f1e'",
         "SELECT id FROM customer WHERE id > '5' AND shout(name) <> ''",
-        "SELECT shout(name) FROM customer WHERE rowid IN (1, 3)",
+        "SELECT DISTINCT shout(name) FROM customer WHERE rowid IN (1, 3)",
         "SELECT id FROM customer WHERE id IN (pure('9D'), pure('6F1E'))",
     ):
         assert len(connection.execute(narrow).fetchall()) == 2
     with pytest.raises(sqlite3.OperationalError, match=r"cannot call shout.*rows.* of customer"):
-        connection.execute("SELECT shout(name) FROM customer")
+        connection.execute("SELECT name FROM customer ORDER BY shout(name)")
 
 
 def test_other_queries_cost_no_more(connection: sqlite3.Connection) -> None:
@@ -212,7 +212,7 @@ def test_other_queries_cost_no_more(connection: sqlite3.Connection) -> None:
         "UPDATE log SET what = (SELECT shout(max(what)) FROM log AS l WHERE l.what < log.what)",
         "UPDATE search SET name = shout(name)",
         "CREATE INDEX loud ON log (pure(what))",
-        "SELECT shout(name) FROM search",
+        "SELECT name FROM search ORDER BY shout(name)",
         "SELECT shout(changes())",
     ],
 )

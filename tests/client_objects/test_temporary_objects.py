@@ -191,7 +191,7 @@ def test_only_the_rows_of_its_keys_are_fetched(
     with pytest.raises(
         sqlite3.NotSupportedError, match=r"cannot see temp\.picked.*rows.* of customer"
     ):
-        connection.execute("DELETE FROM customer WHERE id NOT IN (SELECT id FROM picked)")
+        connection.execute("DELETE FROM customer WHERE id NOT IN (SELECT rowid FROM picked)")
     assert (
         connection.execute("DELETE FROM customer WHERE id IN (SELECT id FROM picked)").rowcount == 1
     )
@@ -202,7 +202,7 @@ def test_only_the_rows_of_its_keys_are_fetched(
     [
         "CREATE TEMP TRIGGER t AFTER INSERT ON log BEGIN INSERT INTO picked (id) VALUES (1); END",
         "CREATE TRIGGER t AFTER INSERT ON picked BEGIN INSERT INTO log VALUES (1); END",
-        "SELECT * FROM search, picked WHERE search MATCH note",
+        "SELECT picked.rowid FROM search, picked WHERE search MATCH note",
     ],
 )
 def test_what_needs_both_sides_is_refused(connection: sqlite3.Connection, sql: str) -> None:

@@ -1,0 +1,126 @@
+"""Split a query whose select list calls functions of the client: the server computes all but these calls.
+
+For `SELECT ceil(count(*) / 20.0) FROM t` the server gives `count(*) / 20.0`, and the client applies `ceil`. Such an
+*input* arrives as a bare value, without affinity, collation and JSON subtype. A query in which one of these may
+count is not split.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import TypeVar
+
+from pyrqlite._client_objects.python_functions import Functions
+from pyrqlite._plan.determinism.functional_dependencies import is_aggregate
+from pyrqlite._plan.replaced_builtins import operations_in
+from pyrqlite._plan.sandboxing.supported_sql import FUNCTIONS, compared
+from pyrqlite._sql import tree
+from pyrqlite._sql.schema import INTERNAL_PREFIX
+from pyrqlite._sql.statement import Statement
+from pyrqlite._sql.text_edits import Edit, splice
+
+T = TypeVar("T")
+_INPUT = f"{INTERNAL_PREFIX}input"
+
+
+class CannotPushDown(Exception):
+    """The rewritten query might have another result, so the client has to run the original."""
+
+
+class Projection:
+    """The two parts of a query with numbered placeholders. `names` are the client's. Raises CannotPushDown."""
+
+    def __init__(self, query: Statement, names: frozenset[str], functions: Functions) -> None:
+        root = query.tree
+        if not isinstance(root, tree.Query) or root.select is None or root.select.is_distinct:
+            raise CannotPushDown
+        self._names, self._functions = names, functions
+        # For each result that the client computes: the numbers of its inputs.
+        self._inputs: dict[tree.ResultColumn, range] = {}
+        edits, results, count = [], [], 0
+        for column in root.select.columns:
+            if isinstance(column, tree.Star) or names.isdisjoint(operations_in(column)):
+                continue
+            inputs = dict(enumerate(self._inputs_of(column.value), count))
+            # COLLATE reaches through calls. A function without inputs may count the rows before they are sorted.
+            if column.has(tree.Collate) or (root.order and not inputs):
+                raise CannotPushDown
+            sent = [f"{query.text_of(each)} AS {_INPUT}{n}" for n, each in inputs.items()]
+            sent = sent or [f"NULL AS {_INPUT}{count}"]
+            edits.append(Edit(column.start, column.stop, ", ".join(sent)))
+            results.append(_on_inputs(query, column, inputs))
+            self._inputs[column] = range(count, count + len(sent))
+            count += len(sent)
+        if not results or self._uses_alias(root, root.select):
+            raise CannotPushDown
+        edits += self._renumbered(root, root.select)
+        self.for_server = query.variant(splice(query.text, edits))
+        self.input_names = [f"{_INPUT}{n}" for n in range(count)]
+        # The client's results. They call the inputs c0, c1 ...
+        self.select_list = ", ".join(results)
+
+    def merge(self, row: Sequence[T], places: Sequence[int], results: Sequence[T]) -> list[T]:
+        """Return a row of the server, with the client's results instead of the inputs at these `places`."""
+        merged = [*row]
+        for numbers, result in zip(reversed(self._inputs.values()), reversed(results), strict=True):
+            merged[places[numbers[0]] : places[numbers[-1]] + 1] = [result]
+        return merged
+
+    def _inputs_of(self, value: tree.Expression) -> Iterator[tree.Node]:
+        """Yield the largest parts of an expression that the server can compute, except for constants."""
+        waiting: list[tuple[tree.Node, bool]] = [(value, True)]
+        while waiting:
+            node, may_be_bare = waiting.pop()
+            if isinstance(node, tree.Expression) and self._names.isdisjoint(operations_in(node)):
+                if any(map(node.has, (tree.Reference, tree.Call, tree.Query, tree.Table))):
+                    if not may_be_bare:
+                        raise CannotPushDown
+                    yield node
+                continue
+            function = node.function if isinstance(node, tree.Call) else ""
+            if isinstance(node, tree.Query | tree.Table) or not self._is_scalar(node):
+                raise CannotPushDown
+            if compared(node) or function.startswith("json"):
+                may_be_bare = False
+            elif function in self._names - FUNCTIONS:
+                may_be_bare = True
+            waiting += ((child, may_be_bare) for child in reversed(node.children()))
+
+    def _is_scalar(self, node: tree.Node) -> bool:
+        if not isinstance(node, tree.Call):
+            return True
+        if node.over or node.filter or node.order or is_aggregate(node):
+            return False
+        own = self._functions.find(node.function, len(node.arguments))
+        return own.kind == "scalar" if own else node.function in FUNCTIONS | self._names
+
+    def _uses_alias(self, root: tree.Query, select: tree.Select) -> bool:
+        """Return whether another clause may name a result of the client."""
+        aliases = {column.alias.folded for column in self._inputs if column.alias}
+        return any(
+            each.table is None and each.name.folded in aliases
+            for each in root.walk(tree.Reference)
+            if each.start >= select.columns[-1].stop
+        )
+
+    def _renumbered(self, root: tree.Query, select: tree.Select) -> Iterator[Edit]:
+        """Yield the edits for the column numbers in GROUP BY and ORDER BY."""
+        moved, place = {}, 1
+        for number, column in enumerate(select.columns, 1):
+            if isinstance(column, tree.Star):
+                break
+            if column not in self._inputs:
+                moved[number] = place
+            place += len(self._inputs.get(column, [place]))
+        for term in (*select.group, *(each.value for each in root.order)):
+            if isinstance(term, tree.Literal) and type(term.value) is int and term.value in moved:
+                yield Edit(term.start, term.stop, str(moved[term.value]))
+            elif not (term.has(tree.Reference) or term.has(tree.Call)):
+                raise CannotPushDown
+
+
+def _on_inputs(query: Statement, column: tree.ResultColumn, inputs: dict[int, tree.Node]) -> str:
+    """Return the expression of a result column, with c0, c1 ... for its inputs."""
+    start = column.value.start
+    edits = (Edit(each.start - start, each.stop - start, f"c{n}") for n, each in inputs.items())
+    return splice(query.text_of(column.value), edits)

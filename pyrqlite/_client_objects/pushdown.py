@@ -1,0 +1,96 @@
+"""Have the server run a query that uses objects of the client, so that only its result travels.
+
+Small TEMP tables go with the query, and functions in the select list are applied to the result. Any other query
+runs in the sandbox, on fetched rows.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+
+from pyrqlite._client_objects.client_state import state_of
+from pyrqlite._client_objects.inlined_tables import inline_tables
+from pyrqlite._client_objects.name_resolution import Placement
+from pyrqlite._client_objects.prefetch_plan import is_fetched_by_keys, uses_time_zone
+from pyrqlite._client_objects.projection import CannotPushDown, Projection
+from pyrqlite._client_objects.routing import client_cause, operations_of
+from pyrqlite._client_objects.stable_column_names import arranged
+from pyrqlite._database.state.session import CallOptions, Outcome
+from pyrqlite._engine.engine_session import EngineSession
+from pyrqlite._plan.binding.used_tables import views_in
+from pyrqlite._plan.packing.packed_query import check_texts
+from pyrqlite._protocol.error_mapping import MATH_FUNCTIONS
+from pyrqlite._sql import tree
+from pyrqlite._sql.schema import Schema
+from pyrqlite._sql.statement import Statement
+from pyrqlite._transport.sans_io import Flow
+from pyrqlite.errors import DatabaseError, NotSupportedError
+from pyrqlite.types import Value
+
+
+def push_down(
+    session: EngineSession,
+    query: Statement,
+    given: Sequence[Value],
+    placement: Placement,
+    schema: Schema,
+    options: CallOptions,
+    send: Callable[[Statement, Sequence[Value]], Flow[Outcome]],
+) -> Flow[Outcome | None]:
+    """Return the result of a query with numbered placeholders; None if the sandbox has to run it."""
+    client, values = state_of(session), [*given]
+    roots = [query.tree, *(view.definition for view in views_in([query.tree], schema))]
+    operations = operations_of(roots, schema)
+    if (
+        not isinstance(query.tree, tree.Query)
+        or client.authorizer is not None
+        or query.calls_state
+        or placement.catalogs
+        or operations & session.database.capabilities.overridden
+        or any(uses_time_zone(root, values) for root in roots)
+        # These are few rows, and a transaction then depends on no others.
+        or is_fetched_by_keys(query, values, schema, placement)
+    ):
+        return None
+    names, sandbox = client.names | MATH_FUNCTIONS, client.open(session)
+    try:
+        sent = inline_tables(query, values, placement, sandbox) if placement.private else query
+        projection = Projection(sent, names, client.functions) if names & operations else None
+        sent = projection.for_server if projection else sent
+        if (yield from client_cause(session, sent, options)):
+            return None
+        with sandbox.with_tables(schema, placement.shared):
+            columns = sandbox.compile(query)
+        outcome = yield from send(sent, values)
+    except (CannotPushDown, NotSupportedError):
+        return None
+    except DatabaseError as error:
+        if error.sqlite_errorname != "SQLITE_ERROR":
+            raise
+        return None  # the server may lack a function, or fail on an input that CASE would skip
+    if projection is not None:
+        outcome = _project(session, projection, outcome, values)
+    if len(outcome.columns or ()) != len(columns):
+        return None  # another client has just changed what `*` means
+    return Outcome(columns, outcome.rows, len(outcome.rows))
+
+
+def _project(
+    session: EngineSession, projection: Projection, answer: Outcome, values: Sequence[Value]
+) -> Outcome:
+    """Compute the client's results for each row of the server's answer."""
+    client, described = state_of(session), answer.columns or []
+    places = [*map([name for name, _ in described].index, projection.input_names)]
+    inputs = [[row[place] for place in places] for row in answer.rows]
+    if session.has_text_factory:
+        check_texts(inputs)  # the client's SQLite cannot get them
+    sandbox = client.open(session)
+    with sandbox.with_tables(None, ()):
+        staged = sandbox.stage(len(places), inputs)
+        query = projection.for_server.variant(f"SELECT {projection.select_list} FROM ({staged})")
+        columns, results = sandbox.execute(query, arranged(query, values), client.must_stop)
+    rows = [
+        tuple(projection.merge(row, places, result))
+        for row, result in zip(answer.rows, results, strict=True)
+    ]
+    return Outcome(projection.merge(described, places, columns), rows)
