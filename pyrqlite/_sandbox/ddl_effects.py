@@ -20,6 +20,11 @@ from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.statement import Statement
 
 _TABLES = "SELECT name FROM sqlite_schema WHERE type = 'table' AND name NOT GLOB 'sqlite_*'"
+_PLAIN_COLUMNS = "SELECT c.name FROM pragma_table_list(?1) AS t, pragma_table_info(?1) AS c WHERE t.type = 'table'"
+_IS_PARENT = """
+    SELECT count(*) FROM sqlite_schema AS child, pragma_foreign_key_list(child.name) AS key
+    WHERE child.type = 'table' AND key."table" = ? COLLATE NOCASE
+"""
 
 
 class Effect(NamedTuple):
@@ -35,10 +40,12 @@ def run_ddl(
 ) -> Effect:
     """Run DDL. `whole` are the tables all of whose rows are here. If it raises NeedsServer, nothing has changed.
 
-    On other tables it runs only if it `is_accepted` already: CREATE UNIQUE INDEX succeeds on a part of the rows.
+    On other tables it runs only if no row can make it fail, or if it `is_accepted` already: CREATE UNIQUE INDEX
+    succeeds on a part of the rows.
     """
     node, before = statement.tree, _tables(sqlite)
     try:
+        is_accepted = is_accepted or _succeeds_for_any_rows(sqlite, node)
         with sqlite:
             names, is_indirect = _run_and_watch(sqlite, statement)
             used = names & before
@@ -58,6 +65,31 @@ def run_ddl(
         return Effect(used, after - before, before - after)
     only_reads = isinstance(node, tree.Create)
     return Effect(used, stale=(after ^ before) | (set() if only_reads else used))
+
+
+def _succeeds_for_any_rows(sqlite: apsw.Connection, ddl: tree.Node) -> bool:
+    """Return whether the schema alone decides if DDL succeeds. These are the usual steps of a table's rebuild."""
+    match ddl:
+        case tree.CreateIndex(is_unique=False, where=None):
+            # An expression or a generated column may fail for a row.
+            columns = _plain_columns(sqlite, ddl.table.folded)
+            return all(
+                isinstance(term.value, tree.Reference) and term.value.name.folded in columns
+                for term in ddl.columns
+            )
+        case tree.AlterTable(name, "RENAME TO"):
+            return bool(_plain_columns(sqlite, name.folded))
+        case tree.Drop("table", name=name) if _plain_columns(sqlite, name.folded):
+            # With foreign keys on, SQLite first deletes the rows of a parent.
+            return not (
+                sqlite.pragma("foreign_keys") and sqlite.execute(_IS_PARENT, [name.folded]).get
+            )
+    return False
+
+
+def _plain_columns(sqlite: apsw.Connection, table: str) -> set[str]:
+    """Return the columns that are not generated; none for a virtual table, whose module the server runs."""
+    return {fold(str(name)) for (name,) in sqlite.execute(_PLAIN_COLUMNS, [table])}
 
 
 def _tables(sqlite: apsw.Connection) -> set[str]:

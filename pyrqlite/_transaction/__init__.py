@@ -9,6 +9,7 @@ nothing the transaction has read has changed.
 - `statements`: runs a statement, and adds it to the log.
 - `validation`: checks the read set, and commits.
 - `dry_run_cost`: counts dry runs, in which the server runs the writes so far and rolls them back.
+- `key_checks`: checks the foreign keys of many tables in one dry run.
 - `migration_lock`: decides when a migration locks the database.
 - `reflection_cache`: answers questions about the schema after the transaction's own DDL.
 """

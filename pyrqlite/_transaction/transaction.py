@@ -52,6 +52,7 @@ from pyrqlite._protocol.messages import Item
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement, StatementKind
 from pyrqlite._transaction.dry_run_cost import DryRunCost
+from pyrqlite._transaction.key_checks import KeyChecks
 from pyrqlite._transaction.log.read_set import Reliance, VersionProbe
 from pyrqlite._transaction.log.statement_log import Log, TransactionReplica
 from pyrqlite._transaction.log.steps import Step, Write
@@ -155,6 +156,11 @@ class Transaction:
     def reflection(self) -> Reflection:
         """What answers questions about the schema after its own DDL."""
         return Reflection()
+
+    @cached_property
+    def key_checks(self) -> KeyChecks:
+        """What answers `PRAGMA foreign_key_check(table)` after its own writes."""
+        return KeyChecks()
 
     @property
     def status(self) -> Status:

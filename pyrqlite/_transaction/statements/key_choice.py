@@ -21,15 +21,18 @@ from pyrqlite._database.writes.key_reservation import (
     with_keys,
     with_next_key,
 )
+from pyrqlite._plan.binding.statement_shape import dropped_table
 from pyrqlite._plan.binding.system_table_names import ROW_KEYS
 from pyrqlite._plan.conflicts.predicate_regions import predicate_of_keys
 from pyrqlite._plan.conflicts.read_write_sets import EMPTY_RW_SETS, ONLY_SCHEMA
-from pyrqlite._plan.conflicts.regions import Region
+from pyrqlite._plan.conflicts.regions import EVERYTHING, Region
 from pyrqlite._plan.keys.key_injection import LARGEST_KEY, SEQUENCES, last_keys, spends_every_key
 from pyrqlite._plan.plan import Plan, WritePlan
 from pyrqlite._protocol.messages import Result, item
+from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import Schema, Table
+from pyrqlite._sql.statement import Statement
 from pyrqlite._transaction.log.digest import ResultRows
 from pyrqlite._transaction.log.statement_log import Log
 from pyrqlite._transaction.log.steps import Step
@@ -153,6 +156,23 @@ def _piggyback(session: Session, transaction: Transaction) -> Piggyback:
     return Piggyback([SCHEMA_VERSION] if probe is None else [CLOCK, probe.item], take)
 
 
+def _may_have_moved_key(log: Log, table: str) -> bool:
+    """Return whether the writes may have changed the next key of a table that DDL has left intact."""
+    if not log.changes_schema:
+        return log.has_changed(frozenset(map(Region.whole_table, (table, SEQUENCES))))
+    # The write set of DDL is everything. But only the cascades of DROP TABLE reach rows of other tables.
+    return any(
+        not write.rw_sets.written.isdisjoint((table, SEQUENCES, EVERYTHING))
+        if write.definition is None
+        else not write.is_local and _may_drop_table(write.definition)
+        for write in log.writes
+    )
+
+
+def _may_drop_table(ddl: Statement) -> bool:
+    return dropped_table(ddl) is not None or isinstance(ddl.tree, tree.Unknown)
+
+
 def _key_of_sqlite(
     session: Session, transaction: Transaction, schema: Schema, table: Table, count: int
 ) -> Flow[int | None]:
@@ -162,7 +182,7 @@ def _key_of_sqlite(
     if name not in own.last and name not in own.taken:
         request = SqlRequest()
         last = request.add(last_keys(table, has_reservations=ROW_KEYS in schema.tables))
-        if log.has_changed(frozenset(map(Region.whole_table, (name, SEQUENCES)))):
+        if _may_have_moved_key(log, name):
             may_reserve = ROW_KEYS in schema.tables and own.are_known(name)
             if _is_intact(transaction, table) and not (table.autoincrement or may_reserve):
                 return None  # the workspace finds it without a dry run

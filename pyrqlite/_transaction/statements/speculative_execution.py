@@ -178,7 +178,7 @@ def _run(
 def _define(
     session: Session, transaction: Transaction, write: Write, prepared: Prepared
 ) -> Flow[Outcome]:
-    """Add DDL that uses only tables which the transaction has made. Raises NeedsServer."""
+    """Add DDL whose success depends on no rows of the server. Raises NeedsServer."""
     if write.definition is None or not prepared.is_single:
         raise NeedsServer("only the server can run it")
     if session.has_conflicted:  # perhaps since the server refuses this statement
@@ -189,10 +189,9 @@ def _define(
         schema = (yield from transaction.own_schema()) if is_later else workspace.schema
         _check_overrides(workspace, prepared.completed.of(write.definition, schema))
     yield from workspace.define(write)
-    write.items, write.rw_sets = (
-        [item(with_tracking(write.definition), prepared.values)],
-        DEFINITION,
-    )
+    write.items = [item(with_tracking(write.definition), prepared.values)]
+    if write.definition.verb == "CREATE":  # AS SELECT has read only the transaction's own tables
+        write.rw_sets = DEFINITION
     write.is_local = write.has_complete_read_set = True
     write.is_volatile = False
     transaction.add(write)

@@ -40,6 +40,7 @@ from pyrqlite._plan.row_locks import lock_names, tables_locked_in_full
 from pyrqlite._plan.sandboxing.sandbox_plan import CachedRead
 from pyrqlite._protocol.messages import Item, Result, item
 from pyrqlite._sql import tree
+from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.pragma import sees_writes, shows_schema
 from pyrqlite._sql.schema import Objects, Schema, of_user
 from pyrqlite._sql.schema_queries import SCHEMA_QUERIES, objects_in
@@ -427,6 +428,12 @@ def read_plain_in(
     )
     if is_changed:
         transaction.dry_runs.set_cause(statement.text, "only the server can answer it", ONLY_SCHEMA)
+        if (
+            rw_sets is not None
+            and rw_sets.has_known_tables
+            and (table := _checked_table(statement))
+        ):
+            return (yield from _check_keys(transaction, statement, table, rw_sets))
         run = partial(send_after_writes, transaction)
         [result] = yield from snapshot.send(run, [item(statement.text, prepared.values)])
         outcome = decode(result)
@@ -439,6 +446,26 @@ def read_plain_in(
     if rw_sets is not None:
         transaction.log.add_read(_answer_in(session, prepared, rw_sets, snapshot, is_changed))
     return outcome
+
+
+def _checked_table(statement: Statement) -> str | None:
+    """Return the folded name in `PRAGMA foreign_key_check(table)`; None for other statements."""
+    match statement.tree:
+        case tree.Pragma(name, str(table)) if name.folded == "foreign_key_check":
+            return fold(table) if name.schema is None or name.schema.folded == "main" else None
+    return None
+
+
+def _check_keys(
+    transaction: Transaction, statement: Statement, table: str, rw_sets: ReadWriteSets
+) -> Flow[Outcome]:
+    """Check the foreign keys of one table after the writes, and add the result to the log."""
+    log, text = transaction.log, statement.text
+    found = yield from transaction.key_checks.check(log, table, transaction.run_after_writes)
+    step = Step(text, rw_sets, [text], _errors_or_rows, _errors_or_rows([found.result]), found.time)
+    step.follows_writes, step.seen_at = True, found.seen_at
+    log.add_read(step)
+    return decode(found.result)
 
 
 def _rw_sets_of_plain(

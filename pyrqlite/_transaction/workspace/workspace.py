@@ -232,7 +232,7 @@ class Workspace:
     def is_intact(self, table: str) -> bool:
         """Return whether a table is one of the server, and the sandbox has run all writes to it."""
         for step in self._log.steps[self._examined :]:
-            if isinstance(step, Write) and not step.is_local:
+            if isinstance(step, Write) and (step.changes_schema or not step.is_local):
                 ddl = step.definition
                 self._disturbed.update([redefined_table(ddl.tree)] if ddl else step.changed())
         self._examined = len(self._log.steps)
