@@ -24,6 +24,7 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from pyrqlite._plan.binding.where_terms import ScopeEntry, compare_like_parameter, own_entries
+from pyrqlite._plan.determinism.functional_dependencies import is_aggregate
 from pyrqlite._protocol.messages import Item, Result, first_error, item
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import quote_name
@@ -252,8 +253,10 @@ def _without_start(
 
 
 def _is_row_by_row(query: tree.Query, select: tree.Select) -> bool:
-    """Return whether each row of the result follows from one row of FROM, unless a function is an aggregate."""
+    """Return whether each row of the result follows from one row of FROM, unless an extension aggregates."""
     if select.is_distinct or select.group or select.having or select.windows or sources_of(query):
+        return False
+    if any(map(is_aggregate, query.walk(tree.Call))):
         return False
     # The name of such a column would show the number of its placeholder.
     if any(each.has(tree.Parameter) and not each.alias for each in select.walk(tree.ResultColumn)):

@@ -130,7 +130,12 @@ class _Ways(NamedTuple):
 
         client.execute("REPLACE INTO written VALUES (1)")
         client.execute("SELECT id FROM written")  # loads the schema
-        read()  # learns the number of columns
+        try:
+            read()  # learns the number of columns
+        except pyrqlite.ProgrammingError as error:
+            if "no such function" in str(error):  # rqlite has fewer than apsw
+                return
+            raise
         yield "autocommit", steps(read)
         yield "stream", steps(lambda: list(client.cursor().stream(query.sql, query.values)))
         client.execute("BEGIN")
@@ -146,7 +151,6 @@ class _Ways(NamedTuple):
 
 def _create(plain: apsw.Connection, schema: Sequence[str], size: int, spread: Spread) -> list[str]:
     """Make and fill the tables, and return their names."""
-    plain.execute("PRAGMA ignore_check_constraints = ON")
     plain.execute(";".join(schema))
     tables: list[Any] = plain.execute(
         "SELECT name, type FROM pragma_table_list WHERE type IN ('table', 'virtual') AND name NOT GLOB 'sqlite_*'"

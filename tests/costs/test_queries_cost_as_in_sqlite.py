@@ -2,14 +2,20 @@
 
 from __future__ import annotations
 
+import subprocess
+import sys
 from collections.abc import Iterator, Sequence
+from pathlib import Path
 from pprint import pformat
+from random import Random
 
 import pytest
 
 from tests.costs.query_steps import SPREADS, compare
 from tests.costs.steps import CountedServer, counted_server
-from tests.support.recorded_queries import Query
+from tests.model.schemas import random_schema
+from tests.model.statements import Statements
+from tests.support.recorded_queries import VARIABLE, Query, recorded_queries
 
 SCHEMA = (
     "CREATE TABLE t (id INTEGER PRIMARY KEY, g INT, a INT)",
@@ -31,6 +37,50 @@ AGGREGATES = [
     "SELECT max(id) FROM t UNION ALL SELECT count(*) FROM u",
     "WITH m AS (SELECT max(id) AS id FROM t) SELECT * FROM m",
 ]
+OTHER_SHORTCUTS = [
+    "SELECT min(a) FROM t WHERE g = 1",
+    "SELECT (SELECT max(id) FROM t), (SELECT count(*) FROM t)",
+    "SELECT * FROM t WHERE id = (SELECT max(id) FROM t)",
+    "SELECT * FROM t ORDER BY a DESC LIMIT 5",
+    "SELECT * FROM t ORDER BY a + 1",
+    "SELECT * FROM t WHERE a < 2 OR id = 77",
+    "SELECT DISTINCT g FROM t",
+    "SELECT count(DISTINCT g) FROM t",
+    "SELECT a FROM t UNION SELECT id FROM t ORDER BY 1 LIMIT 5",
+    "SELECT a FROM t UNION ALL SELECT id FROM t ORDER BY 1 LIMIT 5",
+    "SELECT a FROM t UNION SELECT g FROM t",
+    "SELECT a FROM t EXCEPT SELECT id FROM t",
+    "SELECT a FROM t EXCEPT SELECT id FROM t ORDER BY 1",
+    "SELECT a FROM t INTERSECT SELECT t FROM u LIMIT 1",
+    "VALUES ((SELECT sum(a) FROM t))",
+    "SELECT * FROM sums WHERE g = 2",
+    "SELECT * FROM t JOIN sums USING (g) WHERE id = 1",
+    "WITH m AS MATERIALIZED (SELECT g, count(*) FROM t GROUP BY g) SELECT * FROM m",
+    "SELECT id, row_number() OVER (ORDER BY id) FROM t LIMIT 5",
+    "SELECT count(*) FROM (SELECT * FROM t LIMIT 10)",
+    "SELECT (SELECT sum(a) FROM t o WHERE o.id > t.id) FROM t WHERE id < 3",
+    "SELECT (SELECT sum(a) FROM t o WHERE o.id > t.id) FROM t WHERE id < 3 ORDER BY 1",
+    "SELECT * FROM (SELECT g FROM t ORDER BY a + 1) LIMIT 2",
+    "SELECT t.a FROM t LEFT JOIN u ON u.t = t.id WHERE t.id = 1 LIMIT 1",
+    "SELECT rowid FROM f WHERE f MATCH '2' ORDER BY rank",
+]
+
+DJANGO = "tests.django.suite"
+SQLALCHEMY = "pytest tests/conformance/sqlalchemy_suite/test_suite.py"
+SQLALCHEMY_ORM = "tests.conformance.sqlalchemy_suite.upstream sqlalchemy"
+# The arguments of `python -m`.
+QUICK_SUITES = {
+    "django": f"{DJANGO} ordering",
+    "sqlalchemy": f"{SQLALCHEMY} -k SelectTest",
+}
+WIDE_SUITES = {
+    "django_queries": f"{DJANGO} queries lookup",
+    "django_aggregates": f"{DJANGO} aggregation aggregation_regress annotations",
+    "django_expressions": f"{DJANGO} expressions expressions_window",
+    "django_relations": f"{DJANGO} prefetch_related select_related filtered_relation composite_pk",
+    "sqlalchemy_core": SQLALCHEMY,
+    "sqlalchemy_orm": f"{SQLALCHEMY_ORM} test/orm/test_query.py test/orm/test_eager_relations.py",
+}
 
 
 @pytest.fixture(scope="module")
@@ -58,3 +108,39 @@ def test_a_scan_is_noticed_in_each_way(
     found = compare(counted, [Query(SCHEMA, "SELECT max(id) AS slow FROM t")], SPREADS["distinct"])
     faults = [each.way for each in found if not each.is_within_bound]
     assert faults == ["autocommit", "stream", "transaction", "validation"]
+
+
+def test_other_shortcuts_are_kept(counted: CountedServer) -> None:
+    check(counted, [Query(SCHEMA, sql) for sql in OTHER_SHORTCUTS])
+
+
+def generated_queries(seed: int) -> Iterator[Query]:
+    random = Random(seed)
+    schema = random_schema(random)
+    # Triggers would refuse the rows, and no query runs one.
+    definitions = tuple(sql for sql in schema.statements if "TRIGGER" not in sql)
+    statements = Statements(random, schema)
+    for rule in ["<read>", "<read>", "<rare_read>", "<join>", "<first>"] * 4:
+        statements.turn_to_any_table()
+        step = statements.step(rule, random.choice(["?", "literal"]))
+        yield Query(definitions, step.sql, step.parameters)
+
+
+@pytest.mark.parametrize(
+    "seed", [0, 1, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(2, 20))]
+)
+def test_queries_of_the_model_checker(counted: CountedServer, seed: int) -> None:
+    check(counted, [*generated_queries(seed)], share=0.8)
+
+
+@pytest.mark.parametrize(
+    "suite", [*QUICK_SUITES, *(pytest.param(name, marks=pytest.mark.slow) for name in WIDE_SUITES)]
+)
+def test_queries_of_the_orms(
+    counted: CountedServer, suite: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv(VARIABLE, str(tmp_path))
+    arguments = (QUICK_SUITES | WIDE_SUITES)[suite].split()
+    subprocess.run([sys.executable, "-m", *arguments], cwd=Path(__file__).parents[2], check=True)
+    queries = recorded_queries(tmp_path)
+    check(counted, queries[:: 3 if suite in QUICK_SUITES else 1], share=0.8)

@@ -92,3 +92,11 @@ def test_rows_in_memory_and_in_one_answer(
     kept = sys.getallocatedblocks() - before
     assert [first, *rows] == expected
     assert kept < 2 * ROWS
+
+
+def test_an_aggregate_is_one_request(url: str) -> None:
+    with closing(pyrqlite.connect(url, autocommit=True)) as connection:
+        connection.execute("CREATE TABLE t (id INTEGER PRIMARY KEY)")
+        connection.execute("SELECT id FROM t")  # loads the schema
+        cost = measure(lambda: list(connection.cursor().stream("SELECT max(id) FROM t")))
+    assert len(cost.requests) == 1

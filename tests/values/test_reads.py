@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from contextlib import closing
+
+import apsw
 import pytest
 from hypothesis import given
 
@@ -51,3 +54,25 @@ def test_queries(choose: Chooser, url: str) -> None:
                 else:
                     assert answer.as_bag() == expected.as_bag(), (attempt, asking, made.statements)
     connection.close()
+
+
+@pytest.mark.parametrize(
+    "sql",
+    [
+        "SELECT a FROM t UNION SELECT b FROM t ORDER BY t.b COLLATE NOCASE",
+        "WITH u AS (SELECT b FROM t) SELECT a FROM t EXCEPT SELECT b FROM u ORDER BY 1 COLLATE NOCASE",
+        "SELECT * FROM (SELECT a FROM t UNION SELECT b FROM t ORDER BY 1 COLLATE NOCASE LIMIT 9)",
+        "SELECT CAST(1 AS REAL) UNION SELECT 2 ORDER BY 1 COLLATE NOCASE",
+        "WITH n(a) AS (SELECT 'a' UNION SELECT 'b' FROM n ORDER BY 1 COLLATE NOCASE) SELECT a FROM n",
+    ],
+)
+def test_a_collation_in_the_order_of_a_compound(sql: str, url: str) -> None:
+    script = (
+        "CREATE TABLE t (a, b); INSERT INTO t VALUES ('a', 'A'), ('A', 'a'), ('a', 'b'), ('B', 'a')"
+    )
+    with closing(apsw.Connection(":memory:")) as plain:
+        expected = plain.execute(f"{script}; {sql}").fetchall()
+    fresh(url)
+    with closing(pyrqlite.connect(url, autocommit=True)) as connection:
+        connection.executescript(script)
+        assert [*map(shown, connection.execute(sql))] == [*map(shown, expected)]

@@ -6,7 +6,8 @@ columns, the request holds
     WITH _pyrqlite_q(c1, ..., cn) AS (SELECT * FROM (Q) WHERE 1 OR changes() LIMIT -1)
       SELECT json_group_array(e(c1)), ..., json_group_array(e(cn)) FROM _pyrqlite_q
 
-where e() is one of the expressions in `_plan/binding/result_columns.py`.
+where e() is one of the expressions in `_plan/binding/result_columns.py`. If Q has ORDER BY or LIMIT, the
+common table is Q itself.
 
 This hides the names and declared types of Q's columns. If the driver takes them from its cached schema, the query
 also returns the schema version, to detect a stale cache. If it cannot derive them, two statements precede the
@@ -227,26 +228,33 @@ def columns_query(
     if with_version:
         arrays.append(f"{SCHEMA_VERSION} AS v")
     query = _co_routine(statement, len(packings))
+    if any(map(_is_collated_set, statement.tree.walk(tree.Query))):
+        # Inside of a common table, SQLite 3.53 and older lose rows of it. So an empty SELECT names the columns.
+        empty = ",".join(f"CAST(NULL AS TEXT) AS {name}" for name in names)
+        return f"SELECT {','.join(arrays)} FROM (SELECT {empty} WHERE 0 UNION ALL SELECT * FROM ({query}))"
     return f"WITH _pyrqlite_q({','.join(names)}) AS ({query}) SELECT {','.join(arrays)} FROM _pyrqlite_q"
 
 
 def _co_routine(statement: Statement, width: int) -> str:
     """Return the query in a form that SQLite runs as it is: not flattened, with no affinity of columns."""
-    query, text = statement.tree, statement.text
-    start = _start_of_compound(query)
-    if start is not None and not _selects_constants(query):
-        # A compound's columns have the affinity of its SELECTs, but none with a SELECT of this kind.
-        empty = ",".join(["CAST(NULL AS TEXT)"] * width)
-        text = f"{text[:start]}SELECT {empty} WHERE 0 UNION ALL {text[start:]}"
-    if isinstance(query, tree.Query) and query.limit is not None:
+    query, text = statement.tree, _without_affinity(statement, width)
+    # Either clause keeps SQLite from flattening it into an aggregate. Flattened into the SELECT below, it would
+    # compute a column once more to sort by it.
+    if isinstance(query, tree.Query) and (query.order or query.limit is not None):
         return text
     # Without a LIMIT, SQLite would compute a value anew for each use in its packing.
     return f"SELECT * FROM ({text}) WHERE {_OUTER_TRUE} LIMIT -1"
 
 
-def _selects_constants(query: tree.Node) -> bool:
+def _is_collated_set(query: tree.Query) -> bool:
+    """Return whether it is a UNION, EXCEPT or INTERSECT whose ORDER BY has a COLLATE."""
+    is_set = any(operator != "UNION ALL" for operator in query.operators)
+    return is_set and any(term.has(tree.Collate) for term in query.order)
+
+
+def _selects_constants(query: tree.Query) -> bool:
     """Return whether all parts of a query select only literals and parameters, which have no affinity."""
-    return isinstance(query, tree.Query) and all(
+    return all(
         isinstance(core, tree.Select)
         and all(
             isinstance(column, tree.ResultColumn)
@@ -257,14 +265,24 @@ def _selects_constants(query: tree.Node) -> bool:
     )
 
 
-def _start_of_compound(query: tree.Node) -> int | None:
-    """Return where the first part of a compound query or a VALUES begins; None for a single SELECT."""
-    match query:
-        case tree.Query(select=None):
-            return query.cores[0].start
+def _without_affinity(statement: Statement, width: int) -> str:
+    """Add an empty SELECT of texts to a compound query or a VALUES.
+
+    As a subquery, it would else have the affinity of its first part, and turn the integers of others into REALs.
+    """
+    text = statement.text
+    empty = f"SELECT {','.join(['CAST(NULL AS TEXT)'] * width)} WHERE 0"
+    match statement.tree:
+        case tree.Query() as query if _is_collated_set(query):
+            return text  # SQLite itself runs it as a subquery
+        case tree.Query(select=None) as query if not _selects_constants(query):
+            # At the start, it would cost steps for each row that UNION, EXCEPT or INTERSECT drops.
+            end = query.cores[-1].stop
+            return f"{text[:end]} UNION ALL {empty} {text[end:]}"
         case tree.Unknown(keywords=words) if words.keys() & _OF_COMPOUNDS:
-            return min((words[word] for word in ("SELECT", "VALUES") if word in words), default=0)
-    return None
+            start = min((words[word] for word in ("SELECT", "VALUES") if word in words), default=0)
+            return f"{text[:start]}{empty} UNION ALL {text[start:]}"
+    return text
 
 
 def unpack_columns(

@@ -82,6 +82,12 @@ def test_rows_names_and_types(sql: str) -> None:
     compare(database(), sql)
 
 
+def test_rows_are_sorted_by_the_values_that_they_show() -> None:
+    query = columns_query(parse("SELECT random() FROM t, t AS u ORDER BY 1"), (EXACT,))
+    rows = unpack_columns([database().execute(query).get], [("", "")])
+    assert rows == sorted(rows)
+
+
 NEAREST = "SELECT rowid, distance FROM v WHERE e MATCH '[0]'"
 
 
