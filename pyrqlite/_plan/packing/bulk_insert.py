@@ -37,6 +37,11 @@ from pyrqlite.types import Value
 # For wider rows one statement for each row is faster: ->> searches the row from its start for each column.
 _MOST_COLUMNS = 40
 _CHUNK_ROWS = 1000  # measured: the server takes a tenth less time than for 4000 and more
+# Not jsonb_each, which is faster: a node before 9.3.7 that joins later would replay the log without these rows.
+_ROWS = "temp.json_each(?)"
+# json_each prints a row anew for each use of `value`. This prints it once: OFFSET keeps SQLite from flattening it.
+_WIDE_ROWS = f"(SELECT key, value FROM {_ROWS} LIMIT -1 OFFSET 0)"
+_WIDE_COLUMNS = 3  # measured: for fewer, the subquery costs what it saves
 # Not json(): on the way from a SELECT to a trigger, its result becomes a plain text.
 _FUNCTIONS = frozenset(
     {"abs", "char", "coalesce", "hex", "ifnull", "iif", "instr", "length", "lower", "ltrim",
@@ -188,11 +193,12 @@ def _as_select(statement: Statement, cells: Sequence[str]) -> str:
     insert = statement.tree
     assert isinstance(insert, tree.Insert)
     [row] = insert.rows
+    source = _WIDE_ROWS if len(cells) >= _WIDE_COLUMNS else _ROWS
     edits = [
         Edit(insert.source.start, row.items[0].start, "SELECT "),
         *(Edit(each.start, each.stop, cells[each.number - 1]) for each in row.walk(tree.Parameter)),
         # WHERE keeps ON CONFLICT from being read as the ON of a join.
-        Edit(row.items[-1].stop, row.stop, " FROM temp.json_each(?) WHERE true"),
+        Edit(row.items[-1].stop, row.stop, f" FROM {source} WHERE true"),
     ]
     return splice(statement.text, edits)
 

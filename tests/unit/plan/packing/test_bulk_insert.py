@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from contextlib import closing
 from typing import Any
 
 import apsw
@@ -157,3 +158,12 @@ def test_limit() -> None:
     assert bulk_insert.is_packable(statement)
     with pytest.raises(DataError, match="max_request_bytes"):
         bulk_insert.pack(statement, [("x" * 100,)] * 10, limit=500)
+
+
+def test_a_wide_row_is_printed_once_in_sql_that_all_servers_know() -> None:
+    [[sql, rows]] = packed(f"INSERT INTO t VALUES ({', '.join('?' * 6)})", [("x",) * 6] * 2)
+    assert parse(sql).feature is None
+    with closing(apsw.Connection(":memory:")) as database:
+        database.execute("CREATE TABLE t (a, b, c, d, e, f)")
+        opcodes = [step[1] for step in database.execute(f"EXPLAIN {sql}", [rows])]
+    assert 1 <= opcodes.count("VColumn") <= 2  # its value, and perhaps its key
