@@ -39,6 +39,8 @@ LARGEST_KEY = 1 << 62
 _MOST_PLACEHOLDERS = 32766
 # Part of the error if another row has the reserved key, for an INSERT that might not fail by itself.
 KEY_TAKEN = "pyrqlite:key taken"
+# The alias of the table in the check that all keys of an INSERT of several rows are free.
+TAKEN_KEYS = "_pyrqlite_taken"
 
 
 @dataclass(frozen=True)
@@ -161,7 +163,7 @@ def _placeholder_edits(
     insert: tree.Insert,
     table: Table,
     key: str,
-    keys: Iterable[_Slot],
+    keys: Sequence[_Slot],
     others: Iterable[_Slot],
     *,
     is_numbered: bool,
@@ -171,14 +173,15 @@ def _placeholder_edits(
     may_miss_taken_key = _resolves_conflicts(insert, table) or any(
         each.ignores for each in table.triggers
     )
-    edits = [slot.fill(placeholder(slot.number)) for slot in others]
-    for slot in keys:
-        value = placeholder(slot.number)
-        # The INSERT must not replace, update or skip a row because of a key that the application has not given.
-        edits.append(
-            slot.fill(_unless_taken(table.name, key, value) if may_miss_taken_key else value)
-        )
-    return edits
+    if not is_numbered:  # a plain `?` can stay
+        others = [slot for slot in others if slot.stop - slot.start > 1]
+    first, *later = keys
+    value = placeholder(first.number)
+    # The INSERT must not replace, update or skip a row because of a key that the application has not given.
+    # The first row checks all keys: a subquery in each row would take ten times as long to plan.
+    if may_miss_taken_key:
+        value = _unless_taken(table.name, key, value, len(keys))
+    return [first.fill(value), *(slot.fill(placeholder(slot.number)) for slot in (*later, *others))]
 
 
 def _resolves_conflicts(insert: tree.Insert, table: Table) -> bool:
@@ -244,12 +247,23 @@ def _slots_in(cells: Sequence[tree.Expression], given: int) -> list[_Slot]:
     return slots
 
 
-def _unless_taken(table: str, column: str, key: str) -> str:
-    """Return SQL for a key, which fails with KEY_TAKEN if a row has this key."""
-    taken = f"EXISTS (SELECT 1 FROM {quote_name(table)} WHERE {quote_name(column)} = pyrqlite_key)"
+def _unless_taken(table: str, column: str, key: str, count: int) -> str:
+    """Return SQL for a key, which fails with KEY_TAKEN if a row has one of the `count` keys from it on."""
+    rows, test = quote_name(table), "= pyrqlite_key"
+    if count > 1:
+        rows += f" AS {TAKEN_KEYS}"
+        test = f"BETWEEN pyrqlite_key AND pyrqlite_key + {count - 1}"
+    taken = f"EXISTS (SELECT 1 FROM {rows} WHERE {quote_name(column)} {test})"
     # The CAST shows the sandbox that no REAL becomes a text, which old servers do in another way.
     failure = f"json_extract('{{}}', '{KEY_TAKEN} ' || CAST(pyrqlite_key AS INTEGER))"
     return f"(SELECT CASE WHEN {taken} THEN {failure} ELSE pyrqlite_key END FROM (SELECT {key} AS pyrqlite_key))"
+
+
+def key_placeholders(insert: tree.Insert, table: Table) -> list[tree.Parameter]:
+    """Return the placeholder for the key of each row of `UnkeyedInsert.keyed`."""
+    assert table.rowid_column is not None
+    place = inserted_columns(insert, table).index(fold(table.rowid_column.name))
+    return [next(row.items[place].walk(tree.Parameter)) for row in insert.rows]
 
 
 def with_key(statement: Statement, place: int, key: str) -> Statement:

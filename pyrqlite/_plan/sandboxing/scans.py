@@ -39,6 +39,7 @@ from pyrqlite._plan.conflicts.predicate import (
     picker_of,
 )
 from pyrqlite._plan.fallback import NeedsServer
+from pyrqlite._plan.keys.key_injection import TAKEN_KEYS, key_placeholders
 from pyrqlite._plan.sandboxing.supported_sql import check_supported
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold, quote_name
@@ -258,6 +259,11 @@ class Scans:
         if name not in self._schema.tables and name in (*self._common, *JSON_TABLES):
             return opaque
         scan = Scan(self._layout(name))
+        if opaque.alias == TAKEN_KEYS and isinstance(self._root, tree.Insert):
+            # A scan for each key: a range, or one term with thousands of values, would fetch the whole table.
+            keys, (column,) = key_placeholders(self._root, scan.layout.table), scan.layout.keys[0]
+            self.all += (Scan(scan.layout, {column: [Operand(each.number)]}) for each in keys)
+            return opaque
         if name in self._common:  # either may be meant
             self.all.append(scan)
             return opaque

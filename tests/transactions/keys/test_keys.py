@@ -127,6 +127,17 @@ def test_key_that_another_client_gives_itself_is_a_conflict_once(
     assert query(other, "SELECT count(*) FROM t") == [(2,)]
 
 
+@pytest.mark.parametrize("verb", ["INSERT OR IGNORE", "REPLACE"])
+def test_a_taken_key_of_a_later_row_is_a_conflict(
+    verb: str, one: Connection, other: Connection
+) -> None:
+    key = one.execute(f"{verb} INTO t(a) VALUES (1), (2), (3)").lastrowid
+    other.execute("INSERT INTO t(id, a) VALUES (?, 9)", (key,))
+    with pytest.raises(SerializationError):
+        one.commit()
+    assert query(other, "SELECT id, a FROM t") == [(key, 9)]
+
+
 @pytest.mark.parametrize("autocommit", [False, True])
 # The result of each is known only once it has run.
 @pytest.mark.parametrize(

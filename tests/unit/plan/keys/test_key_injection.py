@@ -152,6 +152,21 @@ def test_a_taken_key_is_an_error_and_no_conflict_to_resolve(sql: str) -> None:
         database.ask([insert.keyed.text, *values])
 
 
+@pytest.mark.every_case
+@pytest.mark.parametrize("taken", range(2, 7))
+def test_one_check_covers_the_keys_of_all_rows_and_no_others(taken: int) -> None:
+    database = Database(T, f"INSERT INTO t VALUES ({taken}, 0, 'other')")
+    insert = unkeyed_insert(parse("REPLACE INTO t(x) VALUES (?), (:b), (?3)"), database.schema)
+    assert insert is not None
+    statement = [insert.keyed.text, *insert.with_keys((30, 40, 50), 3)]
+    if taken in (3, 4, 5):
+        with pytest.raises(sqlite3.Error, match=KEY_TAKEN):
+            database.ask(statement)
+    else:
+        database.ask(statement)
+        assert database.ask("SELECT id, x FROM t WHERE x") == [(3, 30), (4, 40), (5, 50)]
+
+
 def test_values_that_give_the_key() -> None:
     insert = unkeyed_insert(parse("INSERT INTO t(id) VALUES (?)"), Database(T).schema)
     assert insert is not None
