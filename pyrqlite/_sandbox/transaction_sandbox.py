@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import itertools
 import weakref
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
 from functools import partial
 from typing import Any, NamedTuple
@@ -211,9 +211,17 @@ class TransactionSandbox:
     # Statements
 
     def run(
-        self, plan: SandboxPlan, rows: Sequence[Row], reserved: range, readings: ClockReadings
+        self,
+        plan: SandboxPlan,
+        rows: Sequence[Row],
+        reserved: range,
+        readings: ClockReadings,
+        take_if_empty: Callable[[Predicate], bool] = lambda _: False,
     ) -> Attempt:
-        """Run a statement once for each row of values: all or nothing. Raises NeedsServer."""
+        """Run a statement once for each row of values: all or nothing. Raises NeedsServer.
+
+        If `take_if_empty` says that the server has no rows for a missing predicate, that counts as loaded.
+        """
         if self._lost:
             raise NeedsServer(self._lost)
         if plan.schema is not self._definitions.schema:
@@ -226,7 +234,8 @@ class TransactionSandbox:
         if attempt.missing and plan.shows is _EXISTENCE and len(rows) == len(plan.scans) == 1:
             return attempt  # without its row, an UPDATE fires no hook
         if plan.target is not None and not attempt.refusal:
-            self._write(attempt, rows)  # even with missing rows: its hooks may ask for more
+            # Even with missing rows: its hooks may ask for more.
+            self._write(attempt, rows, take_if_empty)
         elif not (attempt.missing or attempt.refusal):
             self._execute(attempt, rows)
         # On too few rows, a statement may take a way that it will not take on all.
@@ -234,7 +243,9 @@ class TransactionSandbox:
             raise NeedsServer(attempt.refusal)
         return attempt
 
-    def _write(self, attempt: Attempt, rows: Sequence[Row]) -> None:
+    def _write(
+        self, attempt: Attempt, rows: Sequence[Row], take_if_empty: Callable[[Predicate], bool]
+    ) -> None:
         sqlite, execute = self._sqlite, self._cursor.execute
         execute("SAVEPOINT attempt")
         sqlite.set_last_insert_rowid(_NO_ROWID)
@@ -242,6 +253,10 @@ class TransactionSandbox:
         self._execute(attempt, rows)
         if not attempt.with_automatic_keys.isdisjoint(attempt.read):
             attempt.refusal = "a trigger reads rows whose keys the server makes"
+        if attempt.missing and all(map(take_if_empty, attempt.missing)):
+            # A second run would find the same rows.
+            self._predicates.held.update(dict.fromkeys(attempt.missing))
+            attempt.missing = {}
         if attempt.missing or attempt.refusal or attempt.error:
             execute("ROLLBACK TO attempt; RELEASE attempt")
             return

@@ -49,7 +49,8 @@ def random_program(seed: int, length: int = STEPS) -> Program:
     steps = [step._replace(pause=random.choice(pauses)) for step in steps]
     if shell:
         steps = [*_with_late_columns(statements, steps)]
-    return Program(tuple(setup), tuple(steps), modes, fk, asyncio, exactly_once, blocks)
+    program = Program(tuple(setup), tuple(steps), modes, fk, asyncio, exactly_once, blocks)
+    return program._replace(copies=random.random() < 0.3)
 
 
 def _with_late_columns(statements: Statements, steps: list[Step]) -> Iterator[Step]:

@@ -97,6 +97,7 @@ class Program(NamedTuple):
     exactly_once: bool = True
     blocks: bool = False  # `transaction()` in place of BEGIN
     replica: bool = False  # the clients read a `Replica`
+    copies: bool = False  # a transaction copies a table at its first fetch, as after a long loop
 
     @property
     def calls_python(self) -> bool:

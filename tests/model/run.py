@@ -8,9 +8,11 @@ import warnings
 from collections import Counter
 from collections.abc import Sequence
 from contextlib import ExitStack, closing
+from unittest import mock
 
 import pyrqlite
 from pyrqlite._database.state.database import forget_clusters
+from pyrqlite._transaction.workspace import table_cache
 from tests.model.client import Client
 from tests.model.local_file import Replica
 from tests.model.model import Model
@@ -31,6 +33,8 @@ def check(program: Program, urls: Sequence[str], counts: Counter[str]) -> None:
         # The program says which transactions are old, and not the load of the machine.
         # Waits stay real, so that the lock keeper does its rounds.
         clock = stack.enter_context(installed_clock())
+        if program.copies:
+            stack.enter_context(mock.patch.object(table_cache, "_FETCHES_BEFORE_COPY", 0))
         run = Run(program, urls, counts, stack)
         for step in program.steps:
             clock.advance(step.pause)

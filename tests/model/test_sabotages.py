@@ -133,6 +133,19 @@ SABOTAGES = {
         returns(False),
         history("read committed", f"0 {RAISE}", f"0 {GET}", f"1 {RAISE}", "0 commit"),
     ),
+    "a change drops the copy of a table": Sabotage(
+        "_transaction.log.row_cache.CachedRows.is_valid",
+        returns(True),
+        history(
+            "autocommit",
+            "0 begin",
+            f"0 {RAISE}",
+            "1 DELETE FROM t WHERE id = 2",
+            "1 INSERT INTO word VALUES ('b')",
+            "0 SELECT * FROM word",
+            "0 UPDATE t SET n = 7 WHERE id = 2",
+        )._replace(copies=True),
+    ),
     "one state is shown": Sabotage(
         f"{TRANSACTION}.shows_one_state",
         returns(False),

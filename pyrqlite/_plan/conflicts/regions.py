@@ -145,7 +145,7 @@ class Partition:
         joint = 0
         for value in values:
             if type(value) is not int or self._has_text:
-                is_known = all(map(_is_unconverted, self.columns, values))
+                is_known = all(map(is_unconverted, self.columns, values))
                 return joint_bucket(values) if is_known else None
             joint = joint * _SPREAD + value
         return joint & BUCKET_MASK
@@ -218,7 +218,8 @@ def bucket_sql(column: str) -> str:
     )
 
 
-def _is_unconverted(column: Column, value: Value) -> bool:
+def is_unconverted(column: Column, value: Value) -> bool:
+    """Return whether SQLite compares a value with a column as it is, in spite of the affinity."""
     if isinstance(value, str):
         return column.affinity in ("TEXT", "BLOB") or not _NUMBER.match(value)
     return column.affinity != "TEXT" or isinstance(value, bytes)

@@ -15,6 +15,7 @@ from dataclasses import dataclass
 
 from pyrqlite._plan.conflicts.predicate import Predicate, Row
 from pyrqlite._plan.sandboxing.sandbox_plan import CachedRead
+from pyrqlite._transaction.log.read_set import ReadSet
 from pyrqlite._transaction.log.steps import Step
 
 # A connection that only reads may never commit.
@@ -23,11 +24,16 @@ _MOST_ROWS, _MOST_BYTES = 2000, 4 << 20
 
 @dataclass(slots=True)
 class CachedRows:
-    """The rows that match a predicate. They are valid while `read` is not in doubt and still has this `time`."""
+    """The rows that match a predicate, as the step `read` has found them at this `time`."""
 
     rows: Sequence[Row]
     read: Step
     time: int
+
+    def is_valid(self, read_set: ReadSet) -> bool:
+        """Return whether no probe has found a change that may concern these rows."""
+        # A read that has run again may show the same, although other columns have changed.
+        return self.read.time == self.time and not read_set.is_doubted(self.read)
 
 
 # How to use a query's rows, its parameters, the rows, and their size in bytes.

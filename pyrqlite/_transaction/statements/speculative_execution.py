@@ -158,8 +158,13 @@ def _run(
     if not log.is_serializable and is_write and shows_rows and predicates.steps:
         yield from predicates.fetch()  # it sees all that others have committed so far
     predicates.read_options = options if transaction.accepts_follower() else None
+    if predicates.read_options is None and (tickets := transaction.lock.tickets):
+        predicates.follow_lock(tickets[-1])
     while True:
         attempt = yield from workspace.run(step)
+        is_plain = is_write and _is_plain_success(attempt, len(binding.rows))
+        if not (is_plain or (yield from _confirm_copies(transaction, workspace, step, attempt))):
+            continue
         if predicates.has_stale_cached_read and (shows_rows or attempt.error is not None):
             yield from predicates.fetch()
         if log.read_set.doubts and workspace.shows_doubted(step, attempt):
@@ -173,6 +178,25 @@ def _run(
             yield from transaction.validate(predicates.leave_follower())
         else:
             return attempt
+
+
+def _is_plain_success(attempt: Attempt, runs: int) -> bool:
+    """Return whether each run of a write has changed a row, and it returns no values of the server's rows."""
+    if attempt.error is not None or attempt.count < runs:
+        return False
+    return not attempt.rows or attempt.plan.shows is not _ROWS
+
+
+def _confirm_copies(
+    transaction: Transaction, workspace: Workspace, step: Step, attempt: Attempt
+) -> Flow[bool]:
+    """Fetch again the rows from the table cache that a result may show. Return whether the result stands."""
+    predicates, tables = workspace.predicates, workspace.shown_tables(step, attempt)
+    before = predicates.replacements
+    if copied := predicates.leave_copies(tables):
+        yield from transaction.validate(copied)
+        predicates.confirm(tables)
+    return predicates.replacements == before
 
 
 def _define(

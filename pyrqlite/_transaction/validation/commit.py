@@ -125,7 +125,9 @@ class Commit:
         log, read_set = self._log, self._log.read_set
         recently = _monotonic.now() - _MAX_UNCHECKED_SECONDS
         is_old = read_set.began is not None and read_set.began < recently
-        if not (is_old or log.has_read_follower):
+        has_copied_rows = self._workspace is not None and self._workspace.predicates.unconfirmed
+        may_lag = log.has_read_follower or has_copied_rows
+        if not (is_old or may_lag):
             return []
         # Tracked tables too: a restore fires no trigger, and a new process may have raised the watermark since.
         steps = [
@@ -134,8 +136,7 @@ class Commit:
             if step.is_repeatable
             and (step.rw_sets.tables or (step.is_local and step.binding))
             and (
-                not (step.follows_writes and step.seen_at > recently)
-                or (step.is_local and log.has_read_follower)
+                not (step.follows_writes and step.seen_at > recently) or (step.is_local and may_lag)
             )
         ]
         if self._workspace is not None and any(step.is_local for step in steps):

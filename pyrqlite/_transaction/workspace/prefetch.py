@@ -1,7 +1,7 @@
 """Fetch and keep the server's rows for the predicates that a transaction's sandbox needs.
 
 A predicate is a condition on one table, such as `id = 7`. With all rows that match it, the sandbox also knows which
-rows do not exist. The rows come from the row cache, a replica, a follower or the leader.
+rows do not exist. The rows come from the row cache, the table cache, a replica, a follower or the leader.
 
 rule                                                      without it
 
@@ -26,7 +26,7 @@ from typing import Any, NamedTuple
 
 from pyrqlite._database.state.session import CallOptions, Session, send_query
 from pyrqlite._database.system_tables import version_table
-from pyrqlite._plan.conflicts.predicate import Layout, Predicate, Row, layouts_of
+from pyrqlite._plan.conflicts.predicate import Layout, Limits, Predicate, Row, layouts_of
 from pyrqlite._plan.conflicts.read_write_sets import EMPTY_RW_SETS
 from pyrqlite._plan.fallback import NeedsServer
 from pyrqlite._protocol.messages import Item, Result
@@ -48,6 +48,7 @@ from pyrqlite._transaction.workspace.predicate_queries import (
     unpack_predicates,
 )
 from pyrqlite._transaction.workspace.read_dependencies import Dependencies
+from pyrqlite._transaction.workspace.table_cache import TableCache
 from pyrqlite._transport.sans_io import Flow, Sleep
 from pyrqlite.errors import OperationalError
 
@@ -156,12 +157,23 @@ class FetchedPredicates:
         self.steps: dict[Predicate, PredicateStep] = {}
         self.kept = KeptRows()
         self._refused: dict[Predicate, str] = {}  # with the reason
+        self._narrow: dict[Predicate, Predicate] = {}  # what `widened` has replaced
         self.scale = 1  # of the limits for fetches
         # The options of the running statement, if a follower or a local file may answer its fetches.
         self.read_options: CallOptions | None = None
         self._avoids_follower = False
         # Some rows came from the row cache, and no request has checked since whether they have changed.
         self.has_stale_cached_read = False
+        self._tables = TableCache(self._layouts, log.read_set)
+        # At READ COMMITTED each statement sees the latest rows. After a conflict, a copy may have been its cause.
+        self._may_copy = log.is_serializable and not session.has_conflicted
+        self._uses_replica = (
+            False  # it has answered the last fetch, so a copy would save no request
+        )
+        self._last_lock: object = None
+        # By table: the predicates whose rows came from the table cache, and were not fetched since.
+        self.unconfirmed: dict[str, list[PredicateStep]] = {}
+        self.replacements = 0  # how often fetched rows have changed
 
     @property
     def has_follower_rows(self) -> bool:
@@ -171,6 +183,7 @@ class FetchedPredicates:
     def leave_follower(self) -> list[PredicateStep]:
         """Ask only the leader from now on. Return the steps of all predicates, for the caller to validate."""
         self._avoids_follower = True
+        self._tables.clear()
         if self._log.has_read_follower:
             self._log.clear_row_cache()
         return [*self.steps.values()]
@@ -180,13 +193,35 @@ class FetchedPredicates:
         doubted = self._log.read_set.doubted(Reliance.WATCHED)
         return [step for step in doubted if type(step) is PredicateStep]
 
+    def follow_lock(self, ticket: object) -> None:
+        """Drop the copies of tables from before the transaction's latest lock."""
+        if ticket is not self._last_lock:
+            self._last_lock = ticket
+            self._tables.clear()
+
+    def leave_copies(self, tables: Sequence[str]) -> list[PredicateStep]:
+        """Drop the copies of these tables. Return the steps that came from them, for the caller to validate."""
+        self._tables.drop(tables)
+        if not self.unconfirmed:
+            return []
+        return [step for table in tables for step in self.unconfirmed.get(table, ())]
+
+    def confirm(self, tables: Iterable[str]) -> None:
+        """Record that the steps of `leave_copies` are validated."""
+        for table in tables:
+            self.unconfirmed.pop(table, None)
+
     def raise_limits(self, scale: int) -> None:
         """Let later fetches bring more, and try those again that were too large."""
         self.scale, self._refused = scale, {}
 
     def widened(self, predicate: Predicate) -> Predicate:
         """Return the predicate to fetch in place of this one. The children of a new parent share one fetch."""
-        if len(predicate.columns) < 2 or predicate in self.steps:
+        if (
+            len(predicate.columns) < 2
+            or predicate in self.steps
+            or predicate.table in self._tables.copies
+        ):
             return predicate
         sibling_prefetches: list[SiblingPrefetch] = self._schema.keep(
             sibling_prefetches_of, self._layouts[predicate.table], self._schema
@@ -199,11 +234,12 @@ class FetchedPredicates:
                     and not parent.rows
                     and (wider := sibling_prefetch.siblings_of(predicate)) not in self._refused
                 ):
+                    self._narrow[wider] = predicate
                     return wider
         return predicate
 
     def is_available(self, predicate: Predicate) -> bool:
-        """Return whether the rows of a predicate need no fetch; take them from the row cache if it has them.
+        """Return whether the rows of a predicate need no fetch; take them from a cache if one has them.
 
         Raise NeedsServer if an earlier fetch of the predicate was refused.
         """
@@ -211,19 +247,28 @@ class FetchedPredicates:
             raise NeedsServer(self._refused[predicate])
         if predicate in self.steps:
             return True
-        if (cached_read := self._log.row_cache.get(predicate)) is None:
+        read_set, copied = self._log.read_set, None
+        cached = self._log.row_cache.get(predicate)
+        if cached is None or cached.read.is_void or not cached.is_valid(read_set):
+            cached = copied = self._tables.get(predicate)
+        if cached is None:
             return False
-        read_set, read = self._log.read_set, cached_read.read
-        # A read that has run again may show the same, although other columns have changed.
-        if read.time != cached_read.time or read.is_void or read_set.is_doubted(read):
-            return False
-        time = max(cached_read.time, read_set.time or 0)
-        self._fill(
-            PredicateStep("", EMPTY_RW_SETS, is_local=True, predicate=predicate),
-            cached_read.rows,
-            time,
-        )
+        step = PredicateStep("", EMPTY_RW_SETS, is_local=True, predicate=predicate)
+        if copied:
+            self.unconfirmed.setdefault(predicate.table, []).append(step)
+        time = max(cached.time, read_set.time or 0)
+        self._fill(step, cached.rows, time)
         self.has_stale_cached_read |= time < read_set.latest
+        return True
+
+    def take_if_empty(self, predicate: Predicate) -> bool:
+        """Return whether a unique key is known to have no row. If so, results may depend on it from now on."""
+        if predicate in self._refused or not self.is_available(predicate):
+            return False
+        step = self.steps[predicate]
+        if step.rows or predicate.columns not in self._layouts[predicate.table].keys:
+            return False
+        self._dependencies.add_loaded(step)
         return True
 
     def _fill(self, step: PredicateStep, rows: Sequence[Row], time: int) -> None:
@@ -234,15 +279,35 @@ class FetchedPredicates:
 
     def fetch(self, missing: Sequence[Predicate] = ()) -> Flow[None]:
         """Fetch the rows of these predicates, and probe the read set in the same request."""
-        session, log, steps = self._session, self._log, self.steps
-        predicates = self._predicates_to_fetch(missing)
-        database, limits = session.database, limits_for(len(predicates) or 1, self.scale)
+        predicates, steps = self._predicates_to_fetch(missing), self.steps
+        if self._may_copy and not self._uses_replica:
+            needed = map(self._narrow.pop, predicates, predicates)
+            for table, limits in self._tables.count_fetch(needed).items():
+                time, found = yield from self._request([Predicate(table)], limits)
+                self._tables.add(table, found[Predicate(table)], time)
+        limits = limits_for(len(predicates) or 1, self.scale)
+        time, found = yield from self._request(predicates, limits)
+        self.has_stale_cached_read = False
+        for predicate, rows in found.items():
+            if isinstance(rows, str):
+                self._refused[predicate] = rows
+            elif predicate not in steps:  # another task may have been faster
+                self._fill(
+                    PredicateStep("", EMPTY_RW_SETS, is_local=True, predicate=predicate), rows, time
+                )
+
+    def _request(
+        self, predicates: Sequence[Predicate], limits: Limits
+    ) -> Flow[tuple[int, dict[Predicate, list[Row] | str]]]:
+        """Return the time of one snapshot, and the rows of each predicate in it, or why there are none."""
+        session, log, database = self._session, self._log, self._session.database
         batches, fetches = fetch_items(self._layouts, predicates, limits, database.capabilities)
         was_exact = database.capabilities.has_exact_json_reals
         options = None if self._avoids_follower else self.read_options
         answer = None
         if log.replica_reads is not None:
             answer = yield from self._ask_replica(log.replica_reads, fetches, options)
+            self._uses_replica = answer is not None
         if answer is not None:
             time, found = answer[0], (yield from unpack_predicates(batches, answer[1]))
         else:
@@ -267,15 +332,9 @@ class FetchedPredicates:
             probed = results[len(items) - 1] if probe else None
             time = take_probe(session, log, results[0], probe, probed, is_of_leader=is_of_leader)
         if was_exact and not database.capabilities.has_exact_json_reals:
-            return (yield from self.fetch(missing))  # an old node may have rounded the REALs
-        self.has_stale_cached_read = False
-        for predicate, rows in found.items():
-            if isinstance(rows, str):
-                self._refused[predicate] = rows
-            elif predicate not in steps:  # another task may have been faster
-                self._fill(
-                    PredicateStep("", EMPTY_RW_SETS, is_local=True, predicate=predicate), rows, time
-                )
+            # An old node may have rounded the REALs.
+            return (yield from self._request(predicates, limits))
+        return time, found
 
     def _predicates_to_fetch(self, missing: Sequence[Predicate]) -> Sequence[Predicate]:
         """Return these predicates and their siblings, each once, without those that are fetched already."""
@@ -333,6 +392,8 @@ class FetchedPredicates:
 
     def replace(self, changes: Mapping[PredicateStep, NewRows], time: int) -> None:
         """Store the rows that predicates have at this time. Drop a predicate that can no longer be fetched."""
+        self.replacements += 1
+        self._tables.drop({step.predicate.table for step in changes}, is_wasted=True)
         for step, (rows, _) in changes.items():
             if isinstance(rows, str):
                 self._refused[step.predicate], step.is_void = rows, True

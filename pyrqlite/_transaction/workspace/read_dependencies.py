@@ -78,7 +78,7 @@ class Dependencies:
         step.binding.tables = attempt.read | attempt.checked
         if attempt.plan.shows is _EXISTENCE and (existence := self._existence(step, attempt)):
             self._rely_on(step, existence)
-        elif tables := self._shown_tables(step, attempt):
+        elif tables := self.shown_tables(step, attempt):
             self._show(step, tables)
         self.add_effect(attempt)
 
@@ -100,7 +100,8 @@ class Dependencies:
         """Return whether a result has ever rested on the values of a table."""
         return table in self._shown
 
-    def _shown_tables(self, step: Step, attempt: Attempt) -> list[str]:
+    def shown_tables(self, step: Step, attempt: Attempt) -> list[str]:
+        """Return the tables whose rows a result may show."""
         if attempt.error is not None or (step.is_undone and attempt.plan.target):
             return self._with_sources(attempt.read | attempt.checked)
         is_blind = attempt.plan.shows is _NOTHING and not attempt.shows_next_key
@@ -154,7 +155,7 @@ class Dependencies:
             predicate = scan.only_predicate(rows[0])
             if predicate is not None and predicate in predicates and predicates[predicate].rows:
                 return self._read_set.is_doubted(predicates[predicate])
-        tables = self._shown_tables(step, attempt)
+        tables = self.shown_tables(step, attempt)
         return any(
             type(each) is PredicateStep and each.predicate.table in tables
             for each in self._read_set.doubted(WATCHED)

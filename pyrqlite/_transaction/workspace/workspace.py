@@ -24,7 +24,7 @@ sandbox, and is cleared only afterwards.                  statement unnoticed.
 Fetched rows are kept as the server has them, without     The sandbox could not be rebuilt, nor the rows compared
 the transaction's writes.                                 with a second fetch.
 
-A result counts only if its run has missed no predicate.  A row that was not fetched would look like a row that does
+A result counts only if its run has missed no rows.       A row that was not fetched would look like a row that does
                                                           not exist.
 
 Whenever a local step runs again, its result is compared  The transaction would continue on rows that contradict
@@ -200,6 +200,10 @@ class Workspace:
     def shows_doubted(self, step: Step, attempt: Attempt) -> bool:
         """Return whether others are known to have changed rows that a result may show."""
         return self._dependencies.shows_doubted(step, attempt, self.predicates.steps)
+
+    def shown_tables(self, step: Step, attempt: Attempt) -> list[str]:
+        """Return the tables whose rows a result may show."""
+        return self._dependencies.shown_tables(step, attempt)
 
     def accept(self, step: Step, attempt: Attempt | None = None) -> None:
         """Confirm that the step which has just run is now in the log, and record what its result depends on."""
@@ -395,7 +399,9 @@ class Workspace:
             if self._loading and self._loading[0] is binding:
                 self._load(sandbox, self._loading[1])
             while (
-                attempt := sandbox.run(binding.plan, rows, binding.reserved, binding.readings)
+                attempt := sandbox.run(
+                    binding.plan, rows, binding.reserved, binding.readings, predicates.take_if_empty
+                )
             ).missing:
                 missing = [*dict.fromkeys(map(predicates.widened, attempt.missing))]
                 unknown = [*filterfalse(predicates.is_available, missing)]

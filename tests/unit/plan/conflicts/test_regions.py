@@ -123,7 +123,7 @@ SABOTAGES: dict[str, tuple[object, str, object]] = {
         "_vacated",
         lambda own, _, __, writes: {each.table for each in writes if own._vacates(each)},
     ),
-    "conversions": (regions, "_is_unconverted", lambda *_: True),
+    "conversions": (regions, "is_unconverted", lambda *_: True),
     "keys that are blobs": (
         predicate_regions,
         "bucket_sql",

@@ -1,0 +1,151 @@
+"""Answer a loop's lookups by unique key from one fetch of the whole table.
+
+A write needs the rows that have its keys, so a loop of INSERTs or UPDATEs would wait for a request each time. Once
+those requests have cost more than the whole table would, the table is fetched. The copy is only a cache: the
+sandbox and the read set get the same narrow predicates as without it.
+
+rule                                                      without it
+
+The limits of a copy grow with the fetches before it.     A short loop would download a large table.
+
+After a copy that was refused or hardly used, the next    A loop that gains nothing would pay again and again.
+one takes twice as many fetches.
+
+Probes watch the table, and a change drops the copy.      Its rows would pass for those of a later time.
+
+A result that shows more than the success of a write      A change from before the statement would be a conflict, or
+waits until the copy's rows are fetched again.            cause an error that SQLite would not give.
+
+A copy ends after five seconds, and with each new lock.   A write would miss what others have committed long ago,
+                                                          or under that lock.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass, field
+
+from pyrqlite import _monotonic
+from pyrqlite._plan.conflicts.predicate import Layout, Layouts, Limits, Predicate, Row
+from pyrqlite._plan.conflicts.read_write_sets import EMPTY_RW_SETS
+from pyrqlite._plan.conflicts.regions import Region, has_buckets, is_unconverted
+from pyrqlite._sql.identifiers import fold
+from pyrqlite._transaction.log.read_set import WATCHED, ReadSet
+from pyrqlite._transaction.log.row_cache import CachedRows
+from pyrqlite._transaction.log.steps import Step
+
+_FETCHES_BEFORE_COPY = 20
+# So much of a table costs less than one fetch by key.
+_PER_FETCH = Limits(rows=100, bytes=8192)
+# The last attempt may bring 32,000 rows and 2.5 MB.
+_MOST_FETCHES = 320
+_MOST_SECONDS = 5.0
+_COLLATIONS: dict[str, Callable[[str], str]] = {
+    "NOCASE": fold,
+    "RTRIM": lambda text: text.rstrip(" "),
+}
+
+
+class _Index:
+    """The rows of a copy by one unique key."""
+
+    def __init__(self, layout: Layout, key: Sequence[str], rows: Sequence[Row]) -> None:
+        table, pick = layout.table, layout.picker(key)
+        self._columns = [*filter(None, map(table.column, key))]
+        self._is_comparable = all(has_buckets(table, each) for each in self._columns)
+        self._collations = [_COLLATIONS.get(table.collation(each)) for each in self._columns]
+        self._key = self._collated if any(self._collations) else tuple
+        self._rows = dict(zip(map(self._key, map(pick, rows)), rows, strict=True))
+
+    def _collated(self, values: Row) -> Row:
+        return tuple(
+            collate(value) if collate and type(value) is str else value
+            for collate, value in zip(self._collations, values, strict=True)
+        )
+
+    def find(self, values: Row) -> list[Row] | None:
+        """Return the rows that have these values; None if SQLite may compare them in another way."""
+        if not (self._is_comparable and all(map(is_unconverted, self._columns, values))):
+            return None
+        for value in values:
+            if type(value) is str and "\0" in value:  # NOCASE stops there
+                return None
+        row = self._rows.get(self._key(values))
+        return [] if row is None else [row]
+
+
+@dataclass(slots=True)
+class _Copy:
+    whole: CachedRows
+    expires: float
+    indexes: dict[tuple[str, ...], _Index] = field(default_factory=dict)
+    hits: int = 0
+
+
+class TableCache:
+    """The copies of tables in one transaction, and the counts that decide when to fetch one. It sends nothing."""
+
+    def __init__(self, layouts: Layouts, read_set: ReadSet) -> None:
+        self._layouts, self._read_set = layouts, read_set
+        self.copies: dict[str, _Copy] = {}
+        # By table: the fetches that a copy would have saved, and how many copies were wasted.
+        self._fetches: dict[str, int] = {}
+        self._wasted: defaultdict[str, int] = defaultdict(int)
+
+    def _threshold(self, table: str) -> int:
+        return _FETCHES_BEFORE_COPY << self._wasted[table]
+
+    def count_fetch(self, predicates: Iterable[Predicate]) -> dict[str, Limits]:
+        """Count a request for these predicates. Return the tables to copy now, each with its limits."""
+        due, counted = {}, set()
+        for table, columns, _, _, _ in predicates:
+            if table in counted or columns not in self._layouts[table].keys:
+                continue
+            counted.add(table)
+            count = self._fetches[table] = self._fetches.get(table, 0) + 1
+            if self._threshold(table) <= count <= _MOST_FETCHES and table not in self.copies:
+                due[table] = Limits(count * _PER_FETCH.rows, count * _PER_FETCH.bytes)
+        return due
+
+    def add(self, table: str, rows: Sequence[Row] | str, time: int) -> None:
+        """Keep all rows that a table has at this time. A text in their place means that the fetch was refused."""
+        self._fetches[table] = 0
+        if isinstance(rows, str):
+            self._wasted[table] += 1
+            return
+        watcher = Step("", EMPTY_RW_SETS, time=time, is_void=True)
+        self._read_set.add(watcher, [Region.whole_table(table)], WATCHED)
+        self.copies[table] = _Copy(
+            CachedRows(rows, watcher, time), _monotonic.now() + _MOST_SECONDS
+        )
+
+    def get(self, predicate: Predicate) -> CachedRows | None:
+        """Return the rows of a predicate; None if it needs a fetch."""
+        table, key, values, _, _ = predicate
+        if (copy := self.copies.get(table)) is None:
+            return None
+        whole = copy.whole
+        if not whole.is_valid(self._read_set) or _monotonic.now() > copy.expires:
+            self.drop([table])
+            return None
+        if key not in copy.indexes:
+            if key not in self._layouts[table].keys:
+                return None
+            copy.indexes[key] = _Index(self._layouts[table], key, whole.rows)
+        if (rows := copy.indexes[key].find(values)) is None:
+            return None
+        copy.hits += 1
+        return CachedRows(rows, whole.read, whole.time)
+
+    def drop(self, tables: Iterable[str], *, is_wasted: bool = False) -> None:
+        """Forget the copies of these tables, and count their fetches from zero."""
+        for table in tables:
+            self._fetches.pop(table, None)
+            copy = self.copies.pop(table, None)
+            if is_wasted or (copy and copy.hits < self._threshold(table)):
+                self._wasted[table] += 1
+
+    def clear(self) -> None:
+        """Drop all tables."""
+        self.drop([*self._fetches])
