@@ -186,22 +186,20 @@ def send_as_one(
 
     The server then needs no transaction, and takes a fifth less time.
     """
-    fetch, has_probe = items[1], len(items) > 2
-    # No version is NULL, so that marks the row of the fetch.
-    joined = [f"{version_table.CLOCK} UNION ALL SELECT r, NULL FROM ({fetch[0]})", *fetch[1:]]
-    if has_probe:
-        joined[0] += f" UNION ALL {items[2][0]}"
-        joined += items[2][1:]
-    answer = yield from send([joined])
+    _, fetch, *probes = items
+    # One row: each further one costs the server more than a column.
+    newer = f"(SELECT json_group_object(name, n) FROM ({probes[0][0]}))" if probes else "NULL"
+    columns = f"{version_table.TIME}, schema_version, ({fetch[0]}) AS r, {newer} AS p"
+    values = [*fetch[1:], *probes[0][1:]] if probes else fetch[1:]
+    answer = yield from send([[f"{columns} FROM pragma_schema_version", *values]])
     [result] = results = answer.results
     if result.error is not None:  # it does not say which part has failed
         return (yield from send(items))
-    rows = result.values
-    fetched = [rows.pop(1)[:1]] if len(rows) > 1 and rows[1][1] is None else []
-    results.append(Result(None, [], fetched, None, 0, None))
-    if has_probe:
-        results.append(Result(None, [], rows[1:], None, 0, None))
-    del rows[1:]
+    [row] = result.values
+    results.append(Result(None, [], [row[2:3]], None, 0, None))
+    if probes:
+        results.append(Result(None, [], [*loads(row[3]).items()], None, 0, None))
+    del row[2:]
     return answer
 
 
