@@ -89,6 +89,11 @@ class ConnectionSandbox(Sandbox):
             (each for each in self.files if self._ask(query.format(quote_name(each)), name)), None
         )
 
+    def is_indexed(self, database: str, name: str) -> bool:
+        """Return whether a table has an index or a primary key."""
+        keys = "SELECT 1 FROM pragma_index_list(?1, ?2) UNION SELECT 1 FROM pragma_table_info(?1, ?2) WHERE pk"
+        return bool(self._ask(keys, name, database))
+
     def table(self, database: str, name: str) -> Table | None:
         """Return the columns of a table that is not virtual, without its keys."""
         found = self._ask(

@@ -1,7 +1,6 @@
 """Put small TEMP tables into a query as common tables of VALUES, so that the server can run it.
 
-Each column must compare as it did. COLLATE gives it its collation, and a CAST its affinity. A table with a value
-that this CAST would change is not inlined.
+Each column must compare as it did. COLLATE gives it its collation, and a CAST its affinity.
 """
 
 from __future__ import annotations
@@ -22,6 +21,8 @@ if TYPE_CHECKING:
     from pyrqlite._client_objects.connection_sandbox import ConnectionSandbox
 
 _MOST_VALUES = 1000  # of one table; the server has no index on them
+_MOST_SCANNED_ROWS = 50  # if the server may read them all for each row of another table
+_WITHOUT_AUTOMATIC_INDEX = frozenset({"<", "<=", ">", ">=", "OR"})
 # For each affinity: the type of its CAST, and the values that this leaves as they are.
 _CASTS: dict[str, tuple[str, set[type]]] = {
     "TEXT": ("TEXT", {str}),
@@ -58,13 +59,17 @@ def inline_tables(
         or any("NATURAL" in each.join for each in root.walk(tree.Source))
         or any(each not in aliases for each in uses)  # x IN table
     )
-    common = []
+    common, scanned = [], _scanned_columns(root)
     for name, new in renamed.items():
         table = sandbox.table(TEMP, name)
         if table is None or table.definition.has(tree.Generated):  # it may have a JSON subtype
             raise CannotPushDown
         columns = [each for each in table.columns if uses_all or fold(each.name) in named]
-        rows = _as_query(table, columns or [table.columns[0]], values, sandbox)
+        columns = columns or [table.columns[0]]
+        most = _MOST_VALUES // len(columns)
+        if any(fold(each.name) in scanned for each in columns) and sandbox.is_indexed(TEMP, name):
+            most = min(most, _MOST_SCANNED_ROWS)
+        rows = _as_query(table, columns, most, values, sandbox)
         common.append(f"{new} AS MATERIALIZED ({rows})")
     start = root.with_.tables[0].start if root.with_ else root.start
     edits = [Edit(start, start, ("{}, " if root.with_ else "WITH {} ").format(", ".join(common)))]
@@ -75,11 +80,24 @@ def inline_tables(
     return rewrite(query, edits)
 
 
+def _scanned_columns(root: tree.Query) -> set[str]:
+    """Return the columns that may be joined by a range or by OR. SQLite makes an automatic index for neither."""
+    names: set[str] = set()
+    for node in root.walk(tree.Expression):
+        if isinstance(node, tree.Between) or (
+            isinstance(node, tree.Binary) and node.operator in _WITHOUT_AUTOMATIC_INDEX
+        ):
+            used = [each.name.folded for each in node.walk(tree.Reference)]
+            if len(used) > 1:
+                names.update(used)
+    return names
+
+
 def _as_query(
-    table: Table, columns: list[Column], values: list[Value], sandbox: ConnectionSandbox
+    table: Table, columns: list[Column], most: int, values: list[Value], sandbox: ConnectionSandbox
 ) -> str:
-    """Return a query of constants for these columns of a TEMP table."""
-    names, most = [quote_name(each.name) for each in columns], _MOST_VALUES // len(columns)
+    """Return a query of constants for these columns of a TEMP table, which may have `most` rows."""
+    names = [quote_name(each.name) for each in columns]
     read = parse_once(f"SELECT {','.join(names)} FROM temp.{quote_name(table.name)} LIMIT ?")
     try:
         rows = sandbox.execute(read, [most + 1])[1]
@@ -104,7 +122,10 @@ def _typed(table: Table, column: Column, found: set[type]) -> str:
     name, collation = quote_name(column.name), table.collation(column)
     cast, kept = _CASTS.get(column.affinity, ("", found))
     # In a STRICT table, ANY has no affinity in spite of its name.
-    if found - kept or collation not in ("BINARY", "NOCASE") or fold(column.declared_type) == "any":
+    if collation not in ("BINARY", "NOCASE") or fold(column.declared_type) == "any":
         raise CannotPushDown
     value = f"CAST({name} AS {cast})" if cast else name
+    if found - kept:
+        # The CAST would change a text in a DATE. A scalar subquery has the affinity of its last SELECT.
+        value = f"(SELECT {name} UNION ALL SELECT CAST(NULL AS {cast}))"
     return f"{value} COLLATE {collation} AS {name}"

@@ -10,6 +10,7 @@ import pytest
 
 import pyrqlite
 from pyrqlite import sqlite3
+from pyrqlite._client_objects.inlined_tables import inline_tables
 from pyrqlite._plan.conflicts.predicate import Limits
 from tests.client_objects.test_functions import define
 from tests.facade.conftest import Compare
@@ -42,6 +43,7 @@ SELECT counter(), fails(id) FROM product LIMIT 0
 SELECT fails(id) FROM product LIMIT 1
 SELECT shout(name) FROM search WHERE search MATCH 'ann'
 SELECT * FROM delivery JOIN product USING (sku) ORDER BY id
+SELECT day, day > '2025', date(day, '+1 day') FROM dated JOIN product USING (sku)
 SELECT DISTINCT kind FROM product NATURAL JOIN temp.delivery
 SELECT d.*, shout(kind) FROM delivery d LEFT JOIN product USING (sku) ORDER BY amount
 SELECT count(*), ceil(sum(amount)) FROM product LEFT JOIN delivery ON delivery.sku = product.sku
@@ -83,7 +85,6 @@ SELECT counter(), id FROM product ORDER BY price DESC
 SELECT delivery.rowid, id FROM delivery JOIN product USING (sku) ORDER BY id
 SELECT (SELECT max(rowid) FROM delivery) FROM product
 SELECT temp.delivery.amount FROM delivery JOIN product USING (sku) ORDER BY id
-SELECT day FROM dated JOIN product USING (sku)
 WITH ids AS (SELECT 9 AS id) SELECT sku FROM ids JOIN product USING (id)
 SELECT sku FROM delivery, product
 """
@@ -136,6 +137,9 @@ def test_what_a_rewrite_would_change_is_not_rewritten(compare: Compare, first: s
         ("TEXT COLLATE NOCASE", "('a'), (2.5)"),
         ("INT", "(1), (2.5), (9007199254740993)"),
         ("REAL", "(1), (9e999)"),
+        ("DATE", "('2024-05-06'), ('0-1'), (1), (2.5), (x'61'), (NULL)"),
+        ("REAL COLLATE NOCASE", "(1), ('a'), ('')"),
+        ("TEXT", "(1), (x'61')"),
     ],
 )
 @pytest.mark.every_case
@@ -156,6 +160,33 @@ def test_a_column_keeps_its_affinity_and_collation(
     for form, other in itertools.product(forms, (*"itnb", "'1'", "1", "CAST(1 AS TEXT)")):
         where = form.format(other)
         run(compare, f"SELECT x, mixed.rowid FROM few, mixed WHERE {where} ORDER BY 1, 2")
+
+
+@pytest.mark.parametrize(
+    ("key", "condition", "is_pushed"),
+    [
+        ("PRIMARY KEY", "low <= price", False),
+        ("UNIQUE", "low BETWEEN id AND id + 1", False),
+        ("UNIQUE", "low = id OR low = price", False),
+        ("UNIQUE", "low = price AND low > 3", True),
+        ("", "low <= price", True),
+    ],
+)
+@pytest.mark.every_case
+def test_a_join_keeps_an_index_that_the_server_would_not_make(
+    compare: Compare, monkeypatch: pytest.MonkeyPatch, key: str, condition: str, is_pushed: bool
+) -> None:
+    run(compare, f"CREATE TEMP TABLE tier (low INTEGER {key})")
+    run(compare, "INSERT INTO tier SELECT id FROM product UNION SELECT 0")
+    inlined = []
+
+    def record(*arguments: Any) -> Any:
+        inlined.append(inline_tables(*arguments))
+        return inlined[-1]
+
+    monkeypatch.setattr("pyrqlite._client_objects.pushdown.inline_tables", record)
+    run(compare, f"SELECT sum((SELECT max(low) FROM tier WHERE {condition})) FROM product")
+    assert bool(inlined) == is_pushed
 
 
 @pytest.mark.usefixtures("_few_rows")
