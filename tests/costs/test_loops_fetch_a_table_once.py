@@ -79,6 +79,16 @@ def test_reads_end(url: str, connection: Connection, name: str) -> None:
         assert loop(connection, *LOOPS[name], last=200) < 50
 
 
+def test_integer_keys_may_be_given_as_texts(connection: Connection) -> None:
+    def work() -> None:
+        for n in range(1, 201):
+            assert connection.execute(RAISE, (str(n),)).rowcount == 1
+
+    with connection.transaction():
+        assert len(measure(work).requests) < 50
+    assert connection.execute("SELECT sum(stock = 6) FROM article").fetchall() == [(200,)]
+
+
 def test_other_rows_do_not_even_refuse_the_commit(connection: Connection, other: Writer) -> None:
     begin_with_copy(connection)
     other("UPDATE article SET stock = 0 WHERE id = 298")
@@ -163,7 +173,7 @@ def test_keys_compare_as_in_sqlite(connection: Connection, kind: str) -> None:
     connection.executescript(setup)
     with closing(sqlite3.connect(":memory:")) as oracle:
         oracle.executescript(setup)
-        for value in "1", 2, 3, "A", "b", b"c", "É", "d\0y":
+        for value in "1", "02", "3.0", 2, 3, "A", "b", b"c", "É", "d\0y":
             oracle.execute("INSERT INTO t (k) VALUES ('new 1')")
             connection.execute("BEGIN")
             loop(connection, "INSERT INTO t VALUES (100 + ?, 'new ' || ?1, 0)", last=21)

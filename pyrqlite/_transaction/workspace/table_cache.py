@@ -22,6 +22,7 @@ A copy ends after five seconds, and with each new lock.   A write would miss wha
 
 from __future__ import annotations
 
+import re
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
@@ -31,9 +32,11 @@ from pyrqlite._plan.conflicts.predicate import Layout, Layouts, Limits, Predicat
 from pyrqlite._plan.conflicts.read_write_sets import EMPTY_RW_SETS
 from pyrqlite._plan.conflicts.regions import Region, has_buckets, is_unconverted
 from pyrqlite._sql.identifiers import fold
+from pyrqlite._sql.schema import Column
 from pyrqlite._transaction.log.read_set import WATCHED, ReadSet
 from pyrqlite._transaction.log.row_cache import CachedRows
 from pyrqlite._transaction.log.steps import Step
+from pyrqlite.types import Value
 
 _FETCHES_BEFORE_COPY = 20
 # So much of a table costs less than one fetch by key.
@@ -41,10 +44,18 @@ _PER_FETCH = Limits(rows=100, bytes=8192)
 # The last attempt may bring 32,000 rows and 2.5 MB.
 _MOST_FETCHES = 320
 _MOST_SECONDS = 5.0
+_DIGITS = re.compile("[0-9]{1,18}")  # more may not fit in 64 bits
 _COLLATIONS: dict[str, Callable[[str], str]] = {
     "NOCASE": fold,
     "RTRIM": lambda text: text.rstrip(" "),
 }
+
+
+def _with_integer_affinity(column: Column, value: Value) -> Value:
+    """Convert a text of digits for an integer column, as SQLite does. Keys from a CSV file are such texts."""
+    if type(value) is str and column.affinity == "INTEGER" and _DIGITS.fullmatch(value):
+        return int(value)
+    return value
 
 
 class _Index:
@@ -66,6 +77,7 @@ class _Index:
 
     def find(self, values: Row) -> list[Row] | None:
         """Return the rows that have these values; None if SQLite may compare them in another way."""
+        values = tuple(map(_with_integer_affinity, self._columns, values))
         if not (self._is_comparable and all(map(is_unconverted, self._columns, values))):
             return None
         for value in values:
