@@ -49,9 +49,8 @@ class Attempt:
         """The names and declared types of its result."""
         return self.plan.described[0] if self.plan.described else []
 
-    @property
     def visible_result(self) -> Sequence[tuple[Any, ...]]:
-        """All that the program learns from the statement, as rows, so that a replay can be compared with it."""
+        """Return all that the program learns from the statement, as rows, to compare a replay with."""
         if self.error is not None:
             return [(str(self.error),)]
         if self.plan.target is None:

@@ -15,7 +15,6 @@ from dataclasses import dataclass, field
 from operator import itemgetter
 from typing import NamedTuple
 
-from pyrqlite._fork_safety import cached_property
 from pyrqlite._plan.binding.cascades import writes_of
 from pyrqlite._plan.binding.column_values import (
     Cells,
@@ -52,7 +51,7 @@ class Shows(enum.Enum):
     ROWS = enum.auto()
 
 
-@dataclass(frozen=True, eq=False)
+@dataclass(slots=True, eq=False)
 class SandboxPlan:
     """A statement that can run in the sandbox."""
 
@@ -73,12 +72,12 @@ class SandboxPlan:
     changed: Scan | None = None  # the rows of an UPDATE or DELETE
     # The names and declared types of its result, from its first run on.
     described: list[list[tuple[str, str]]] = field(default_factory=list)
+    # The tables that the sandbox needs for it, each with whether it is written.
+    uses: frozenset[tuple[str, bool]] = field(init=False)
 
-    @cached_property
-    def uses(self) -> frozenset[tuple[str, bool]]:
-        """The tables that the sandbox needs for it, each with whether it is written."""
+    def __post_init__(self) -> None:
         read = ((scan.layout.name, False) for scan in self.scans)
-        return frozenset([*read, *((layout.name, True) for layout in self.written)])
+        self.uses = frozenset([*read, *((layout.name, True) for layout in self.written)])
 
     @property
     def has_links(self) -> bool:

@@ -160,6 +160,7 @@ class Step:
 class PredicateStep(Step):
     """The rows that were fetched for a predicate. The commit validates them once a result depends on them."""
 
+    is_local: bool = True
     predicate: Predicate = Predicate("")
     rows: Sequence[Row] = ()  # on the server, without the writes of the transaction
     regions: Set[Region] = frozenset()

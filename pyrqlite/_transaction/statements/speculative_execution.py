@@ -162,8 +162,10 @@ def _run(
         predicates.follow_lock(tickets[-1])
     while True:
         attempt = yield from workspace.run(step)
-        is_plain = is_write and _is_plain_success(attempt, len(binding.rows))
-        if not (is_plain or (yield from _confirm_copies(transaction, workspace, step, attempt))):
+        if predicates.uses_table_cache and not (
+            (is_write and _is_plain_success(attempt, len(binding.rows)))
+            or (yield from _confirm_copies(transaction, workspace, step, attempt))
+        ):
             continue
         if predicates.has_stale_cached_read and (shows_rows or attempt.error is not None):
             yield from predicates.fetch()

@@ -208,12 +208,10 @@ def ask_follower(
 ) -> Flow[Sequence[Result] | None]:
     """Return the results of the clock and of fetches from any node; None if the leader has to be asked.
 
-    The options must allow reading from a follower, and its clock must have reached every write that this process
-    knows of.
+    The caller checks that the options allow that. The answer counts if its clock has reached every write that this
+    process knows of.
     """
     clock = session.database.clock
-    if options.read_kind.led:
-        return None
     # Without `last_sent`, a client would conflict with its own last commit.
     known = max(clock.latest, clock.last_sent, options.at_least or 0)
     endpoint = options.read_endpoint._replace(is_transaction=True)

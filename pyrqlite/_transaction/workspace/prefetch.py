@@ -137,6 +137,7 @@ def _sibling_prefetches(layout: Layout, schema: Schema) -> Iterator[SiblingPrefe
 # After so many rows or statements, other tasks get their turn.
 WORK_BEFORE_PAUSE = 1000
 _MOST_PREDICATES = 5000  # in one request
+_PREDICATES_BEFORE_CACHE = 4
 
 
 class NewRows(NamedTuple):
@@ -167,9 +168,9 @@ class FetchedPredicates:
         self._tables = TableCache(self._layouts, log.read_set)
         # At READ COMMITTED each statement sees the latest rows. After a conflict, a copy may have been its cause.
         self._may_copy = log.is_serializable and not session.has_conflicted
-        self._uses_replica = (
-            False  # it has answered the last fetch, so a copy would save no request
-        )
+        # A replica has answered the last fetch, so a copy would save no request.
+        self._uses_replica = False
+        self.uses_table_cache = False  # a short transaction does not even count its fetches
         self._last_lock: object = None
         # By table: the predicates whose rows came from the table cache, and were not fetched since.
         self.unconfirmed: dict[str, list[PredicateStep]] = {}
@@ -250,10 +251,10 @@ class FetchedPredicates:
         read_set, copied = self._log.read_set, None
         cached = self._log.row_cache.get(predicate)
         if cached is None or cached.read.is_void or not cached.is_valid(read_set):
-            cached = copied = self._tables.get(predicate)
+            cached = copied = self._tables.get(predicate) if self.uses_table_cache else None
         if cached is None:
             return False
-        step = PredicateStep("", EMPTY_RW_SETS, is_local=True, predicate=predicate)
+        step = PredicateStep("", EMPTY_RW_SETS, predicate=predicate)
         if copied:
             self.unconfirmed.setdefault(predicate.table, []).append(step)
         time = max(cached.time, read_set.time or 0)
@@ -280,7 +281,8 @@ class FetchedPredicates:
     def fetch(self, missing: Sequence[Predicate] = ()) -> Flow[None]:
         """Fetch the rows of these predicates, and probe the read set in the same request."""
         predicates, steps = self._predicates_to_fetch(missing), self.steps
-        if self._may_copy and not self._uses_replica:
+        if len(steps) >= _PREDICATES_BEFORE_CACHE and self._may_copy and not self._uses_replica:
+            self.uses_table_cache = True
             needed = map(self._narrow.pop, predicates, predicates)
             for table, limits in self._tables.count_fetch(needed).items():
                 time, found = yield from self._request([Predicate(table)], limits)
@@ -292,9 +294,7 @@ class FetchedPredicates:
             if isinstance(rows, str):
                 self._refused[predicate] = rows
             elif predicate not in steps:  # another task may have been faster
-                self._fill(
-                    PredicateStep("", EMPTY_RW_SETS, is_local=True, predicate=predicate), rows, time
-                )
+                self._fill(PredicateStep("", EMPTY_RW_SETS, predicate=predicate), rows, time)
 
     def _request(
         self, predicates: Sequence[Predicate], limits: Limits
@@ -318,7 +318,7 @@ class FetchedPredicates:
                 else [version_table.CLOCK, *fetches]
             )
             results = None
-            if options is not None and predicates:
+            if options is not None and predicates and not options.read_kind.led:
                 results = yield from ask_follower(session, items, options)
             is_of_leader = results is None
             if results is not None:

@@ -208,7 +208,7 @@ class Workspace:
     def accept(self, step: Step, attempt: Attempt | None = None) -> None:
         """Confirm that the step which has just run is now in the log, and record what its result depends on."""
         if attempt is not None:
-            observed = attempt.visible_result  # the program gets the rows, and they may be large
+            observed = attempt.visible_result()  # the program gets the rows, and they may be large
             step.observed = Digest.of(observed, step.is_ordered) if attempt.rows else observed
             self._dependencies.record_result(step, attempt)
         # If this fails, another task has used the transaction meanwhile, and `_catch_up` repairs the sandbox.
@@ -359,7 +359,7 @@ class Workspace:
             attempt = self._attempt(sandbox, binding, binding.rows)
             if attempt.error is not None and isinstance(step, Write):
                 raise step.failure(str(attempt.error))
-            if not step.seal().matches(attempt.visible_result):
+            if not step.seal().matches(attempt.visible_result()):
                 raise step.conflict()
             self._dependencies.record_result(step, attempt)
             self._work += len(binding.rows)
