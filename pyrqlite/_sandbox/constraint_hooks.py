@@ -108,11 +108,14 @@ class Hooks:
             yield "BEFORE DELETE", call
             yield _before_update(table, columns), call
         if related and unique:
-            body = self._for_replaced_rows(
-                layout, related, has_only_keys=len(unique) == len(layout.keys)
-            )
+            has_only_keys = len(unique) == len(layout.keys)
+            body = self._for_replaced_rows(layout, related, has_only_keys=has_only_keys)
             yield "BEFORE INSERT", body
-            yield "BEFORE UPDATE", body
+            # A row does not replace itself, so its own children are not needed.
+            same = " AND ".join(
+                f"{n} = old.{n} COLLATE BINARY" for n in map(quote_name, layout.identity_columns)
+            )
+            yield "BEFORE UPDATE", f"{body} AND NOT ({same})" if has_only_keys else body
 
     def _for_replaced_rows(
         self, layout: Layout, related: Sequence[_Lookup], *, has_only_keys: bool

@@ -21,6 +21,7 @@ from typing import Any, NamedTuple
 
 import apsw
 
+from pyrqlite._plan.binding.column_values import Operand
 from pyrqlite._plan.conflicts.predicate import (
     Layout,
     Predicate,
@@ -29,8 +30,10 @@ from pyrqlite._plan.conflicts.predicate import (
     make_predicate,
     reduction,
 )
+from pyrqlite._plan.conflicts.predicate_regions import MOST_KEYS
 from pyrqlite._plan.fallback import NeedsServer
 from pyrqlite._plan.keys.key_injection import LARGEST_KEY, SEQUENCES
+from pyrqlite._plan.sandboxing.first_rows import Prefix
 from pyrqlite._plan.sandboxing.scans import Link, Scan
 from pyrqlite._sandbox.ddl_effects import Effect
 from pyrqlite._sandbox.run_result import Attempt
@@ -41,6 +44,7 @@ from pyrqlite.types import Value
 
 # A scan by more values takes the whole table.
 _MOST_PREDICATES = 2000
+_FEWEST_FIRST_ROWS = 15  # by doubling, it comes close to the limit of a fetch
 _ROWS_AT_ONCE = 1000  # that are loaded
 
 # Tables that only the server has written, with the columns that it may have set; None for new rows.
@@ -71,7 +75,8 @@ class LoadedPredicates:
         self._progress: dict[Predicate, int] = {}
         # The server's largest key of a table; None without rows.
         self._last_keys: dict[str, Any] = {}
-        self._loaded_before_write = 0  # so many rows, at the last write
+        # At most so many of the server's rows of each table are updated or deleted here.
+        self._changed: dict[str, int] = {}
 
     def load(self, predicate: Predicate, rows: Sequence[Row], table: Table | None) -> bool:
         """Store the next batch of a predicate's rows, and return whether it was the last. Raises SandboxLost."""
@@ -106,7 +111,7 @@ class LoadedPredicates:
                 continue
             is_plain &= None not in given and layout is self._layouts.get(name)
             try:
-                if not (is_plain and given) or scan.condition:
+                if not (is_plain and given) or scan.condition or scan.first:
                     found[scan] = self._predicates(scan, values, found)
                     self._look_for_all(attempt, scan, values, found[scan])
                 elif not self._holds(attempt, layout, named := make_predicate(predicate)):
@@ -126,27 +131,63 @@ class LoadedPredicates:
         missing = [
             predicate for predicate in predicates if not self._holds(attempt, layout, predicate)
         ]
-        if missing and scan.condition and not self._added_columns(layout):
-            given = tuple([each.value(values) for each in scan.arguments])
-            condition = scan.condition
-            if (
-                scan.limit is not None
-            ):  # as a value, it could not share a statement with other predicates
-                condition += f"{self._with_changed_rows(layout, scan.limit.value(values))})"
-            predicate = Predicate(layout.name, (), given, condition, tuple(map(type, given)))
-            missing = [] if self._holds(attempt, layout, predicate) else [predicate]
+        if missing and (narrow := self._narrowed(scan, values)):
+            predicates = [narrow]
+            missing = [] if self._holds(attempt, layout, narrow) else predicates
+        # Of a stale table, only a set that is certainly empty is of use.
+        if (
+            missing
+            and layout.name not in self.stale
+            and (prefix := self._prefix(scan, values, predicates))
+        ):
+            missing = [] if prefix in self.held else [prefix]
         attempt.missing.update(dict.fromkeys(missing))
 
-    def _with_changed_rows(self, layout: Layout, limit: Value) -> int:
-        """Return how many first rows to fetch so that `limit` of them are unchanged by the transaction."""
-        if type(limit) is not int or not 0 <= limit < LARGEST_KEY:
-            return -1
-        written = itertools.islice(self._sandbox.loaded, self._loaded_before_write)
-        return limit + sum(identity[0] == layout.name for identity in written)
+    def _narrowed(self, scan: Scan, values: Row) -> Predicate | None:
+        """Return the predicate for the condition of a scan, if the server can apply one."""
+        if not scan.condition or self._added_columns(scan.layout):
+            return None
+        return _with_condition(scan, scan.condition, scan.arguments, values)
 
-    def note_write(self) -> None:
-        """Take account of a write that has run here. It may have changed any row that is loaded."""
-        self._loaded_before_write = len(self._sandbox.loaded)
+    def _first_rows(self, scan: Scan, values: Row, length: int = 0) -> Prefix | None:
+        """Return the predicate for the rows after which a scan stops, or `length` rows; None if it needs all."""
+        first = scan.first
+        if (
+            not first
+            or (needed := first.needed(values)) is None
+            or self._added_columns(scan.layout)
+        ):
+            return None
+        length = max(length, needed, 1)
+        prefix = Prefix(*_with_condition(scan, first.condition(length), first.arguments, values))
+        prefix.length = length
+        return prefix
+
+    def _prefix(self, scan: Scan, values: Row, predicates: Sequence[Predicate]) -> Prefix | None:
+        """Return the server's first rows of these predicates, if they are enough for a scan."""
+        is_exact = len(predicates) == 1 and (scan.has_only_terms or scan.condition)
+        if not scan.first or not (is_exact or scan.is_followed):
+            return None
+        needed = (scan.first.needed(values) or 0) + self._changed.get(scan.layout.name, 0)
+        has_regions = not scan.is_followed and scan.layout.shape(predicates[0].columns).entrances
+        length = MOST_KEYS + 1 if has_regions else _FEWEST_FIRST_ROWS
+        while (
+            length < needed
+        ):  # so a loop over pages, or one that takes from a queue, seldom fetches
+            length *= 2
+        if prefix := self._first_rows(scan, values, length):
+            prefix.whole = predicates[0] if is_exact else None
+        return prefix
+
+    def note_write(self, attempt: Attempt) -> None:
+        """Count the rows that a write may have changed."""
+        plan = attempt.plan
+        for layout in () if plan.only_inserts else plan.written:
+            # SQLite does not count the rows that REPLACE deletes: one for each unique index, and for the rowid.
+            each = 2 + len(layout.table.unique_indexes) if plan.may_replace else 1
+            self._changed[layout.name] = (
+                self._changed.get(layout.name, 0) + each * attempt.total_changes
+            )
 
     def _predicates(
         self, scan: Scan, values: Row, earlier: Mapping[Scan, list[Predicate]]
@@ -156,7 +197,8 @@ class LoadedPredicates:
         for column in columns:
             term = scan.terms[column]
             if isinstance(term, Link):
-                predicates = earlier.get(term.scan)
+                narrow = self._first_rows(term.scan, values) or self._narrowed(term.scan, values)
+                predicates = [narrow] if narrow else earlier.get(term.scan)
                 if predicates is None:
                     predicates = self._predicates(term.scan, values, earlier)
                 found = [*self._values_in(predicates, term.column)]
@@ -252,9 +294,15 @@ class LoadedPredicates:
         """Forget the rows that ROLLBACK TO has removed."""
         held, loaded, self.stale, self.made = checkpoint
         self._progress = {}
-        self._loaded_before_write = min(self._loaded_before_write, loaded)
         truncate(self.held, held)
         truncate(self._sandbox.loaded, loaded)
+
+
+def _with_condition(
+    scan: Scan, condition: str, arguments: Sequence[Operand], values: Row
+) -> Predicate:
+    given = tuple([each.value(values) for each in arguments])
+    return Predicate(scan.layout.name, (), given, condition, tuple(map(type, given)))
 
 
 def _is_reserved(attempt: Attempt, predicate: Predicate) -> bool:

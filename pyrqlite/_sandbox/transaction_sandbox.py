@@ -261,11 +261,11 @@ class TransactionSandbox:
             execute("ROLLBACK TO attempt; RELEASE attempt")
             return
         execute("RELEASE attempt")
-        self._predicates.note_write()
         # Only for a write that has succeeded does the commit find out whether its keys are still free.
         if attempt.free:
             self._predicates.held |= attempt.free
         attempt.total_changes = sqlite.total_changes() - before
+        self._predicates.note_write(attempt)
         if (rowid := sqlite.last_insert_rowid()) != _NO_ROWID:
             target = attempt.plan.target
             attempt.has_implicit_rowid = bool(

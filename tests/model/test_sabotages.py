@@ -182,7 +182,12 @@ SABOTAGES = {
     "first rows make up for changed ones": Sabotage(
         "_sandbox.loaded_predicates.LoadedPredicates.note_write",
         returns(None),
-        history("serializable", "0 DELETE FROM t WHERE id = 1", f"0 {CLAIM}"),
+        history(
+            "serializable",
+            f"1 INSERT INTO t (id) VALUES {', '.join(f'({n})' for n in range(3, 30))}",
+            "0 DELETE FROM t WHERE id < 20",
+            f"0 {CLAIM}",
+        ),
     ),
     "a function sees the rows of the commit": Sabotage(
         "_transaction.log.statement_log.Log.asserted",

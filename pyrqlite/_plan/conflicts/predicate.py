@@ -135,7 +135,7 @@ class Layout:
             self.implicit_rowid = table.rowid_name
             self.columns.append(table.rowid_name)
             identity = [table.rowid_name]
-        self._identity = self.picker(identity)
+        self.identity_columns, self._identity = identity, self.picker(identity)
         self.by_key, self.lookups = key_partition(table), lookup_partitions(table)
         self.primary_key = self.picker(self.by_key.names if self.by_key else ())
         self.by_existence = Partition.by_existence(self.name)

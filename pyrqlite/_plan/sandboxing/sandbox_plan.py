@@ -70,6 +70,7 @@ class SandboxPlan:
     # Its count of all changes is the server's, and is validated.
     counts_all: bool = False
     changed: Scan | None = None  # the rows of an UPDATE or DELETE
+    only_inserts: bool = False  # it changes no row that exists, nor do its triggers
     # The names and declared types of its result, from its first run on.
     described: list[list[tuple[str, str]]] = field(default_factory=list)
     # The tables that the sandbox needs for it, each with whether it is written.
@@ -97,7 +98,7 @@ def plan_sandbox(statement: Statement, schema: Schema, written: frozenset[str]) 
     """Return the plan of a query, or of a write to these tables. Raises NeedsServer if there is none."""
     node, layouts = statement.tree, layouts_of(schema)
     try:
-        scans = Scans(node, statement.text, schema, layouts.__getitem__)
+        scans = Scans(node, statement.text, schema, layouts.__getitem__, narrows=True)
     except RecursionError:
         raise NeedsServer("its queries are nested too deeply") from None
     if isinstance(node, tree.Query):
@@ -126,6 +127,12 @@ def _plan_write(
         node, target, used_tables(statement, schema)
     ):
         shows = Shows.ROWS
+    only_inserts = "REPLACE" not in resolutions and all(
+        isinstance(each, tree.Insert) and not each.upserts for each in (node, *steps)
+    )
+    for scan in scans.all:
+        if scan.layout.name in written and not only_inserts:
+            scan.first = None  # the write may remove these rows before it reads them
     has_side_effects = bool(triggers) or len(written) > 1
     return SandboxPlan(
         statement.text,
@@ -139,6 +146,7 @@ def _plan_write(
         allows_one_row=scans.target is not None and not all(map(_only_adds, steps)),
         plain_rows=() if triggers else _plain_rows(node, target.table, schema),
         changed=scans.target,
+        only_inserts=only_inserts,
         counts_all=len(tables) == len(written) and (shows is Shows.ROWS or not has_side_effects),
     )
 
@@ -237,7 +245,7 @@ def _updates_by_values(insert: tree.Insert, upsert: tree.Upsert, table: Table) -
 
 
 def _is_only_by_key(scan: Scan, where: tree.Expression | None) -> bool:
-    return scan.is_single and len([*tree.conjuncts(where)]) == len(scan.terms)
+    return scan.is_single and not scan.links and len([*tree.conjuncts(where)]) == len(scan.terms)
 
 
 def _only_adds(step: tree.Write) -> bool:

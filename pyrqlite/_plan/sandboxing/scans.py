@@ -26,6 +26,7 @@ from pyrqlite._plan.binding.where_terms import (
     ScopeEntry,
     Term,
     compare_like_parameter,
+    own_entries,
     scope_of_select,
     with_inner,
     without_parentheses,
@@ -40,12 +41,12 @@ from pyrqlite._plan.conflicts.predicate import (
 )
 from pyrqlite._plan.fallback import NeedsServer
 from pyrqlite._plan.keys.key_injection import TAKEN_KEYS, key_placeholders
+from pyrqlite._plan.sandboxing.first_rows import FirstRows, excerpt, first_rows, stands_alone
 from pyrqlite._plan.sandboxing.supported_sql import check_supported
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold, quote_name
 from pyrqlite._sql.schema import ROWID_NAMES, Schema, Table
-from pyrqlite._sql.text_edits import Edit, splice
-from pyrqlite._sql.volatile_functions import JSON_TABLES
+from pyrqlite._sql.volatile_functions import JSON_TABLES, sources_of
 
 _UNORDERED_AGGREGATES = ("count", "min", "max", "sum", "total", "avg")
 # The reason for a dry run that a split of the write can save.
@@ -67,8 +68,9 @@ class Scan:
     terms: dict[str, Sequence[Operand] | Link] = field(default_factory=dict)
     condition: str = ""  # as in a `Predicate`, if it may select fewer rows than the terms
     arguments: Sequence[Operand] = ()  # of the condition
-    # The condition ends with an open LIMIT. A predicate takes more rows: the transaction may have changed some.
-    limit: Operand | None = None
+    is_followed: bool = False  # it is of a subquery that chooses the rows of another scan
+    has_only_terms: bool = False  # its WHERE has no other condition
+    first: FirstRows | None = None  # if the statement stops after some of its rows
 
     @property
     def key(self) -> tuple[str, ...] | None:
@@ -82,6 +84,11 @@ class Scan:
         return self.key is not None and all(
             term.scan.is_single if isinstance(term, Link) else len(term) <= 1 for term in terms
         )
+
+    @property
+    def is_partial(self) -> bool:
+        """Whether it leaves out rows of its table."""
+        return bool(self.terms or self.condition or self.first)
 
     # The cached properties are for runs. All terms are known by then.
 
@@ -129,6 +136,9 @@ class Scans:
     """The scans of a statement, or of a part of a trigger. Raises NeedsServer if it cannot run locally.
 
     `text` is what the spans of `node` refer to. `fired_on` is the table of the trigger.
+
+    With `narrows`, joins and subqueries get conditions too, and scans may have `first` rows. That is for a whole
+    statement of a transaction, whose clocks are constants.
     """
 
     def __init__(
@@ -138,6 +148,8 @@ class Scans:
         schema: Schema,
         layout: Callable[[str], Layout],
         fired_on: Table | None = None,
+        *,
+        narrows: bool = False,
     ) -> None:
         self._schema, self._layout, self._text = schema, layout, text
         # Each one comes after those that it has links to.
@@ -151,7 +163,9 @@ class Scans:
         # It is an UPDATE ... FROM of constants, whose rows any SQLite changes in the order of the table.
         self.has_one_order = False
         self._root = node
-        self._first_rows: tree.Query | None = None  # a subquery that the condition of a scan has
+        self._narrows = narrows
+        self._scopes: dict[tree.Select, Scope] = {}
+        self._queries: set[tree.Query] = set()  # that have their scans
         self._scan_of: dict[ScopeEntry, Scan] = {}
         self._common = {each.name.folded for each in node.walk(tree.CommonTable)}
         self._check(node)
@@ -193,13 +207,19 @@ class Scans:
         may_limit: bool = False,
     ) -> None:
         """Add a query. If it `is_set`, its user does not see the order of its rows."""
-        if query is self._first_rows:
+        if query in self._queries:
             return
+        self._queries.add(query)
         for core in query.cores:
             if isinstance(core, tree.Values):
                 self._visit(core, scope)
                 continue
             sources = self._select(core, scope)
+            only = self._scan_of.get(sources[0]) if len(sources) == 1 else None
+            if self._narrows and only and not only.key:
+                only.first = first_rows(
+                    query, self._text, self._scopes[core], only.layout, is_in_exists=may_limit
+                )
             is_single = all(
                 each.constants or ((scan := self._scan_of.get(each)) and scan.is_single)
                 for each in sources
@@ -213,11 +233,16 @@ class Scans:
     def _select(self, select: tree.Select, outer: Scope | None) -> list[ScopeEntry]:
         entries = without_parentheses(select.from_)
         found = {each: self._source(each.relation, each.alias) for each in with_inner(entries)}
-        scope = scope_of_select(select, entries, found, outer)
+        scope = self._scopes[select] = scope_of_select(select, entries, found, outer)
         sources = [*found.values()]
+        if sources:
+            self._link_to_subquery(sources[0], select.where, scope)
         self._join(sources)
         if isinstance(self._root, tree.Query) and select is self._root.select and len(sources) == 1:
             self._add_condition(sources[0], select.where, scope)
+        elif self._narrows and sources and sources[0] in scope.sources:
+            # Only the first table: a LEFT JOIN puts NULLs in place of the missing rows of another.
+            self._add_own_parts(sources[0], select.where, scope)
         for node in select.children():
             if node is not select.from_:
                 self._visit(node, scope)
@@ -237,6 +262,7 @@ class Scans:
         source = self._entry((write.target.alias or write.target.name).folded, scan)
         scope = Scope([source], outer)
         scope.add_terms(write.where, [source])
+        self._link_to_subquery(source, write.where, scope)
         self._join([source])
         self._add_condition(source, write.where, scope)
         for node in write.children():
@@ -305,57 +331,83 @@ class Scans:
             elif self._scan_of[source] in self.all:
                 scan.terms[name] = Link(self._scan_of[source], fold(other.name))
 
-    def _add_condition(
+    def _link_to_subquery(
         self, source: ScopeEntry, where: tree.Expression | None, scope: Scope
     ) -> None:
-        """Let the server apply all of a WHERE clause, if that has more than terms and can stand alone."""
+        """Follow `indexed columns IN (SELECT columns ...)` as a join, if the subquery has only some rows."""
         scan = self._scan_of.get(source)
-        if where is None or scan is None or scan.key or scope.outer:
+        known = {term.name for term in source.terms if term.operands is not None or term.partner}
+        if not self._narrows or scan is None or any(map(known.issuperset, scan.layout.keys)):
             return
-        if has_subquery(where):
-            if isinstance(self._root, tree.Query):
-                self._add_first_rows(scan, where, scope)
-            return
-        if len([*tree.conjuncts(where)]) == len(scan.terms):
-            return
-        if any(
-            each.name.folded in scope.aliases and scope.resolve(each) is None
-            for each in where.walk(tree.Reference)
-        ):
-            return
-        parameters = [*where.walk(tree.Parameter)]
-        edits = [
-            Edit(each.start - where.start, each.stop - where.start, f"?{number}")
-            for number, each in enumerate(parameters, 1)
-        ]
-        text = splice(self._text[where.start : where.stop], edits)
-        scan.condition = f"AS {quote_name(source.alias)} WHERE {text}"
-        scan.arguments = [Operand(each.number) for each in parameters]
-
-    def _add_first_rows(self, scan: Scan, where: tree.Expression, scope: Scope) -> None:
-        """Let the server find the rows for `key IN (SELECT key FROM the same table ... LIMIT n)`, as in a queue."""
         for part in tree.conjuncts(where):
             match part:
                 case tree.Binary(subject, "=", tree.Subquery(query)) | tree.In(
                     subject, False, tree.Subquery(query)
-                ):
-                    cell = scope.resolve(subject)
-                case _:
-                    continue
-            if isinstance(cell, Cell) and (count := _count_of_first_keys(query, cell)):
-                assert query.limit is not None
-                start, stop = query.start, query.limit.start
-                given = [each for each in query.walk(tree.Parameter) if each.start < stop]
-                edits = [
-                    Edit(each.start - start, each.stop - start, f"?{number}")
-                    for number, each in enumerate(given, 1)
-                ]
-                text = splice(self._text[start:stop], edits)
-                key = quote_name(cell.column.name)
-                scan.condition = f"WHERE {key} IN ({text} LIMIT "
-                scan.arguments = [Operand(each.number) for each in given]
-                scan.terms, scan.limit, self._first_rows = {}, count, query
-                return
+                ) if query.select and _is_self_contained(query, self._schema):
+                    self._query(query, None, is_set=isinstance(part, tree.In))
+                    links = self._links(subject, query.select, source, scope)
+                    is_key = any(links.keys() >= {*key} for key in scan.layout.keys)
+                    if is_key or (not known and any(scan.layout.partitions(links))):
+                        scan.terms |= links
+                        for link in links.values():
+                            link.scan.is_followed = True
+                        return
+
+    def _links(
+        self, subject: tree.Expression, select: tree.Select, source: ScopeEntry, scope: Scope
+    ) -> dict[str, Link]:
+        """Return the links from the columns in `subject` to the result columns that they are compared with."""
+        links = {}
+        subjects = subject.items if isinstance(subject, tree.Parentheses) else [subject]
+        for value, shown in zip(subjects, select.columns, strict=False):
+            if isinstance(shown, tree.Star):
+                break
+            match scope.resolve(value), self._scopes[select].resolve(shown.value):
+                case Cell(entry, table, column), Cell(other_entry, other_table, other):
+                    scan = self._scan_of[other_entry]
+                    if (
+                        entry is source
+                        and scan.is_partial
+                        and compare_like_parameter(table, column, other_table, other)
+                    ):
+                        links[fold(column.name)] = Link(scan, fold(other.name))
+        return links
+
+    def _add_condition(
+        self, source: ScopeEntry, where: tree.Expression | None, scope: Scope
+    ) -> None:
+        """Let the server apply the WHERE clause of a statement with one table."""
+        if scope.outer is None:
+            self._add_own_parts(
+                source, where, scope, beside_terms=not (where and has_subquery(where))
+            )
+
+    def _add_own_parts(
+        self,
+        source: ScopeEntry,
+        where: tree.Expression | None,
+        scope: Scope,
+        *,
+        beside_terms: bool = False,
+    ) -> None:
+        """Let the server apply the parts of WHERE that use only this table.
+
+        If the scan has terms, that needs `beside_terms`: only they give narrow regions.
+        """
+        if (scan := self._scan_of.get(source)) is None or scan.key:
+            return
+        parts = [*tree.conjuncts(where)]
+        scan.has_only_terms = len(parts) == len(scan.terms)
+        own = [each for each in parts if stands_alone(each, source, scope)]
+        if not self._narrows:  # the clock of a view would move on after the fetch
+            own = [each for each in own if not sources_of(each)]
+        if len(own) > len(scan.terms) and (beside_terms or not scan.terms):
+            arguments: list[Operand] = []
+            text = " AND ".join(excerpt(each, self._text, arguments) for each in own)
+            scan.condition, scan.arguments = (
+                f"AS {quote_name(source.alias)} WHERE {text}",
+                arguments,
+            )
 
     def _check_rowids(self, node: tree.Node, fired_on: Table | None) -> None:
         """Refuse a rowid that is not a column: the server gives new rows other ones."""
@@ -368,33 +420,13 @@ class Scans:
                 raise NeedsServer(f"it uses the rowid of {table.name}, which is not a column")
 
 
-def _count_of_first_keys(query: tree.Query, key: Cell) -> Operand | None:
-    """Return the LIMIT of a query that shows this key of some rows of its table, and uses no other row."""
-    match query:
-        case tree.Query(
-            with_=None,
-            select=tree.Select(
-                False, [tree.ResultColumn(value)], tree.From([source]), _, [], None, []
-            ),
-            limit=tree.Limit([count]),
-        ) if isinstance(source.relation, tree.Table) and not has_subquery(query):
-            name = source.relation.name
-        case _:
-            return None
-    if name.folded != fold(key.table.name) or (key.column,) not in key.table.keys:
-        return None
-    own = Scope([ScopeEntry((source.alias or name).folded, key.table)])
-    shown = own.resolve(value)
-    if not (isinstance(shown, Cell) and shown.column is key.column):
-        return None
-    if any(call.over for call in query.walk(tree.Call)):
-        return None
-    references = query.walk(tree.Reference)
-    return operand_of(count) if all(own.resolve(e) or _is_truth(e) for e in references) else None
-
-
-def _is_truth(reference: tree.Reference) -> bool:
-    return reference.table is None and reference.name.folded in ("true", "false")
+def _is_self_contained(query: tree.Query, schema: Schema) -> bool:
+    """Return whether all names in a subquery are certainly those of its own tables."""
+    scope = Scope(own_entries(query, schema))
+    return all(
+        any(stands_alone(each, entry, scope) for entry in scope.sources)
+        for each in query.walk(tree.Reference)
+    )
 
 
 def _constant_keys(write: tree.Update | tree.Delete) -> dict[str, Sequence[Operand] | Link]:

@@ -29,6 +29,7 @@ from pyrqlite._database.system_tables import version_table
 from pyrqlite._plan.conflicts.predicate import Layout, Limits, Predicate, Row, layouts_of
 from pyrqlite._plan.conflicts.read_write_sets import EMPTY_RW_SETS
 from pyrqlite._plan.fallback import NeedsServer
+from pyrqlite._plan.sandboxing.first_rows import Prefix
 from pyrqlite._protocol.messages import Item, Result
 from pyrqlite._protocol.spool import ScratchFile
 from pyrqlite._sql.identifiers import fold
@@ -218,6 +219,8 @@ class FetchedPredicates:
 
     def widened(self, predicate: Predicate) -> Predicate:
         """Return the predicate to fetch in place of this one. The children of a new parent share one fetch."""
+        if type(predicate) is Prefix and predicate.whole and predicate.whole in self.steps:
+            return predicate.whole
         if (
             len(predicate.columns) < 2
             or predicate in self.steps
@@ -293,8 +296,8 @@ class FetchedPredicates:
         for predicate, rows in found.items():
             if isinstance(rows, str):
                 self._refused[predicate] = rows
-            elif predicate not in steps:  # another task may have been faster
-                self._fill(PredicateStep("", EMPTY_RW_SETS, predicate=predicate), rows, time)
+            elif (known := _known_from(predicate, rows)) not in steps:  # another task may be faster
+                self._fill(PredicateStep("", EMPTY_RW_SETS, predicate=known), rows, time)
 
     def _request(
         self, predicates: Sequence[Predicate], limits: Limits
@@ -400,6 +403,13 @@ class FetchedPredicates:
                 self.steps.pop(step.predicate, None)
             else:
                 self._fill(step, rows, time)
+
+
+def _known_from(predicate: Predicate, rows: Sequence[Row]) -> Predicate:
+    """Return the widest predicate that has just the rows which were fetched for this one."""
+    if type(predicate) is Prefix and predicate.whole and len(rows) < predicate.length:
+        return predicate.whole
+    return predicate
 
 
 def _are_same(before: Sequence[Row], after: Sequence[Row]) -> bool:

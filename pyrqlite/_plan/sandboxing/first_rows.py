@@ -1,0 +1,164 @@
+"""Fetch only the first rows of a table for a query that stops after them: LIMIT, EXISTS, min and max.
+
+| rule | without it |
+|---|---|
+| one more row comes for each that the transaction has changed | a row that has moved up would be missing |
+| all rows that tie with the last one come too | the plan of the fetch would decide which of them is shown |
+| if fewer rows come than were asked for, they count as the whole set | each query on a small set would fetch |
+| a set that may have narrow regions is asked for in full | the commit would validate the whole table |
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from pyrqlite._plan.binding.column_values import Operand, has_subquery, operand_of
+from pyrqlite._plan.binding.where_terms import Cell, Scope, ScopeEntry
+from pyrqlite._plan.conflicts.predicate import Layout, Predicate, Row
+from pyrqlite._plan.determinism.functional_dependencies import is_aggregate
+from pyrqlite._sql import tree
+from pyrqlite._sql.identifiers import fold, quote_name
+from pyrqlite._sql.text_edits import Edit, splice
+
+_LARGEST_LIMIT = 1 << 32
+
+
+class Prefix(Predicate):
+    """A predicate for the first `length` rows of a set."""
+
+    whole: Predicate | None  # the set, if one predicate has exactly its rows
+    length: int
+
+
+class FirstRows(NamedTuple):
+    """The parts of a query that choose its rows, as SQL."""
+
+    key: str  # the columns that identify a row
+    source: str  # FROM and WHERE
+    order: str  # ORDER BY
+    tied: str  # the values of the order, unless they are unique
+    arguments: Sequence[Operand]  # of these texts
+    limits: Sequence[Operand]  # LIMIT and OFFSET
+
+    def needed(self, values: Row) -> int | None:
+        """Return after how many rows the query stops; None if that is not known."""
+        limits = [each.value(values) for each in self.limits]
+        known = [each for each in limits if type(each) is int and 0 <= each < _LARGEST_LIMIT]
+        return sum(known) if len(known) == len(limits) else None
+
+    def condition(self, length: int) -> str:
+        """Return the condition of a predicate for so many rows."""
+        key, source, order, tied, *_ = self
+        # As a value, the LIMIT could not share a statement with other predicates.
+        keys = f"SELECT {key} {source} {order} LIMIT {length}"
+        if tied:
+            last = f"SELECT {tied} {source} {order} LIMIT 1 OFFSET {length - 1}"
+            ties = f"SELECT {key} {source} AND ({tied}) IS ({last})"
+            keys = f"SELECT * FROM ({keys}) UNION ALL {ties}"
+        # Without the outer SELECT, SQLite may scan the table for a key of several columns.
+        return f"WHERE ({key}) IN (SELECT * FROM ({keys}))"
+
+
+def first_rows(
+    query: tree.Query, text: str, scope: Scope, layout: Layout, *, is_in_exists: bool
+) -> FirstRows | None:
+    """Return how a query of one table, that of `scope`, chooses its rows; None if it may need all of them."""
+    select, [entry] = query.select, scope.sources
+    if select is None or select.is_distinct or select.group or select.having:
+        return None
+    calls = [call for each in (*select.columns, *query.order) for call in each.walk(tree.Call)]
+    limits: list[Operand | None] = [Operand(None, 1)]
+    match [each for each in calls if each.over or is_aggregate(each)]:
+        case [tree.Call("min" | "max" as name, _, [value], [], None, None)] if not query.order:
+            if any(map(has_subquery, select.columns)) or not _shows_only(select, value):
+                return None
+            order = [(value, "DESC" if name == "max" else "NULLS LAST")]
+        case [] if query.limit or is_in_exists:
+            limits = [*map(operand_of, query.limit.operands)] if query.limit else limits
+            order = [
+                (
+                    _ordered_value(each, select),
+                    f"{each.direction} {each.nulls and 'NULLS'} {each.nulls}",
+                )
+                for each in query.order
+            ]
+            # Without an order, the index that SQLite takes decides which rows are shown.
+            if layout.table.indexes and not (order or is_in_exists or _shows_only(select)):
+                return None
+        case _:
+            return None
+    values = [value for value, _ in order]
+    if None in limits or not all(_is_sortable(each, scope) for each in values):
+        return None
+    if select.where and not stands_alone(select.where, entry, scope):
+        return None
+    arguments: list[Operand] = []
+    where = excerpt(select.where, text, arguments) if select.where else "1"
+    texts = [excerpt(each, text, arguments) for each in values]
+    terms = ", ".join(f"{each} {way}" for each, (_, way) in zip(texts, order, strict=True))
+    names = {
+        fold(each.column.name) for each in map(scope.resolve, values) if isinstance(each, Cell)
+    }
+    return FirstRows(
+        ", ".join(map(quote_name, layout.identity_columns)),
+        f"FROM {quote_name(layout.name)} AS {quote_name(entry.alias)} WHERE {where}",
+        terms and f"ORDER BY {terms}",
+        ""
+        if layout.table.rowid_column and layout.identity_columns[0] in names
+        else ", ".join(texts),
+        arguments,
+        [*filter(None, limits)],
+    )
+
+
+def stands_alone(value: tree.Expression, entry: ScopeEntry, scope: Scope) -> bool:
+    """Return whether an expression needs no more than a row of this entry of FROM."""
+    for reference in value.walk(tree.Reference):
+        cell, name = scope.resolve(reference), reference.name.folded
+        is_truth = (
+            cell is None and not reference.table and name in {"true", "false"} - scope.aliases
+        )
+        if not (is_truth or (isinstance(cell, Cell) and cell.entry is entry)):
+            return False
+    return not has_subquery(value)
+
+
+def excerpt(value: tree.Expression, text: str, arguments: list[Operand]) -> str:
+    """Return an expression for another statement. Its placeholders are appended to `arguments`, and numbered so."""
+    edits = []
+    for each in value.walk(tree.Parameter):
+        arguments.append(Operand(each.number))
+        edits.append(Edit(each.start - value.start, each.stop - value.start, f"?{len(arguments)}"))
+    return f"({splice(text[value.start : value.stop], edits)})"
+
+
+def _shows_only(select: tree.Select, *values: tree.Expression) -> bool:
+    """Return whether the result has no columns of the table outside of these expressions."""
+    allowed = {each for value in values for each in value.walk(tree.Reference)}
+    return all(
+        isinstance(each, tree.ResultColumn) and allowed.issuperset(each.walk(tree.Reference))
+        for each in select.columns
+    )
+
+
+def _ordered_value(term: tree.OrderingTerm, select: tree.Select) -> tree.Expression:
+    """Return the result column whose number or alias a term of ORDER BY is; else the term's own value."""
+    for number, each in enumerate(select.columns, 1):
+        if isinstance(each, tree.Star):
+            break
+        match term.value:
+            case tree.Literal(int(place)) if place == number:
+                return each.value
+            case tree.Reference(None, None, name) if (
+                each.alias and each.alias.folded == name.folded
+            ):
+                return each.value
+    return term.value
+
+
+def _is_sortable(value: tree.Expression, scope: Scope) -> bool:
+    """Return whether a value of an order means the same with other result columns."""
+    references = [*value.walk(tree.Reference)]
+    may_be_alias = any(not each.table and each.name.folded in scope.aliases for each in references)
+    return bool(references) and not may_be_alias and stands_alone(value, scope.sources[0], scope)
