@@ -185,6 +185,8 @@ def _index(plain: apsw.Connection, table: str, columns: Sequence[str]) -> None:
         'SELECT id, "from" FROM pragma_foreign_key_list(?) ORDER BY id, seq', (table,)
     ).fetchall()
     keys = {tuple(name for _, name in key) for _, key in groupby(parts, lambda part: part[0])}
-    for number, key in enumerate(sorted(keys.union(zip(columns)))):
+    # The primary key is an index already. For ORDER BY, SQLite might prefer a second one, which is slower.
+    primary = plain.execute("SELECT name FROM pragma_table_info(?) WHERE pk = 1", (table,))
+    for number, key in enumerate(sorted(keys.union(zip(columns)).difference(primary))):
         name, listed = quote_name(f"{table}_by_{number}"), ",".join(map(quote_name, key))
         plain.execute(f"CREATE INDEX {name} ON {quote_name(table)} ({listed})")

@@ -278,7 +278,9 @@ def _without_affinity(statement: Statement, width: int) -> str:
         case tree.Query(select=None) as query if not _selects_constants(query):
             # At the start, it would cost steps for each row that UNION, EXCEPT or INTERSECT drops.
             end = query.cores[-1].stop
-            return f"{text[:end]} UNION ALL {empty} {text[end:]}"
+            # SQLite has a shortcut for LIMIT 1 after a UNION.
+            is_cut = query.operators[-1:] == ("UNION",) and query.limit and not query.order
+            return f"{text[:end]} {'UNION' if is_cut else 'UNION ALL'} {empty} {text[end:]}"
         case tree.Unknown(keywords=words) if words.keys() & _OF_COMPOUNDS:
             start = min((words[word] for word in ("SELECT", "VALUES") if word in words), default=0)
             return f"{text[:start]}{empty} UNION ALL {text[start:]}"
