@@ -158,6 +158,11 @@ class LoadedPredicates:
             or self._added_columns(scan.layout)
         ):
             return None
+        table = scan.layout.table
+        if self._schema.tables.get(scan.layout.name, table).indexes and not table.indexes:
+            return (
+                None  # the server may choose the rows by an index that the transaction has dropped
+            )
         length = max(length, needed, 1)
         prefix = Prefix(*_with_condition(scan, first.condition(length), first.arguments, values))
         prefix.length = length
@@ -165,7 +170,10 @@ class LoadedPredicates:
 
     def _prefix(self, scan: Scan, values: Row, predicates: Sequence[Predicate]) -> Prefix | None:
         """Return the server's first rows of these predicates, if they are enough for a scan."""
-        is_exact = len(predicates) == 1 and (scan.has_only_terms or scan.condition)
+        # For too many values, the only predicate is the whole table, which has other rows too.
+        is_exact = len(predicates) == 1 and (
+            scan.condition or (scan.has_only_terms and predicates[0].columns == scan.columns)
+        )
         if not scan.first or not (is_exact or scan.is_followed):
             return None
         needed = (scan.first.needed(values) or 0) + self._changed.get(scan.layout.name, 0)

@@ -168,3 +168,40 @@ def test_pages_share_fetches(own: pyrqlite.Connection) -> None:
     own.execute("DELETE FROM t WHERE u = 0")
     page = "SELECT u FROM t ORDER BY u LIMIT 5 OFFSET ?"
     assert len(measure(lambda: [own.execute(page, (n,)) for n in range(0, 300, 5)]).requests) < 10
+
+
+FIFTY = tuple(range(50))
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize(
+    "script",
+    [
+        """
+        CREATE TABLE t (id INTEGER PRIMARY KEY, a INT, b INT);
+        WITH RECURSIVE n(i) AS (SELECT 0 UNION ALL SELECT i + 1 FROM n LIMIT 300)
+        INSERT INTO t SELECT i, -i, i FROM n;
+        CREATE TABLE u AS SELECT * FROM t;
+        CREATE INDEX u_a ON u (a);
+        """
+    ],
+    ids=["plain"],
+)
+@pytest.mark.parametrize(
+    "statements",
+    [
+        [f"SELECT max(id) FROM t WHERE a IN {FIFTY} AND b IN {FIFTY}", "SELECT count(*) FROM t"],
+        ["SELECT * FROM (SELECT * FROM t LIMIT 3) ORDER BY a"],
+        ["WITH few AS (SELECT * FROM t LIMIT 3) SELECT * FROM few ORDER BY a"],
+        ["DROP INDEX u_a", "DELETE FROM u WHERE id = 1", "SELECT * FROM u LIMIT 3"],
+    ],
+    ids=["long_lists", "outer_order", "common_table", "dropped_index"],
+)
+def test_first_rows_do_not_stand_for_others(
+    own: pyrqlite.Connection, script: str, statements: list[str]
+) -> None:
+    with closing(apsw.Connection(":memory:")) as plain:
+        plain.execute(script)
+        for sql in ["DELETE FROM t WHERE id = 1", *statements]:
+            cursor, expected = own.execute(sql), plain.execute(sql).fetchall()
+    assert cursor.fetchall() == expected

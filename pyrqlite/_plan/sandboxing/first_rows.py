@@ -61,7 +61,13 @@ class FirstRows(NamedTuple):
 
 
 def first_rows(
-    query: tree.Query, text: str, scope: Scope, layout: Layout, *, is_in_exists: bool
+    query: tree.Query,
+    text: str,
+    scope: Scope,
+    layout: Layout,
+    *,
+    is_in_exists: bool,
+    is_in_from: bool,
 ) -> FirstRows | None:
     """Return how a query of one table, that of `scope`, chooses its rows; None if it may need all of them."""
     select, [entry] = query.select, scope.sources
@@ -84,7 +90,9 @@ def first_rows(
                 for each in query.order
             ]
             # Without an order, the index that SQLite takes decides which rows are shown.
-            if layout.table.indexes and not (order or is_in_exists or _shows_only(select)):
+            # In FROM, SQLite may also apply the order of the outer query before this LIMIT.
+            may_be_reordered = layout.table.indexes or is_in_from
+            if may_be_reordered and not (order or is_in_exists or _shows_only(select)):
                 return None
         case _:
             return None

@@ -183,6 +183,8 @@ class Scans:
             match node := waiting.pop():
                 case tree.Query():
                     self._query(node, scope)
+                case tree.CommonTable(subquery=tree.Subquery(query)):
+                    self._query(query, scope, is_in_from=True)
                 case tree.Update() | tree.Delete():
                     self._change(node, scope)
                 case tree.Exists(tree.Subquery(query)):
@@ -205,6 +207,7 @@ class Scans:
         *,
         is_set: bool = False,
         may_limit: bool = False,
+        is_in_from: bool = False,
     ) -> None:
         """Add a query. If it `is_set`, its user does not see the order of its rows."""
         if query in self._queries:
@@ -218,7 +221,12 @@ class Scans:
             only = self._scan_of.get(sources[0]) if len(sources) == 1 else None
             if self._narrows and only and not only.key:
                 only.first = first_rows(
-                    query, self._text, self._scopes[core], only.layout, is_in_exists=may_limit
+                    query,
+                    self._text,
+                    self._scopes[core],
+                    only.layout,
+                    is_in_exists=may_limit,
+                    is_in_from=is_in_from,
                 )
             is_single = all(
                 each.constants or ((scan := self._scan_of.get(each)) and scan.is_single)
@@ -274,7 +282,7 @@ class Scans:
         if isinstance(relation, tree.From):
             return ScopeEntry(alias.folded if alias else "")  # its tables are entries of their own
         if isinstance(relation, tree.Subquery):
-            self._query(relation.query, None, is_set=True)
+            self._query(relation.query, None, is_set=True, is_in_from=True)
             return ScopeEntry(alias.folded if alias else "", constants=_constants(relation.query))
         name, opaque = relation.name.folded, ScopeEntry((alias or relation.name).folded)
         if view := self._schema.view(name):
