@@ -276,6 +276,10 @@ def _without_affinity(statement: Statement, width: int) -> str:
         case tree.Query() as query if _is_collated_set(query):
             return text  # SQLite itself runs it as a subquery
         case tree.Query(select=None) as query if not _selects_constants(query):
+            if any(isinstance(core, tree.Values) for core in query.cores):
+                # Each row of a leading VALUES may count as a part of the compound, and only 500 are allowed.
+                start = query.cores[0].start
+                return f"{text[:start]}{empty} UNION ALL {text[start:]}"
             # At the start, it would cost steps for each row that UNION, EXCEPT or INTERSECT drops.
             end = query.cores[-1].stop
             # SQLite has a shortcut for LIMIT 1 after a UNION.
