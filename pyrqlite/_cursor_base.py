@@ -420,7 +420,12 @@ class BaseCursor(Generic[R]):
         if self._has_raw_texts or self._connection.text_factory is not str:
             rows = self._with_texts(rows)
         factory = self.row_factory
-        return rows if factory is None else [factory(self, row) for row in rows]
+        return rows if factory is None else _with_factory(factory, self, rows)
+
+
+def _with_factory(factory: RowFactory[R], cursor: BaseCursor[R], rows: list[Any]) -> list[R]:
+    # In Python 3.11 a comprehension slows down its function, even where it does not run.
+    return [factory(cursor, row) for row in rows]
 
 
 @lru_cache(maxsize=256)  # ORMs ask after each statement

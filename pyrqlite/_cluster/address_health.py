@@ -20,6 +20,7 @@ from pyrqlite.node import node_from_url
 
 # How long an address may be silent, and how long a write gets even if it is probably lost.
 GRACE_SECONDS = 4.0
+_SERVED_BY = "x-rqlite-served-by"
 
 
 class Heartbeats(NamedTuple):
@@ -49,7 +50,8 @@ class AddressHealth:
 
     def record_leader(self, response: Response) -> None:
         """Remember which leader has served a request, or is named by its redirect."""
-        if name := leader_name(response):
+        is_served = response.status == 200  # nearly always, so it takes no call
+        if name := response.headers.get(_SERVED_BY, "") if is_served else leader_name(response):
             self.leaders[name] = self.served_at = time.monotonic()
 
     def record_check(self, names: set[str]) -> None:
@@ -72,4 +74,4 @@ def leader_name(response: Response) -> str | None:
     if response.status == 301:
         with suppress(ValueError):
             return node_from_url(response.headers.get("location", "") or "").netloc
-    return response.headers.get("x-rqlite-served-by", "")
+    return response.headers.get(_SERVED_BY, "")

@@ -7,6 +7,7 @@ response that arrives in one piece with a head that was seen before skips the pa
 
 from __future__ import annotations
 
+import re
 import sys
 from functools import lru_cache
 from typing import NoReturn
@@ -22,6 +23,7 @@ _MAX_DIGITS = 20  # of a length without padding
 # From this status on, a socket is not used again. A load balancer may tie it to one node. If that is cut off from
 # the others, a new socket finds another.
 _UNWELL = 500
+_DATE = re.compile(rb"\r\nDate: [\w ,:]{29}(?=\r\n)")
 
 
 class InvalidResponse(Exception):
@@ -47,7 +49,7 @@ class ResponseParser:
         self._overhead = 0
         self._is_between_responses = True
         # The head of the last 200 up to its final Content-Length value, and its parsed headers. A node sends
-        # the same head until its Date header changes.
+        # the same head each time, except for its Date header, which the driver does not use.
         self._start = b"HTTP/1.1 200 OK\r\nContent-Length: "
         self._last_headers: Headers = {}
         self._reset()
@@ -65,9 +67,13 @@ class ResponseParser:
             if end and len(rest) < len(data) and length == b"%d" % len(body):
                 return Response(200, self._last_headers, body, self._node, True)
             head, end, body = data.partition(b"\r\n\r\n")
+            start = head.rstrip(b"0123456789")
+            is_complete = end and head[len(start) :] == b"%d" % len(body)
+            if is_complete and _DATE.sub(b"", start) == _DATE.sub(b"", self._start):
+                self._start = start
+                return Response(200, self._last_headers, body, self._node, True)
             if end and (parsed := _parse_head(head)) and parsed[2] == len(body):
                 status, headers, _ = parsed
-                start = head.rstrip(b"0123456789")
                 if status == 200 and start.endswith(b"\r\nContent-Length: "):
                     self._start, self._last_headers = start, headers
                 return Response(status, headers, body, self._node, status < _UNWELL)

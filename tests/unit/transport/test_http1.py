@@ -265,3 +265,21 @@ def test_a_repeated_head_is_not_mistaken() -> None:
     assert seen(start.replace(b"A: 1", b"A: 2") + b"1\r\n\r\ng") == ("2", b"g")
     with pytest.raises(InvalidResponse):
         parser.feed(b"1\r\n\r\nh")
+
+
+def test_a_head_is_parsed_again_only_if_more_than_its_date_changes() -> None:
+    parser = ResponseParser(EMBEDDED)
+
+    def answer(second: int, node: str, body: bytes) -> Response:
+        head = (
+            f"HTTP/1.1 200 OK\r\nX-Rqlite-Served-By: {node}\r\n"
+            f"Date: Mon, 05 Jan 2026 10:00:0{second} GMT\r\nContent-Length: {len(body)}\r\n\r\n"
+        )
+        response = parser.feed(head.encode() + body)
+        assert response is not None
+        assert (response.body, response.headers.get("x-rqlite-served-by", "")) == (body, node)
+        return response
+
+    first = answer(1, "a", b"one")
+    assert answer(2, "a", b"another").headers is first.headers
+    assert answer(3, "b", b"one").headers is not first.headers
