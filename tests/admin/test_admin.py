@@ -82,6 +82,7 @@ def carried(request: pytest.FixtureRequest, connect: Connect) -> Iterator[Connec
 
 
 class TestNodes:
+    @pytest.mark.since(8, 43, reason="8.31 lacks /leader")
     def test_of_a_single_node(self, server: RunningServer, connect: Connect, world: World) -> None:
         admin = connect(server.url, world=world).admin
         (node,) = admin.nodes()
@@ -99,6 +100,7 @@ class TestNodes:
         assert admin.ready()
         assert admin.ready(sync=True, node=server.url).checks[0] == "[+]node ok"
 
+    @pytest.mark.since(8, 43, reason="8.31 lacks /leader")
     def test_step_down_without_another(self, server: RunningServer, connect: Connect) -> None:
         admin = connect(server.url).admin
         with pytest.raises(OperationalError, match="no other voter"):
@@ -108,6 +110,7 @@ class TestNodes:
         with pytest.raises(ProgrammingError, match="'nobody'"):
             admin.step_down("nobody")
 
+    @pytest.mark.since(8, 43, reason="8.31 lacks /leader")
     def test_remove_what_is_not_there(self, server: RunningServer, connect: Connect) -> None:
         admin = connect(server.url).admin
         with pytest.raises(ProgrammingError, match=f"there are {admin.leader().id}"):
@@ -390,6 +393,7 @@ def followed(rqlited_cluster: RqlitedCluster) -> RqlitedNode:
 
 
 class TestClusters:
+    @pytest.mark.since(8, 43, reason="8.31 lacks /leader")
     def test_nodes(self, rqlited_cluster: RqlitedCluster, connect: Connect) -> None:
         for node in rqlited_cluster.nodes:
             admin = connect(node.url).admin

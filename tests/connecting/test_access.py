@@ -156,6 +156,7 @@ class TestAuthentication:
         assert count() == before
 
     @pytest.mark.parametrize("user", [*PERMISSIONS, "nobody"])
+    @pytest.mark.since(8, 43, reason="8.31 lacks /leader")
     def test_each_permission(self, guarded: RqlitedNode, connect: Connect, user: str) -> None:
         """Each call works for who has its permission, and names it to who has not."""
         connection = connect(guarded.url, user=user, password=PASSWORD)

@@ -12,6 +12,7 @@ import sqlalchemy
 from django.db import connection as django_connection
 from sqlalchemy.ext.asyncio import create_async_engine
 
+import pyrqlite
 import tests.django  # noqa: F401  (it configures Django)
 from django_rqlite.base import DatabaseWrapper
 from pyrqlite import AccessDeniedError, InterfaceError
@@ -50,7 +51,9 @@ def users(password: str) -> NodeOptions:
 @pytest.fixture(scope="module")
 def vault(rqlited_binary: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Vault]:
     with running_node(rqlited_binary, tmp_path_factory.mktemp("vault"), users("first")) as node:
-        node.send("POST", "/db/execute", b'["CREATE TABLE t (a, b DEFAULT (random()))"]')
+        admin = pyrqlite.connect(node.url, user="admin", password="a", autocommit=True)
+        admin.execute("CREATE TABLE t (a, b DEFAULT (random()))")
+        admin.close()
         yield Vault(node)
 
 

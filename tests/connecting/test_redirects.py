@@ -76,6 +76,7 @@ def tunnelled(
 
 @pytest.mark.parametrize("client", ["sync", "async", "session"])
 @pytest.mark.parametrize(("discovery", "is_locked"), [(True, False), (True, True), (False, False)])
+@pytest.mark.since(8, 43, reason="a follower of 8.31 does not forward this load")
 def test_stranger_gets_no_write_and_no_password(
     tunnelled: RqlitedCluster,
     stranger: Stranger,

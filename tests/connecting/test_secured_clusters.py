@@ -85,6 +85,7 @@ class TestSecured:
                 rows = connection.execute("SELECT a FROM t ORDER BY id", level=level)
                 assert rows.fetchall() == [(1,), (b"\xff",), (2,)]
 
+    @pytest.mark.since(8, 43, reason="8.31 lacks /leader")
     def test_administration(
         self,
         secured: RqlitedCluster,
@@ -112,6 +113,7 @@ class TestSecured:
         with pytest.raises(InterfaceError, match="no TLS"):
             keeper.status(node=follower.url.replace("https", "http"))
 
+    @pytest.mark.since(8, 43, reason="8.31 lacks /leader")
     def test_step_down(self, secured: RqlitedCluster, files: Files, connect: Connect) -> None:
         connection = connect(secured.nodes[0].url, **options_of(files, "all"))
         other = secured.followers()[0]

@@ -149,6 +149,7 @@ def test_trials_commit_nothing(enforcing: str) -> None:
     assert (state(enforcing), post(enforcing, "/db/query", version)) == before
 
 
+@pytest.mark.since(8, 43, reason="on 8.31 the check reports a failed trial instead")
 def test_transaction_of_another_client_is_left_alone(rqlited_factory: NodeFactory) -> None:
     url = rqlited_factory().url
     post(url, "/db/execute", ["BEGIN", "CREATE TABLE theirs (a)"])
