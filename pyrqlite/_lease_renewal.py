@@ -14,6 +14,7 @@ from time import monotonic
 
 from pyrqlite import _monotonic
 from pyrqlite._cluster.leader_probe import LEADER_READ
+from pyrqlite._cluster.retry_policies import fail_if_unreachable
 from pyrqlite._database.leases import BEAT_SECONDS
 from pyrqlite._database.state.database import Database
 from pyrqlite._database.state.lock_queue import Ticket
@@ -69,7 +70,8 @@ def _renew_leases(database: Database[Replica], options: Options) -> None:
         try:
             if before & known or (had_forgotten and queue.has_forgotten):
                 flow = on_one_cluster(session, beat(session, before & known))
-                run(flow, database.cluster.open_transport().send)
+                with fail_if_unreachable():
+                    run(flow, database.cluster.open_transport().send)
         except Exception as error:  # nobody would start another thread
             logger.debug("the locks were not kept in this round: %s", error)
         had_forgotten = queue.has_forgotten

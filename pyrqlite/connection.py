@@ -12,7 +12,7 @@ from logging import INFO
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, ClassVar, TypeVar, overload
 
-from pyrqlite._cluster.retry_policies import conflict_retry
+from pyrqlite._cluster.retry_policies import conflict_retry, fail_if_unreachable
 from pyrqlite._connection_base import BaseConnection, open_replica
 from pyrqlite._database.delivery.retry_guard import Attempts
 from pyrqlite._database.reads.query import last_write
@@ -198,7 +198,8 @@ class Connection(BaseConnection[R]):
 
     def ping(self) -> None:
         """Ask the cluster whether it answers; OperationalError if it does not."""
-        self.execute("SELECT 1")
+        with fail_if_unreachable():
+            self.execute("SELECT 1")
 
     def pipeline(self) -> AbstractContextManager[None]:
         """Return a block in which writes wait for the commit: they have no results, and their errors come then.
@@ -265,7 +266,8 @@ class Connection(BaseConnection[R]):
 
     def _release_locks(self) -> None:
         """Give back the locks of a transaction that was rolled back, so that others go on."""
-        run(release_own_locks(self.session), self.session.cluster.transport.send)
+        with fail_if_unreachable():
+            run(release_own_locks(self.session), self.session.cluster.transport.send)
 
     def transaction(self) -> AbstractContextManager[None]:
         """Return a block that commits at its end, or rolls back after an error.
@@ -284,7 +286,7 @@ class Connection(BaseConnection[R]):
         """
         session = self._detach()
         if session is not None:
-            with self._logged():
+            with self._logged(), fail_if_unreachable():
                 run(release_own_locks(session), session.cluster.transport.send)
                 release(self.options, session.database)
 

@@ -44,7 +44,8 @@ class Call:
     tried to commit, and `conflicts` how often another client had changed something that they use: the driver has
     then validated them again, or `error` is a SerializationError.
 
-    `retries` counts the requests that were sent again after a failure; following a redirect is no retry.
+    `retries` counts requests resent after a failure, and each backoff while waiting for a leader or a restart.
+    Following a redirect is not a retry.
     `leader_changes` is how often the driver has found the leader at a new address since the last call to this
     cluster ended. `lock_seconds` is the time that it took to get locks, or to give up; None if none was needed.
     """
@@ -88,7 +89,7 @@ def record_commit(conflicts: int) -> None:
 
 
 def record_retry() -> None:
-    """Tell the running call that it sends a request again."""
+    """Tell the running call that it tries a request again."""
     call = running_call.get()
     if call is not None:
         call.retries += 1

@@ -261,8 +261,8 @@ class Options(Generic[R]):
         None,
     )
     retry: tenacity.Retrying | None = _cluster_option(
-        "A tenacity policy for waiting until the cluster has a leader. By default, the "
-        "driver waits for up to 10 seconds.",
+        "A tenacity policy for waiting until the cluster is reachable and has a leader. By default, the "
+        "driver waits for up to 10 seconds, unless no node has ever responded.",
         None,
     )
     exactly_once_retry: tenacity.Retrying | None = _cluster_option(

@@ -17,7 +17,7 @@ from pyrqlite._cluster.credentials import Credentials
 from pyrqlite._cluster.dns_pinning import Names, Pins
 from pyrqlite._cluster.leader_probe import Probe
 from pyrqlite._cluster.node_pool import NodePool
-from pyrqlite._cluster.retry_policies import exactly_once_retry, leader_retry
+from pyrqlite._cluster.retry_policies import LEADER_WAIT_SECONDS, exactly_once_retry, leader_retry
 from pyrqlite._cluster.single_flight import SingleFlight
 from pyrqlite._fork_safety import cached_property, with_lock
 from pyrqlite._transport import Transport, TransportOptions
@@ -68,6 +68,7 @@ class Cluster:
         )
         # When an attempt to send a request has last failed, by perf_counter(). Redirects do not count.
         self.failed_at = float("-inf")
+        self.has_custom_retry = options.retry is not None
         self.log_values = options.log_values
         self.transport_options = _transport_options(options)
         self.credentials = Credentials(options, self.transport_options)
@@ -99,13 +100,23 @@ class Cluster:
 
     @cached_property
     def retry(self) -> tenacity.Retrying:
-        """The retry policy for requests that find no leader."""
+        """The retry policy for requests that find no leader, or reach no node."""
         return self._options.retry or leader_retry()
 
     @cached_property
     def once(self) -> tenacity.Retrying:
         """The retry policy for writes with an idempotency key whose response was lost."""
         return self._options.exactly_once_retry or exactly_once_retry()
+
+    def begin_restart_wait(self, failed_at: float) -> bool:
+        """Return whether the default policy waits for a call that reached no node at this monotonic time.
+
+        An address that has never responded is probably wrong. Once an outage has outlasted one full wait, calls
+        fail at once until a node responds, so that they do not block all workers of the application.
+        """
+        nodes = self.nodes
+        nodes.restart_deadline = min(nodes.restart_deadline, failed_at + LEADER_WAIT_SECONDS)
+        return failed_at < nodes.restart_deadline and not self._options.is_embedded
 
     def is_update_due(self, kind: RequestKind) -> bool:
         """Return whether the caller has to update the list of nodes now. Only one thread at a time gets True."""

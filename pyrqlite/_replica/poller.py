@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from time import monotonic
 
+from pyrqlite._cluster.retry_policies import fail_if_unreachable
 from pyrqlite._database.state.database import Database
 from pyrqlite._database.state.session import ConnectionState, Replica, Session
 from pyrqlite._database.state.transaction_mode import Mode
@@ -52,7 +53,8 @@ def _follow(database: Database[Replica], replica: ReplicaFreshness, options: Opt
             try:
                 with fork_barrier():  # it may import the transport
                     send = database.cluster.open_transport().send
-                pause = run(on_one_cluster(session, applier.run_round()), send)
+                with fail_if_unreachable():  # readers wait for this round
+                    pause = run(on_one_cluster(session, applier.run_round()), send)
             except Exception as error:  # the next round may succeed
                 with fork_barrier():
                     pause = applier.fail(error)

@@ -14,6 +14,7 @@ from pyrqlite._cluster.node_info import (
     listed_nodes,
     node_info,
 )
+from pyrqlite._cluster.retry_policies import fail_if_unreachable
 from pyrqlite._database.state.session import Session, call_options
 from pyrqlite._engine.engine_session import EngineSession
 from pyrqlite._feed.enable_tracking import track as track_table
@@ -79,7 +80,8 @@ def ready(
     """Return whether a node serves requests, and with `sync` has applied the log."""
     parameters: Parameters = {"timeout": duration(wait), "sync": bool(sync)}
     try:
-        response = yield from _get(session, at, "/readyz", parameters, timeout)
+        with fail_if_unreachable():
+            response = yield from _get(session, at, "/readyz", parameters, timeout)
     except OperationalError as error:
         if error.http_status != 503 or error.body is None:
             raise

@@ -12,7 +12,7 @@ from contextlib import AbstractAsyncContextManager, AbstractContextManager
 from logging import INFO
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
 
-from pyrqlite._cluster.retry_policies import Retries
+from pyrqlite._cluster.retry_policies import Retries, fail_if_unreachable
 from pyrqlite._connection_base import BaseConnection, open_replica
 from pyrqlite._database.delivery.retry_guard import Attempts
 from pyrqlite._database.reads.query import last_write
@@ -227,7 +227,8 @@ class AsyncConnection(BaseConnection[R]):
 
     async def ping(self) -> None:
         """Ask the cluster whether it answers; OperationalError if it does not."""
-        await self.execute("SELECT 1")
+        with fail_if_unreachable():
+            await self.execute("SELECT 1")
 
     async def lock(self, name: str, *, wait: bool = True) -> bool:
         """Wait until no other transaction has the lock of this name, and keep it until this transaction ends.
@@ -257,7 +258,7 @@ class AsyncConnection(BaseConnection[R]):
 
     async def _release_locks(self) -> None:
         """Give back the locks of a transaction that was rolled back, so that others go on."""
-        with self._logged():
+        with self._logged(), fail_if_unreachable():
             await self._run_in_loop(self.session, release_own_locks(self.session))
 
     @property
@@ -327,7 +328,7 @@ class AsyncConnection(BaseConnection[R]):
         session = self._detach()
         if session is None:
             return
-        with self._logged():
+        with self._logged(), fail_if_unreachable():
             await self._run_in_loop(session, release_own_locks(session))
         await _transports.release(
             self._first_loop,

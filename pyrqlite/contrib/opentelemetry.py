@@ -100,7 +100,7 @@ class _Metrics:
             "Changes by other clients to what a transaction uses.",
         )
         self._retries = meter.create_counter(
-            "rqlite.client.retries", "{retry}", "Requests that were sent again after a failure."
+            "rqlite.client.retries", "{retry}", "Retries after a failure, an election or a restart."
         )
         self._leader_changes = meter.create_counter(
             "rqlite.client.leader_changes",
