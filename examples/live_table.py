@@ -63,7 +63,8 @@ def make_app(url: str) -> FastAPI:
             database, shown = app.state.database, None
             async with database.changes(after="now", tables=["message"]) as feed:
                 while True:
-                    rows = (await database.execute(LATEST)).fetchall()
+                    cursor = await database.execute(LATEST)
+                    rows = await cursor.fetchall()
                     if rows != shown:
                         shown = rows
                         yield f"data: {json.dumps([*map(list, rows)])}\n\n"

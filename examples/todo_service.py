@@ -49,7 +49,8 @@ def make_app(url: str) -> Starlette:
         texts = (await request.json())["texts"]
 
         async def add(connection: aio.AsyncConnection) -> int:
-            last = (await connection.execute(LAST)).fetchone()
+            cursor = await connection.execute(LAST)
+            last = await cursor.fetchone()
             first = last[0] + 1 if last else 1
             rows = [(number, number, text) for number, text in enumerate(texts, first)]
             async with connection.pipeline():  # nobody looks at the results: one request less
@@ -72,7 +73,7 @@ def make_app(url: str) -> Starlette:
             places = []
             for id in (wanted["one"], wanted["other"]):
                 read = await connection.execute("SELECT place FROM todo WHERE id = ?", (id,))
-                places.append(read.fetchone()[0])
+                places.append((await read.fetchone())[0])
             rows = [(places[1], wanted["one"]), (places[0], wanted["other"])]
             await connection.executemany("UPDATE todo SET place = ? WHERE id = ?", rows)
 

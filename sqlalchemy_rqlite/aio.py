@@ -42,6 +42,13 @@ T = TypeVar("T")
 class AdaptedCursor(aio.AsyncCursor):
     """The driver's asyncio cursor, with blocking methods for greenlets."""
 
+    # SQLAlchemy also calls these outside a greenlet, so they cannot go through `await_only`.
+    fetchone: Any = pyrqlite.Cursor.fetchone
+    fetchmany: Any = pyrqlite.Cursor.fetchmany
+    fetchall: Any = pyrqlite.Cursor.fetchall
+    scroll: Any = pyrqlite.Cursor.scroll
+    close: Any = pyrqlite.Cursor.close
+
     def execute(self, operation: str, parameters: Any = None) -> AdaptedCursor:  # type: ignore[override]
         """Run one statement, and return this cursor."""
         return await_only(super().execute(operation, parameters))

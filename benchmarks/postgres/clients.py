@@ -105,7 +105,7 @@ class AsyncClient:
             _translate(sql) if self._is_psycopg else sql, values
         )
         if sql.startswith("SELECT"):
-            [_] = await cursor.fetchall() if self._is_psycopg else cursor.fetchall()
+            [_] = await cursor.fetchall()
 
     async def close(self) -> None:
         """Close the connection."""

@@ -115,7 +115,7 @@ class Store:
             found = await self._writer.execute(
                 f"SELECT * FROM line_{day} WHERE id = ?", (first,), level="strong"
             )
-            if found.fetchone() != tuple(rows[0]):
+            if await found.fetchone() != tuple(rows[0]):
                 raise
         except pyrqlite.ProgrammingError:
             self._days.discard(day)  # somebody has dropped the tables
@@ -164,7 +164,7 @@ class Store:
             for day in reversed(await self.days(first, last)):
                 parameters = (MINUTE, query.full_match, first, last, left)
                 found = await self._reader.execute(MATCH_TALLY.format(day=day), parameters)
-                rows = found.fetchall()
+                rows = await found.fetchall()
                 counts += rows
                 left -= sum(n for _, _, n in rows)
                 if not left:

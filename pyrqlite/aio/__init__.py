@@ -2,10 +2,10 @@
 
     async with pyrqlite.aio.connect("http://localhost:4001") as connection:
         cursor = await connection.execute("SELECT name FROM star")
-        rows = cursor.fetchall()
+        rows = await cursor.fetchall()
 
-What talks to the server is awaited; fetching is not, since a result arrives complete. Errors, options, adapters and
-row factories are those of `pyrqlite`.
+Statements and fetch methods are awaited, as in psycopg and aiosqlite. Errors, options, adapters and row factories
+are shared with `pyrqlite`.
 """
 
 from typing import TYPE_CHECKING

@@ -36,7 +36,7 @@ from pyrqlite._sql.template import Template
 from pyrqlite._transport.sans_io import Flow
 from pyrqlite.aio import _transports
 from pyrqlite.aio._runner import run
-from pyrqlite.aio.cursor import AsyncCursor
+from pyrqlite.aio.cursor import AsyncCursor, Executing
 from pyrqlite.connection import policy_of
 from pyrqlite.errors import Error, ProgrammingError
 from pyrqlite.events import listeners
@@ -170,27 +170,31 @@ class AsyncConnection(BaseConnection[R]):
             return None
         return replica.read_now(session, operation, parameters, options)
 
-    async def execute(
+    def execute(
         self, operation: str | Template, parameters: Parameters | None = None, **options: Any
-    ) -> AsyncCursor[R]:
-        """Run one statement on a new cursor and return that: see `AsyncCursor.execute`."""
-        return await AsyncCursor(self).execute(operation, parameters, **options)
+    ) -> Executing[R]:
+        """Run one statement on a new cursor and return the cursor.
 
-    async def executemany(
+        Write `cursor = await connection.execute(...)`, or `async with connection.execute(...) as cursor`, which
+        closes the cursor at its end. See `AsyncCursor.execute` for the arguments and errors.
+        """
+        return Executing(AsyncCursor(self).execute(operation, parameters, **options))
+
+    def executemany(
         self, operation: str, seq_of_parameters: Iterable[Parameters], **options: Any
-    ) -> AsyncCursor[R]:
+    ) -> Executing[R]:
         """Run one statement for each set of parameters on a new cursor and return that.
 
         The options and errors are those of `AsyncCursor.executemany`.
         """
-        return await AsyncCursor(self).executemany(operation, seq_of_parameters, **options)
+        return Executing(AsyncCursor(self).executemany(operation, seq_of_parameters, **options))
 
-    async def executescript(self, sql_script: str) -> AsyncCursor[R]:
+    def executescript(self, sql_script: str) -> Executing[R]:
         """Run a script on a new cursor and return that.
 
         The errors are those of `AsyncCursor.executescript`.
         """
-        return await AsyncCursor(self).executescript(sql_script)
+        return Executing(AsyncCursor(self).executescript(sql_script))
 
     def changes(
         self, *, after: str | None = None, tables: Iterable[str] | None = None, follow: bool = True

@@ -6,9 +6,9 @@ Results and fetching are in `_cursor_base.py`. This module adds the methods that
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Iterable
+from collections.abc import AsyncIterator, Coroutine, Generator, Iterable
 from itertools import cycle
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, overload
 
 from pyrqlite._cursor_base import BaseCursor, StatementOptions
 from pyrqlite._engine.stream import BATCH_ROWS
@@ -29,7 +29,7 @@ _lets_others_run = cycle([False] * 63 + [True])
 
 
 class AsyncCursor(BaseCursor[R]):
-    """Runs statements, which is awaited, and hands out their rows, which is not: they are there already."""
+    """Runs statements and returns their rows. Its methods are coroutines where psycopg's are."""
 
     _connection: AsyncConnection
 
@@ -110,21 +110,119 @@ class AsyncCursor(BaseCursor[R]):
         """
         return await self._connection.run(self._executescript(sql_script))
 
+    # Without a row factory the result is Any, as in the blocking cursor.
+    @overload  # type: ignore[override]
+    async def fetchone(self: AsyncCursor[tuple[Any, ...]]) -> Any: ...
+
+    @overload
+    async def fetchone(self) -> R | None: ...
+
+    async def fetchone(self) -> Any:
+        """Return the next row, or None after the last.
+
+        Raises:
+            ProgrammingError: The cursor is closed, or the last statement has no result.
+        """
+        return BaseCursor.fetchone(self)
+
+    async def fetchmany(self, size: int | None = None) -> list[R]:  # type: ignore[override]
+        """Return up to `size` rows (default: `arraysize`).
+
+        Raises:
+            ProgrammingError: The cursor is closed, the last statement has no result, or `size` is negative.
+        """
+        return BaseCursor.fetchmany(self, size)
+
+    async def fetchall(self) -> list[R]:  # type: ignore[override]
+        """Return all remaining rows.
+
+        Raises:
+            ProgrammingError: The cursor is closed, or the last statement has no result.
+        """
+        return BaseCursor.fetchall(self)
+
+    async def scroll(self, value: int, mode: str = "relative") -> None:  # type: ignore[override]
+        """Move to another row: `value` is an offset, or an index if `mode` is `"absolute"`.
+
+        Raises:
+            IndexError: The result has no such row.
+        """
+        BaseCursor.scroll(self, value, mode)
+
+    async def close(self) -> None:  # type: ignore[override]
+        """Discard the rows and close the cursor. `rowcount` and `lastrowid` remain readable."""
+        BaseCursor.close(self)
+
+    def __next__(self) -> R:
+        if not self._has_next():
+            raise StopIteration
+        return BaseCursor.fetchone(self)  # type: ignore[return-value]  # it is not the end
+
     def __aiter__(self) -> Self:
         return self
 
     async def __anext__(self) -> R:
+        if not self._has_next():
+            raise StopAsyncIteration
+        return BaseCursor.fetchone(self)  # type: ignore[return-value]  # it is not the end
+
+    def _has_next(self) -> bool:
         if self._batches is not None:
             self._buffer(self._batches, 1)
-        if self._position >= len(self._result()):
-            raise StopAsyncIteration
-        return self.fetchone()  # type: ignore[return-value]  # it is not the end
+        return self._position < len(self._result())
+
+    def __exit__(self, *_: object) -> None:
+        BaseCursor.close(self)
 
     async def __aenter__(self) -> Self:
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        self.close()
+        await self.close()
+
+
+class Executing(Coroutine[Any, Any, AsyncCursor[R]]):
+    """A pending statement: `await` returns its cursor, and `async with` also closes the cursor.
+
+    It implements the coroutine protocol, so `asyncio.create_task` accepts it.
+    """
+
+    __slots__ = ("_coroutine", "_cursor")
+
+    def __init__(self, coroutine: Coroutine[Any, Any, AsyncCursor[R]]) -> None:
+        self._coroutine = coroutine
+
+    def __await__(self) -> Generator[Any, Any, AsyncCursor[R]]:
+        return self._coroutine.__await__()
+
+    def send(self, value: Any) -> Any:
+        """Resume the coroutine."""
+        return self._coroutine.send(value)
+
+    def throw(self, *error: Any) -> Any:
+        """Raise an exception in the coroutine."""
+        return self._coroutine.throw(*error)
+
+    def close(self) -> None:
+        """Close the coroutine."""
+        self._coroutine.close()
+
+    async def __aenter__(self) -> AsyncCursor[R]:
+        self._cursor = await self._coroutine
+        return self._cursor
+
+    async def __aexit__(self, *_: object) -> None:
+        await self._cursor.close()
+
+    if not TYPE_CHECKING:
+
+        def __getattr__(self, name: str) -> Any:
+            if name.startswith(("cr_", "__")):  # asyncio and AnyIO inspect a task's coroutine
+                return getattr(self._coroutine, name)
+            raise AttributeError(
+                f"the statement has not run yet, and has no {name!r}: write "
+                "`cursor = await connection.execute(...)`, or `async with connection.execute(...) as cursor`"
+            )
 
 
 class AsyncStream(BaseStream[R]):

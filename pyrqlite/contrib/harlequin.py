@@ -39,7 +39,7 @@ class RqliteCursor(HarlequinCursor):
 
     def __init__(self, cursor: aio.AsyncCursor) -> None:
         self._cursor = cursor
-        self._rows = cursor.fetchall()
+        self._rows = list(cursor)
 
     def columns(self) -> list[tuple[str, str]]:
         """Return the names of the columns, with the types of the first row."""

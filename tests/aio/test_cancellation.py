@@ -32,7 +32,7 @@ class Work:
 
 async def _transaction(connection: AsyncConnection) -> None:
     async with connection.transaction():
-        (n,) = (await connection.execute("SELECT n FROM t WHERE id = 1")).fetchone()
+        (n,) = await (await connection.execute("SELECT n FROM t WHERE id = 1")).fetchone()
         await connection.execute("SELECT n + 0 FROM t")  # a checked fact: one more exchange
         await connection.execute("UPDATE t SET n = ? WHERE id = 1", (n + 1,))
         async with connection.transaction():
@@ -105,7 +105,7 @@ async def told(connection: AsyncConnection) -> OutcomeUnknownError | None:
 
 async def stored(url: str) -> Rows:
     async with aio.connect(url, autocommit=True) as other:
-        return (await other.execute(ALL, level="strong")).fetchall()
+        return await (await other.execute(ALL, level="strong")).fetchall()
 
 
 async def renumbered(url: str) -> Rows:
@@ -222,7 +222,7 @@ def test_statements_of_a_transaction_have_no_effect(url: str) -> None:
                 for behind in (False, True):
                     with Cancelling(connection, 0, behind), pytest.raises(asyncio.CancelledError):
                         await connection.execute(sql)
-            assert (await connection.execute(ALL)).fetchall() == [(1, 0), (2, 2)]
+            assert await (await connection.execute(ALL)).fetchall() == [(1, 0), (2, 2)]
         assert await stored(url) == [(1, 0), (2, 2)]
 
     asyncio.run(main())

@@ -33,7 +33,7 @@ def run_by_uvloop(main: Coroutine[Any, Any, None]) -> None:
 
 
 async def count(connection: AsyncConnection) -> int:
-    found: int = (await connection.execute("SELECT count(*) FROM t")).fetchone()[0]
+    found: int = (await (await connection.execute("SELECT count(*) FROM t")).fetchone())[0]
     return found
 
 
@@ -111,7 +111,7 @@ class TestUse:
                 assert isinstance(cursor, AsyncCursor)
                 assert cursor.connection is connection
                 assert await cursor.execute("SELECT id, n FROM t") is cursor
-                assert cursor.fetchone()["id"] == 1
+                assert (await cursor.fetchone())["id"] == 1
                 assert [row async for row in await connection.execute("VALUES (1), (2)")] == [
                     (1,),
                     (2,),
@@ -123,6 +123,50 @@ class TestUse:
                 with pytest.raises(ProgrammingError):
                     await cursor.execute("SELECT 1")
                 await connection.ping()
+
+        asyncio.run(main())
+
+    def test_cursor_methods_are_awaited(self, url: str) -> None:
+        async def main() -> None:
+            async with aio.connect(url) as connection:
+                cursor = await connection.execute("VALUES (1), (2), (3), (4)")
+                assert await cursor.fetchone() == (1,)
+                assert await cursor.fetchmany(2) == [(2,), (3,)]
+                await cursor.scroll(-1)
+                assert await cursor.fetchall() == [(3,), (4,)]
+                assert await cursor.fetchone() is None
+                await cursor.close()
+                with pytest.raises(ProgrammingError, match="closed cursor"):
+                    await cursor.fetchall()
+
+        asyncio.run(main())
+
+    def test_execute_is_a_context_manager(self, url: str) -> None:
+        async def main() -> None:
+            async with aio.connect(url) as connection:
+                async with connection.executescript("DELETE FROM t") as script:
+                    assert script.description is None
+                async with connection.executemany(
+                    "INSERT INTO t VALUES (?, 0)", [[5], [6]]
+                ) as many:
+                    assert many.rowcount == 2
+                async with connection.execute("SELECT id FROM t") as query:
+                    assert await query.fetchone() == (5,)
+                for cursor in (script, many, query):
+                    with pytest.raises(ProgrammingError, match="closed cursor"):
+                        await cursor.fetchone()
+
+        asyncio.run(main())
+
+    def test_execute_is_a_coroutine(self, url: str) -> None:
+        async def main() -> None:
+            async with aio.connect(url) as connection:
+                pending = connection.execute("SELECT 1")
+                assert inspect.getcoroutinestate(pending) == inspect.CORO_CREATED
+                with pytest.raises(AttributeError, match="cursor = await connection"):
+                    pending.fetchall()  # type: ignore[attr-defined]
+                cursor = await asyncio.create_task(pending)
+                assert await cursor.fetchall() == [(1,)]
 
         asyncio.run(main())
 
@@ -158,7 +202,7 @@ class TestUse:
                 assert isinstance(first, AsyncCursor)
                 assert isinstance(second, ProgrammingError)
                 assert "belongs to one task" in str(second)
-                assert first.fetchall() == [(1,)]
+                assert await first.fetchall() == [(1,)]
                 assert await count(connection) == 1
 
         asyncio.run(main())
@@ -183,7 +227,7 @@ class TestUse:
         tries: list[int] = []
 
         async def add(connection: AsyncConnection) -> int:
-            (n,) = (await connection.execute("SELECT n FROM t WHERE id = 1")).fetchone()
+            (n,) = await (await connection.execute("SELECT n FROM t WHERE id = 1")).fetchone()
             await asyncio.sleep(0)
             await connection.execute("UPDATE t SET n = ? WHERE id = 1", (n + 1,))
             tries.append(n)
@@ -320,7 +364,7 @@ class TestSharing:
 
         async def main() -> None:
             async with aio.connect(url) as connection:
-                (n,) = (await connection.execute("SELECT n FROM t")).fetchone()
+                (n,) = await (await connection.execute("SELECT n FROM t")).fetchone()
                 blocking.execute("UPDATE t SET n = 5")
                 await connection.execute("UPDATE t SET n = ?", (n + 1,))
                 with pytest.raises(pyrqlite.SerializationError):
@@ -343,9 +387,9 @@ class TestInProcess:
         async def main() -> None:
             async with aio.connect(":memory:") as connection, aio.connect(":memory:") as other:
                 await connection.execute("CREATE TABLE t (a)")
-                assert (await other.execute("SELECT count(*) FROM sqlite_schema")).fetchone() == (
-                    0,
-                )
+                assert await (
+                    await other.execute("SELECT count(*) FROM sqlite_schema")
+                ).fetchone() == (0,)
 
         asyncio.run(main())
 
@@ -354,7 +398,7 @@ class TestInProcess:
             async with aio.connect(target) as first, aio.connect(target) as second:
                 await first.execute("INSERT INTO t VALUES (1)")
                 await first.commit()
-                assert (await second.execute("SELECT * FROM t")).fetchall() == [(1,)]
+                assert await (await second.execute("SELECT * FROM t")).fetchall() == [(1,)]
 
         target = f"file:{tmp_path / 'data.db'}"
         with pyrqlite.connect(target) as blocking:
@@ -388,7 +432,7 @@ class TestInProcess:
                 with mock.patch.object(EmbeddedTransport, "send", held):
                     query = await begin(connection)
                     released.release()
-                    assert (await query).fetchone() == (1,)
+                    assert await (await query).fetchone() == (1,)
                     given_up = await begin(connection)
                     given_up.cancel()
                     released.release()

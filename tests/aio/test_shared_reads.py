@@ -92,7 +92,7 @@ def run(server: RunningServer, wire: Wire) -> Callable[[Test], None]:
 
 
 async def rows(connection: aio.AsyncConnection, sql: str, values: Any, **options: Any) -> Any:
-    return (await connection.execute(sql, values, **options)).fetchall()
+    return await (await connection.execute(sql, values, **options)).fetchall()
 
 
 async def at_once(connection: aio.AsyncConnection, *reads: Awaitable[Any]) -> list[Any]:
@@ -124,7 +124,7 @@ def test_each_gets_the_rows_of_sqlite(run: Callable[[Test], None], wire: Wire) -
                 assert len(wire.requests) == MOST_ALONE + 1, sql
                 for key, cursor in zip(KEYS, cursors, strict=True):
                     expected = oracle.execute(sql, values(key)).fetchall()
-                    assert repr(cursor.fetchall()) == repr(expected), (sql, key)
+                    assert repr(await cursor.fetchall()) == repr(expected), (sql, key)
                     assert cursor.description == alone.description
                     assert cursor.rowcount == len(expected)
 
@@ -236,7 +236,7 @@ def test_a_change_of_the_schema_reaches_each(
         sql = "SELECT v FROM item WHERE id = ?"
         wire.before = outside("ALTER TABLE item RENAME v TO V")
         cursors = await at_once(connection, *[connection.execute(sql, [n]) for n in (4, 9)])
-        assert [(each.column_names, each.fetchall()) for each in cursors] == [
+        assert [(each.column_names, await each.fetchall()) for each in cursors] == [
             (("V",), [(1,)]),
             (("V",), []),
         ]

@@ -38,7 +38,9 @@ def open_sockets() -> int:
 async def transfer(connection: AsyncConnection, giver: int, taker: int) -> None:
     """Move 1, by reading and writing."""
     for number, change in ((giver, -1), (taker, 1)):
-        (n,) = (await connection.execute("SELECT n FROM t WHERE id = ?", (number,))).fetchone()
+        (n,) = await (
+            await connection.execute("SELECT n FROM t WHERE id = ?", (number,))
+        ).fetchone()
         await connection.execute("UPDATE t SET n = ? WHERE id = ?", (n + change, number))
 
 
@@ -80,7 +82,9 @@ def test_storm_of_cancellations(url: str) -> None:
                 certain += 1
                 span = time.monotonic() - began
         async with connection:
-            found = (await connection.execute("SELECT n FROM t WHERE id = ?", (own,))).fetchone()
+            found = await (
+                await connection.execute("SELECT n FROM t WHERE id = ?", (own,))
+            ).fetchone()
         assert found == (certain,)
         await connection.close()
 
@@ -109,7 +113,7 @@ def test_many_tasks(tasks: int, url: str) -> None:
             await connection.execute("INSERT INTO t VALUES (?, ?)", (number, number))
             cursor = await connection.execute("SELECT n FROM t WHERE id = ?", (number,))
             most.append(open_sockets())
-            return int(cursor.fetchone()[0])
+            return int((await cursor.fetchone())[0])
 
     async def main() -> None:
         async with aio.connect(url):
@@ -220,7 +224,7 @@ def test_same_connection_in_many_tasks(url: str) -> None:
         async with aio.connect(url, autocommit=True) as connection:
 
             async def ask(number: int) -> Any:
-                return (await connection.execute("SELECT ?", (number,))).fetchone()
+                return await (await connection.execute("SELECT ?", (number,))).fetchone()
 
             async def asked() -> list[Any]:
                 return await asyncio.gather(*map(ask, range(50)), return_exceptions=True)

@@ -59,7 +59,7 @@ def test_each_turn_handles_a_part_of_the_rows(
         try:
             await one.execute(INCREMENT)
             cursor = await one.execute("SELECT sum(stock) FROM document")
-            assert cursor.fetchall() == [(5 * ROWS + 1,)]
+            assert await cursor.fetchall() == [(5 * ROWS + 1,)]
             await other.execute(f"UPDATE document SET {change} WHERE name = 'old {ROWS}'")
             await one.commit()
         finally:

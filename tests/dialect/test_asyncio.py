@@ -122,7 +122,7 @@ def test_driver_connection(run: Run) -> None:
             raw = await connection.get_raw_connection()
             assert isinstance(raw.driver_connection, aio.AsyncConnection)
             cursor = await raw.driver_connection.execute("SELECT 1")
-            assert cursor.fetchall() == [(1,)]
+            assert await cursor.fetchall() == [(1,)]
             assert (await connection.get_isolation_level()) == "SERIALIZABLE"
         async with engine.connect() as connection:
             await connection.execution_options(isolation_level="AUTOCOMMIT")

@@ -125,7 +125,7 @@ async def _transact(connection: aio.AsyncConnection, operation: Operation) -> No
     while True:
         with suppress(SerializationError):
             async with connection.transaction():
-                (n,) = (await connection.execute("SELECT n FROM total")).fetchone()
+                (n,) = await (await connection.execute("SELECT n FROM total")).fetchone()
                 for part in (0, 1):
                     row = (*operation, part)
                     await connection.execute("INSERT INTO written VALUES (?, ?, ?)", row)

@@ -88,7 +88,7 @@ def test_the_loop_goes_on_and_can_cancel_it(site: Site) -> None:
             with pytest.raises(asyncio.CancelledError):
                 await task
             wait_until(lambda: not is_running(), what="the query stops")
-            assert (await connection.execute(ROWS)).fetchall() == [(1, 0)]
+            assert await (await connection.execute(ROWS)).fetchall() == [(1, 0)]
 
     site.warm()
     asyncio.run(main())

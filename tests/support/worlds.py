@@ -121,7 +121,7 @@ def _blocking(value: Any) -> Any:
 
 def _called(function: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
     result = function(*args, **kwargs)
-    if inspect.iscoroutine(result):
+    if isinstance(result, Coroutine):
         result = wait_for(result)
     elif isinstance(result, AbstractAsyncContextManager) and not isinstance(
         result, (aio.AsyncCursor, aio.AsyncStream, aio.AsyncFeed)

@@ -94,7 +94,7 @@ async def main():
     connection = await pyrqlite.aio.connect(sys.argv[1])
     await connection.execute("CREATE TABLE t (n INTEGER)")
     await connection.execute("INSERT INTO t VALUES (1)")
-    assert (await connection.execute("SELECT n FROM t")).fetchall() == [(1,)]
+    assert await (await connection.execute("SELECT n FROM t")).fetchall() == [(1,)]
     await connection.commit()
     await connection.close()
 asyncio.run(main())

@@ -81,12 +81,12 @@ def test_types_of_asyncio() -> None:
         async with aio.connect(":memory:", row_factory=class_row(Person)) as people:
             assert_type(people, aio.AsyncConnection[Person])
             cursor = await people.execute(PERSON)
-            assert_type(cursor.fetchone(), Person | None)
+            assert_type(await cursor.fetchone(), Person | None)
             async for person in await people.execute(PERSON):
                 assert_type(person, Person)
                 assert person == Person(1, "Ann")
             mapping = people.cursor(row_factory=dict_row)
-            assert_type((await mapping.execute(PERSON)).fetchall(), list[dict[str, Any]])
-            assert mapping.fetchall() == []
+            assert_type(await (await mapping.execute(PERSON)).fetchall(), list[dict[str, Any]])
+            assert await mapping.fetchall() == []
 
     asyncio.run(read())

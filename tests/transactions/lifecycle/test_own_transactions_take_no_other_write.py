@@ -75,7 +75,7 @@ def test_tasks(server: RunningServer, sql: str) -> None:
                     await connection.execute(sql)
             await visiting
             found = await connection.execute("SELECT count(*) FROM visit")
-            assert found.fetchall() == [(VISITS,)]
+            assert await found.fetchall() == [(VISITS,)]
         finally:
             await connection.close()
 
