@@ -14,7 +14,7 @@ from hypothesis import HealthCheck, settings
 from pyrqlite.errors import InterfaceError
 from pyrqlite.local_cluster import find_rqlited
 from tests.support.fake_clock import FakeClock, installed_clock
-from tests.support.isolation import isolated
+from tests.support.isolation import PROXY_VARIABLES, isolated
 from tests.support.properties import SCALE
 from tests.support.rqlited import (
     NodeOptions,
@@ -66,6 +66,15 @@ def pytest_collection() -> Generator[None, object, object]:
     finally:
         gc.freeze()
         gc.enable()
+
+
+@pytest.fixture(scope="session", autouse=True)
+def clean_environment() -> Iterator[None]:
+    """Hide the user's proxies and cluster settings from the tests and their child processes."""
+    with pytest.MonkeyPatch.context() as patch:
+        for name in (*PROXY_VARIABLES, "RQLITE_URL", "RQLITE_PASSWORD"):
+            patch.delenv(name, raising=False)
+        yield
 
 
 @pytest.fixture(autouse=True)

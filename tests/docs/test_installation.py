@@ -14,6 +14,8 @@ import pytest
 
 from pyrqlite.local_cluster import LocalCluster
 from tests.docs.pages import steps
+from tests.support.isolation import PROXY_VARIABLES
+from tests.support.project_files import project_files
 
 ROOT = Path(__file__).parents[2]
 
@@ -28,6 +30,7 @@ def block(part: str) -> str:
 def shell(commands: str, folder: Path) -> str:
     """Run commands, and return what they print. They do not see the packages of the tests."""
     environment = {name: value for name, value in os.environ.items() if name != "PYTHONPATH"}
+    environment |= PROXY_VARIABLES
     python = Path(sys.base_prefix, "bin")
     environment["PATH"] = f"{python}{os.pathsep}{environment['PATH']}"
     environment["PIP_CONSTRAINT"] = (ROOT / "constraints.txt").as_uri()
@@ -45,16 +48,11 @@ def shell(commands: str, folder: Path) -> str:
     return done.stdout
 
 
-def source_files() -> list[str]:
-    names = shell("git ls-files --cached --others --exclude-standard", ROOT).splitlines()
-    return [name for name in names if (ROOT / name).is_file()]
-
-
 @pytest.fixture(scope="module")
 def clone(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A copy of the repository, after the README's installation."""
     folder = tmp_path_factory.mktemp("clone")
-    for name in source_files():
+    for name in project_files(ROOT):
         (folder / name).parent.mkdir(parents=True, exist_ok=True)
         shutil.copy(ROOT / name, folder / name)
     shell(block("pip install"), folder)
@@ -86,7 +84,7 @@ def test_ctrl_c_is_not_a_failure(clone: Path, target: str, started: str) -> None
     with subprocess.Popen(
         ["make", target, f"PYTHON={sys.executable}"],
         cwd=clone,
-        env={**os.environ, "PYTHONUNBUFFERED": "1"},
+        env={**os.environ, **PROXY_VARIABLES, "PYTHONUNBUFFERED": "1"},
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
         text=True,
@@ -103,5 +101,5 @@ def test_nothing_sends_users_to_the_older_package() -> None:
     older = re.compile(
         r"""pip install (-\S+ )*["']?pyrqlite(?![=\w-])|github\.com/rqlite/pyrqlite"""
     )
-    texts = {name: (ROOT / name).read_text("utf-8", "replace") for name in source_files()}
+    texts = {name: (ROOT / name).read_text("utf-8", "replace") for name in project_files(ROOT)}
     assert [name for name, text in texts.items() if older.search(text)] == []

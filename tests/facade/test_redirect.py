@@ -79,9 +79,7 @@ if __name__ == "__main__":
 @pytest.mark.skipif(sys.platform == "win32", reason="needs a POSIX shell, and fork")
 def test_a_program_and_its_children(server: RunningServer) -> None:
     Path("program.py").write_text(PROGRAM)
-    done = run(
-        server.url, "sh", "-c", f'{sys.executable} program.py "$@"', "sh", "--database", "--"
-    )
+    done = run(server.url, "sh", "-c", '"$0" program.py "$@"', sys.executable, "--database", "--")
     assert (done.returncode, done.stdout) == (7, "['t'] ['--database', '--']\n"), done.stderr
     start, warning = done.stderr.splitlines()
     assert start == f"pyrqlite: {Path('app.db').resolve()} is redirected to {server.url}"

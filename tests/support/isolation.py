@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gc
+import os
 import sys
 import threading
 from collections.abc import Iterator
@@ -16,6 +17,9 @@ from tests.support.worlds import SECONDS, give_transports_back
 
 # These run until their database is closed. Each other thread of the driver ends with its one request.
 _BACKGROUND_THREADS = {"pyrqlite locks", "pyrqlite file"}
+
+# The user's proxy settings. Tests run without them, except to download packages.
+PROXY_VARIABLES = {name: os.environ[name] for name in os.environ if name.lower().endswith("_proxy")}
 
 
 @contextmanager

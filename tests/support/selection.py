@@ -1,7 +1,7 @@
 """Leave out the tests that cannot run here or would repeat others, and say so in one line.
 
 Most of a run's time goes into further cases of parametrized tests. So `--cases=one` takes one case of each test,
-and `--cases=others` the rest. A new test is in the quick run without anybody listing it.
+and `--cases=others` the rest. Cheap tables always run in full: most unit tests, and tests marked `every_case`.
 """
 
 from __future__ import annotations
@@ -23,6 +23,8 @@ _NEEDS = {
     "cluster": {"rqlited_cluster", "cluster_factory"},
 }
 _SERVER_IN_ID = re.compile(r"(?<=[\[-])(embedded|rqlited)(_server|_node)?(?=[\]-])")
+# Unit tests take about a millisecond per case, except in these two folders.
+_CHEAP_TABLES = re.compile(r"tests/unit/(?!transport/|transaction/)")
 NOT_FOUND = "no rqlited on PATH or in RQLITED_PATH"
 
 
@@ -91,7 +93,7 @@ def _one_case_of_each(items: list[pytest.Item]) -> set[pytest.Item]:
     """Choose by a hash of the test's name: the first case would never be that of asyncio."""
     by_test = defaultdict(list)
     for item in items:
-        is_own_test = item.get_closest_marker("every_case")
+        is_own_test = item.get_closest_marker("every_case") or _CHEAP_TABLES.match(item.nodeid)
         by_test[item.nodeid if is_own_test else item.nodeid.partition("[")[0]].append(item)
     return {cases[zlib.crc32(name.encode()) % len(cases)] for name, cases in by_test.items()}
 

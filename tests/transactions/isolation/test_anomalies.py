@@ -12,6 +12,7 @@ from pyrqlite import Connection, RowcountWarning, SerializationError
 from tests.support.worlds import asyncio_is_slow
 from tests.transactions.clients import Connect, query, without_assertions
 
+pytestmark = pytest.mark.every_case
 world = asyncio_is_slow
 
 

@@ -13,6 +13,7 @@ from pyrqlite import Connection, SerializationError
 from tests.support.worlds import asyncio_is_slow
 from tests.transactions.clients import Connect
 
+pytestmark = pytest.mark.every_case
 world = asyncio_is_slow
 
 PAGE = (Path(__file__).parents[3] / "docs" / "limits.md").read_text(encoding="utf-8")

@@ -19,7 +19,10 @@ from tests.support.worlds import one_world
 from tests.transactions.clients import Connect, counting, query
 
 world = one_world  # nothing here depends on how requests are carried
-pytestmark = pytest.mark.filterwarnings("ignore::pyrqlite.errors.DeterminismWarning")
+pytestmark = [
+    pytest.mark.every_case,
+    pytest.mark.filterwarnings("ignore::pyrqlite.errors.DeterminismWarning"),
+]
 
 BALANCE = "SELECT n FROM account WHERE id = ?"
 WITHDRAW = "UPDATE account SET n = n - 20 WHERE id = ?"

@@ -20,6 +20,7 @@ from pyrqlite._sql import tree
 from pyrqlite._sql.statement import Statement, parse_once, split
 from pyrqlite._sql.text_edits import Edit, splice
 from tests.support.known_syntax import has_syntax_error
+from tests.support.project_files import files_under
 from tests.support.properties import SCALE
 from tests.unit.sql.random_sql import joined, mutated, words_of
 
@@ -273,9 +274,7 @@ def statements_in(path: Path) -> Iterator[str]:
 
 
 def test_the_sql_of_all_tests(oracle: Syntaqlite) -> None:
-    # Not the sources of other projects, which their suites download.
-    root = Path(__file__).parents[2]
-    own = (path for path in root.rglob("*.py") if ".cache" not in path.relative_to(root).parts)
+    own = (path for path in files_under(Path(__file__).parents[2]) if path.suffix == ".py")
     found = {sql for path in own for sql in statements_in(path)}
     # Some PRAGMAs change the whole process as soon as SQLite reads them.
     assert sum(compare(sql, oracle) for sql in sorted(found) if "PRAGMA" not in sql) > 2000
