@@ -193,6 +193,7 @@ class DatabaseWrapper(SQLiteWrapper):
 
     # The outermost block, if Django has opened it by itself.
     own_block: OwnBlock | None = None
+    _waits_for_restart = False
 
     def get_connection_params(self) -> dict[str, Any]:
         """Return the keyword arguments of the driver's `connect`."""
@@ -216,7 +217,10 @@ class DatabaseWrapper(SQLiteWrapper):
         try:
             self._server = server_of(connection, connect)
             if _needs_ping(connection):
-                connection.ping()
+                if self._waits_for_restart:
+                    connection.execute("SELECT 1")
+                else:
+                    connection.ping()
             for statement in (self.settings_dict["OPTIONS"].get("init_command") or "").split(";"):
                 if statement.strip() and not _IGNORED_SETTING.match(statement):
                     connection.execute(statement)
@@ -224,6 +228,31 @@ class DatabaseWrapper(SQLiteWrapper):
             connection.close()
             raise
         return connection
+
+    def _connect_for_query(self) -> None:
+        """Connect if necessary. Unlike `ensure_connection()`, which health checks call, wait for a restart."""
+        if self.connection is None:
+            self._waits_for_restart = True
+            try:
+                self.ensure_connection()
+            finally:
+                self._waits_for_restart = False
+
+    def _cursor(self, name: str | None = None) -> Any:
+        self.close_if_health_check_failed()
+        self._connect_for_query()
+        return super()._cursor(name)
+
+    def get_autocommit(self) -> bool:
+        """Return whether autocommit is on. `atomic()` opens the connection through this method."""
+        self._connect_for_query()
+        return bool(super().get_autocommit())
+
+    def set_autocommit(self, *args: Any, **kwargs: Any) -> None:
+        """Turn autocommit on or off. If the health check fails, wait for a restart."""
+        self.close_if_health_check_failed()
+        self._connect_for_query()
+        super().set_autocommit(*args, **kwargs)
 
     def prepare_database(self) -> None:
         """Make sure that `migrate`, which calls this first, applies migrations only under its lock."""
@@ -237,7 +266,7 @@ class DatabaseWrapper(SQLiteWrapper):
     @property
     def server(self) -> Server:
         """What the server can do; it opens the connection if necessary."""
-        self.ensure_connection()
+        self._connect_for_query()
         return self._server
 
     def get_database_version(self) -> tuple[int, ...]:
@@ -247,7 +276,7 @@ class DatabaseWrapper(SQLiteWrapper):
     @property
     def is_serializable(self) -> bool:
         """Whether transactions are SERIALIZABLE."""
-        self.ensure_connection()
+        self._connect_for_query()
         return bool(self.connection.options.isolation_level.upper() == "SERIALIZABLE")
 
     def create_cursor(self, name: str | None = None) -> Cursor:

@@ -13,6 +13,7 @@ from django.db import OperationalError, connections
 import pyrqlite
 from django_rqlite.base import DatabaseWrapper
 from tests.support.fake_clock import FakeClock
+from tests.support.restarts import RestartingServer
 
 
 def wrapper(alias: str = "new", **settings: Any) -> Any:
@@ -66,6 +67,23 @@ def test_no_ping_if_the_replica_may_be_stale(
     for _ in range(2):
         assert pings_of_connecting(url, replica=tmp_path / "replica.db", **stale) == 0
         fake_clock.advance(4)
+
+
+@pytest.mark.parametrize("use", ["cursor", "get_autocommit", "get_database_version"])
+def test_queries_wait_for_a_restart_but_health_checks_do_not(
+    tmp_path: Path, fake_clock: FakeClock, use: str
+) -> None:
+    with closing(RestartingServer(tmp_path)) as server:
+        settings = {"NAME": server.url, "OPTIONS": {"retry": server.policy}}
+        with closing(wrapper(**settings)) as connection:
+            connection.ensure_connection()
+        server.stop()
+        fake_clock.advance(4)
+        with closing(wrapper(**settings)) as connection:
+            assert not connection.is_usable()
+            assert server.waits == 0
+            getattr(connection, use)()
+            assert server.waits == 2
 
 
 @pytest.mark.slow

@@ -1,0 +1,118 @@
+"""Calls wait while the only address restarts; health checks and cleanup do not."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+import pyrqlite
+from pyrqlite import UnreachableError, events
+from pyrqlite._cluster import cluster
+from pyrqlite._cluster.failover import send_request
+from pyrqlite._transport.sans_io import NodeUnresponsive, NotSent
+from pyrqlite.admin import check
+from tests.replica.sites import ROWS, Site, poll_next
+from tests.support.restarts import RestartingServer
+from tests.support.worlds import World
+from tests.unit import nodes
+from tests.unit.cluster import world as scripted
+from tests.unit.cluster.world import OK, READ
+
+
+@pytest.fixture
+def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[RestartingServer]:
+    with closing(RestartingServer(tmp_path)) as server:
+        monkeypatch.setattr(cluster, "leader_retry", lambda: server.policy)
+        yield server
+
+
+@pytest.fixture
+def calls() -> Iterator[list[events.Call]]:
+    seen: list[events.Call] = []
+    events.listeners.append(seen.append)
+    yield seen
+    events.listeners.remove(seen.append)
+
+
+def test_commits_and_reads_wait(
+    node: RestartingServer, world: World, calls: list[events.Call]
+) -> None:
+    with closing(world.connect(node.url, autocommit=True)) as connection:
+        connection.execute("CREATE TABLE stock (sku TEXT PRIMARY KEY, n INT CHECK (n > 0))")
+        with connection.transaction():
+            connection.execute("INSERT INTO stock VALUES ('nut', 3)")
+            node.stop()
+        node.stop()
+        calls.clear()
+        assert connection.execute("SELECT * FROM stock").fetchall() == [("nut", 3)]
+        assert sum(call.retries for call in calls) >= node.waits == 2
+
+
+def test_only_a_custom_policy_waits_for_a_first_response(
+    node: RestartingServer, world: World
+) -> None:
+    node.stop()
+    with closing(world.connect(node.url)) as connection, pytest.raises(UnreachableError):
+        connection.execute("SELECT 1")
+    assert node.waits == 0
+    with closing(world.connect(node.url, retry=node.policy)) as connection:
+        assert connection.execute("SELECT 1").fetchall() == [(1,)]
+
+
+def test_a_custom_policy_retries_a_frozen_node() -> None:
+    frozen = nodes.cluster(retry=nodes.attempts(2).copy(retry=lambda _: True))
+    frozen.nodes.mark_failed(frozen.nodes.seeds[0], timed_out=True)
+    assert nodes.Nodes(NodeUnresponsive(), OK).play(send_request(frozen, READ)).status == 200
+
+
+def test_a_long_outage_ends_waiting_until_a_node_responds() -> None:
+    known = nodes.cluster(retry=None)
+    nodes.Nodes(OK).play(send_request(known, READ))
+    assert known.begin_restart_wait(-60.0)  # an outage that began at least a minute ago
+    with pytest.raises(UnreachableError):
+        nodes.Nodes(NotSent("refused")).play(send_request(known, READ))
+    nodes.Nodes(OK).play(send_request(known, READ))
+    assert nodes.Nodes(NotSent("refused"), OK).play(send_request(known, READ)).status == 200
+
+
+def test_waits_for_a_leader_are_counted(monkeypatch: pytest.MonkeyPatch) -> None:
+    retries: list[None] = []
+    monkeypatch.setattr("pyrqlite._cluster.failover.record_retry", lambda: retries.append(None))
+    leaderless = scripted.World({host: scripted.Told(contact="never") for host in "abc"})
+    with pytest.raises(pyrqlite.NoLeaderError):
+        scripted.play(leaderless, send_request(scripted.made(retry=nodes.attempts(4)), READ))
+    assert len(retries) == 3
+
+
+@pytest.mark.parametrize("end", ["rollback", "close"])
+def test_health_checks_and_cleanup_do_not_wait(
+    node: RestartingServer, world: World, end: str
+) -> None:
+    with closing(world.connect(node.url)) as holder, closing(world.connect(node.url)) as other:
+        holder.lock("report")
+        node.stop()
+        for health_check in (other.ping, other.admin.ready):
+            with pytest.raises(UnreachableError):
+                health_check()
+        assert check(node.url).errors
+        getattr(holder, end)()
+        assert node.waits == 0
+        assert other.execute("SELECT 1").fetchall() == [(1,)]
+
+
+@pytest.mark.parametrize("autocommit", [True, False])
+def test_replica_reads_do_not_wait(
+    node: RestartingServer, tmp_path: Path, autocommit: bool
+) -> None:
+    with Site(node.url, tmp_path) as site:
+        running, _ = site.warm(level="none")
+        node.stop()
+        poll_next(running)
+        connection = site.connect(level="none", autocommit=autocommit)
+        for _each in range(2):
+            assert connection.execute(ROWS).fetchall() == [(1, 0)]
+        connection.commit()
+        assert node.waits == 0

@@ -1,0 +1,32 @@
+"""A server whose restart is driven by the client's retries instead of a timer."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import tenacity
+
+from pyrqlite._cluster.retry_policies import leader_retry
+from rqlite_embedded import EmbeddedServer, Options
+from tests.support.rqlited import free_port
+
+
+class RestartingServer:
+    """After `stop()`, it starts again during the second backoff of `policy`. `waits` counts the backoffs."""
+
+    def __init__(self, directory: Path) -> None:
+        self._server = EmbeddedServer(directory / "node", Options(port=free_port())).start()
+        self.url = self._server.url
+        self.waits = 0
+        self.policy = leader_retry().copy(before_sleep=self._on_backoff)
+
+    def _on_backoff(self, _: tenacity.RetryCallState) -> None:
+        self.waits += 1
+        if self.waits == 2:
+            self._server.start()
+
+    def stop(self) -> None:
+        self.waits = 0
+        self._server.stop()
+
+    close = stop
