@@ -2,6 +2,7 @@
 
 The state is in `_connection_base.py`, and the logic in `_engine`. This module adds the I/O of the running loop.
 It refuses a second task while one runs a statement of a transaction: their steps would interleave.
+`_blocks.py` decides which tasks may join a transaction block.
 """
 
 from __future__ import annotations
@@ -35,6 +36,7 @@ from pyrqlite._sql.parameters import Parameters
 from pyrqlite._sql.template import Template
 from pyrqlite._transport.sans_io import Flow
 from pyrqlite.aio import _transports
+from pyrqlite.aio._blocks import OpenBlocks, other_task_error
 from pyrqlite.aio._runner import run
 from pyrqlite.aio.cursor import AsyncCursor, Executing
 from pyrqlite.connection import policy_of
@@ -63,7 +65,7 @@ class AsyncConnection(BaseConnection[R]):
     their sockets.
 
     In autocommit mode, tasks may share it. A transaction or a TEMP table belongs to one task: if a second task uses
-    the connection at the same time, it gets a ProgrammingError.
+    the connection at the same time, or during another task's `transaction` block, it gets a ProgrammingError.
 
     `async with connection` commits at the end, or rolls back after an error. The connection stays open.
 
@@ -95,6 +97,7 @@ class AsyncConnection(BaseConnection[R]):
         # The flows that are running, and those of them that are part of a transaction.
         self._running: set[Flow[Any]] = set()
         self._alone: set[Flow[Any]] = set()
+        self._blocks = OpenBlocks()
         super().__init__(options)
 
     def _acquire(self) -> Database[Replica]:
@@ -128,11 +131,10 @@ class AsyncConnection(BaseConnection[R]):
             if alone:
                 self._alone.add(flow)
             self._running.add(flow)
+            if self._blocks:
+                self._blocks.check()
             if self._alone and len(self._running) > 1:
-                raise ProgrammingError(
-                    "another task is using this connection, and a transaction or a TEMP table belongs to one "
-                    "task: open a connection for each task; they share their sockets"
-                )
+                raise other_task_error()
             return await self._run_in_loop(session, flow)
         except Error:
             raise
@@ -168,6 +170,8 @@ class AsyncConnection(BaseConnection[R]):
         # `run` knows what to do about another task, and about another loop.
         if self._running or self.loop is not asyncio.get_running_loop():
             return None
+        if self._blocks:
+            self._blocks.check()
         return replica.read_now(session, operation, parameters, options)
 
     def execute(
@@ -249,8 +253,10 @@ class AsyncConnection(BaseConnection[R]):
     async def rollback(self) -> None:
         """Roll back the open transaction, and forget a cancelled write: the next statement does not report it.
 
-        Raises ProgrammingError if the connection is closed.
+        Raises ProgrammingError if the connection is closed, or another task has a `transaction` block open.
         """
+        if self._blocks:
+            self._blocks.check()
         self.session.interrupted_writes.clear()  # in a pool, the next statement is another user's
         self.session.end_unit()
         rollback(self.session)
@@ -290,6 +296,7 @@ class AsyncConnection(BaseConnection[R]):
 
     @autocommit.setter
     def autocommit(self, value: int) -> None:
+        self._blocks.check()
         if value > 0 and self.in_transaction:
             raise ProgrammingError(
                 "a transaction is open: await set_autocommit(True), which commits it"
@@ -303,6 +310,7 @@ class AsyncConnection(BaseConnection[R]):
 
         Raises the errors of `commit`.
         """
+        self._blocks.check()
         if value > 0 and not self._mode.autocommit:
             await self.commit()
         self.session.mode = self._mode.with_autocommit(value)
@@ -311,6 +319,9 @@ class AsyncConnection(BaseConnection[R]):
         """Return a block that commits at its end, or rolls back after an error.
 
         Inside another transaction it is a savepoint.
+
+        The block belongs to the task that enters it, and to tasks created inside it. Other tasks that use the
+        connection get a ProgrammingError. Entering raises that error while another task runs a statement.
 
         At its end it raises the errors of `commit`.
         """
@@ -321,6 +332,7 @@ class AsyncConnection(BaseConnection[R]):
 
         Entering it raises ProgrammingError in autocommit mode, unless a transaction is open.
         """
+        self._blocks.check()
         return _Awaited(pipelining(self.session))
 
     async def close(self) -> None:
@@ -358,7 +370,7 @@ class AsyncConnection(BaseConnection[R]):
                 if not self.closed:  # another task may have closed it meanwhile
                     self.forget_transaction()
                 raise
-        else:
+        elif self._blocks.admit_current_task():  # a refusal would hide the application's error
             await self.rollback()
 
 
@@ -377,16 +389,27 @@ class _AsyncTransaction(AbstractAsyncContextManager[None]):
         self._session = connection.session
 
     async def __aenter__(self) -> None:
-        self._savepoint = open_block(self._session)
+        blocks = self._connection._blocks
+        self._block = blocks.open()
+        try:
+            blocks.check()
+            if self._connection._running:  # a statement in progress could end up inside the block
+                raise other_task_error()
+            self._savepoint = open_block(self._session)
+        except BaseException:
+            blocks.close(self._block)
+            raise
 
     async def __aexit__(self, exc_type: type[BaseException] | None, *_: object) -> None:
+        self._block.join()  # any task may end it, as when the loop finalizes a generator
         committed = False
         try:
             if exc_type is None:
                 await self._connection.run(close_block(self._session, self._savepoint))
                 committed = True
         finally:
-            if not committed:
+            self._connection._blocks.close(self._block)
+            if not (committed or self._block.is_orphaned):
                 abandon_block(self._session, self._savepoint)
         if exc_type is not None and not issubclass(exc_type, asyncio.CancelledError):
             await self._connection._release_locks()

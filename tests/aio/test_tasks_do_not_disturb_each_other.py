@@ -237,10 +237,10 @@ def test_same_connection_in_many_tasks(url: str) -> None:
             running = asyncio.ensure_future(asked())
             while not connection._running:
                 await asyncio.sleep(0)
+            with pytest.raises(pyrqlite.ProgrammingError, match="belongs to one task"):
+                await connection.transaction().__aenter__()
+            assert await running == [(number,) for number in range(50)]
             async with connection.transaction():
-                with pytest.raises(pyrqlite.ProgrammingError, match="belongs to one task"):
-                    await ask(7)
-                assert await running == [(number,) for number in range(50)]
                 assert await ask(7) == (7,)
 
     asyncio.run(main())

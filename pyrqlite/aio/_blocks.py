@@ -1,0 +1,77 @@
+"""Which tasks may use a connection while a `transaction()` block is open.
+
+An unrelated task's statement would report success and then be undone by the block's rollback, so it is refused.
+Membership is a context variable: tasks created inside a block inherit it, as `asyncio.wait_for` requires.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from contextvars import ContextVar
+
+from pyrqlite.errors import OperationalError, ProgrammingError
+
+_joined: ContextVar[tuple[Block, ...]] = ContextVar("pyrqlite_blocks", default=())
+
+
+def other_task_error() -> ProgrammingError:
+    """Return the error for a task that would interfere with another task's transaction."""
+    return ProgrammingError(
+        "another task is using this connection, and a transaction or a TEMP table belongs to one "
+        "task: open a connection for each task; they share their sockets"
+    )
+
+
+class Block:
+    """An open transaction block, and the task that opened it."""
+
+    def __init__(self) -> None:
+        self.opener = asyncio.current_task()
+        # The enclosing block has ended first, in another task.
+        self.is_orphaned = False
+
+    def join(self) -> None:
+        """Admit the current task, and the tasks that it creates from now on."""
+        _joined.set((*(block for block in _joined.get() if block.opener is not None), self))
+
+    def admits_current_task(self) -> bool:
+        """Return whether the current task may use the connection, as far as this block is concerned."""
+        opener = self.opener
+        if opener is None or self.is_orphaned or self in _joined.get():
+            return True
+        # An async pytest fixture opens a block in one task, and leaves it open for the test's task.
+        return opener.done() and not opener.cancelled() and opener.exception() is None
+
+
+class OpenBlocks(list[Block]):
+    """A connection's open blocks, outermost first."""
+
+    def admit_current_task(self) -> bool:
+        """Return whether every block admits the current task."""
+        return all(block.admits_current_task() for block in self)
+
+    def check(self) -> None:
+        """Raise an error unless the current task may use the connection."""
+        if any(block.is_orphaned and block in _joined.get() for block in self):
+            # Otherwise the rest of the block would run outside any transaction.
+            raise OperationalError(
+                "another task has ended the transaction block around this one: wait for child tasks "
+                "before leaving a block"
+            )
+        if not self.admit_current_task():
+            raise other_task_error()
+
+    def open(self) -> Block:
+        """Add a block that belongs to the current task."""
+        block = Block()
+        block.join()
+        self.append(block)
+        return block
+
+    def close(self, block: Block) -> None:
+        """Remove a block, and mark the blocks still open inside it as orphaned."""
+        if not block.is_orphaned:
+            for inner in self[self.index(block) + 1 :]:
+                inner.is_orphaned = True
+        self.remove(block)
+        block.opener = None  # contexts may outlive the block, and must not keep its task alive
