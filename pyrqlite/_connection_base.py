@@ -192,13 +192,6 @@ class BaseConnection(Generic[R]):
         self.session.state.foreign_keys = False
         self.session.client_state()
 
-    def define_function(self, name: str, arguments: int, function: Callable[..., Any]) -> None:
-        """Have the client compute a deterministic function.
-
-        :meta private:
-        """
-        self.session.client_state().define_scalar(name, arguments, function)
-
     @property
     def has_private_tables(self) -> bool:
         """Whether it has TEMP objects or attached files.

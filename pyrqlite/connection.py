@@ -155,6 +155,57 @@ class Connection(BaseConnection[R]):
         """
         return self._cursor_class(self).executescript(sql_script)
 
+    def create_function(
+        self, name: str, narg: int, func: Callable[..., Any] | None, *, deterministic: bool = False
+    ) -> None:
+        """Define an SQL function for this connection, like `sqlite3.Connection.create_function`.
+
+        The client evaluates the function on rows that it fetches from the cluster. A statement raises
+        OperationalError if it needs too many rows, or uses the function in a trigger or an index.
+
+        Args:
+            name: The name in SQL. It takes precedence over a built-in function.
+            narg: The number of arguments, or -1 for any number.
+            func: Takes and returns None, int, float, str or bytes. Pass None to remove the function.
+            deterministic: Whether equal arguments always give the same result.
+        """
+        self.session.client_state().define("scalar", name, narg, func, deterministic)
+
+    def create_aggregate(
+        self, name: str, n_arg: int, aggregate_class: Callable[[], Any] | None
+    ) -> None:
+        """Define an aggregate function, as in `sqlite3`. The limits of `create_function` apply.
+
+        Args:
+            name: The name in SQL.
+            n_arg: The number of arguments, or -1 for any number.
+            aggregate_class: A class with `step` and `finalize` methods, or None to remove the function.
+        """
+        self.session.client_state().define("aggregate", name, n_arg, aggregate_class)
+
+    def create_window_function(
+        self, name: str, num_params: int, aggregate_class: Callable[[], Any] | None, /
+    ) -> None:
+        """Define an aggregate window function, as in `sqlite3`. The limits of `create_function` apply.
+
+        Args:
+            name: The name in SQL.
+            num_params: The number of arguments, or -1 for any number.
+            aggregate_class: A class with `step`, `inverse`, `value` and `finalize` methods, or None to remove
+                the function.
+        """
+        self.session.client_state().define("window", name, num_params, aggregate_class)
+
+    def create_collation(self, name: str, callback: Callable[[str, str], int] | None, /) -> None:
+        """Define a collation, as in `sqlite3`. The limits of `create_function` apply.
+
+        Args:
+            name: The name to use after COLLATE.
+            callback: Returns a negative integer, zero or a positive integer if the first string sorts before,
+                with or after the second. Pass None to remove the collation.
+        """
+        self.session.client_state().define("collation", name, None, callback)
+
     def changes(
         self, *, after: str | None = None, tables: Iterable[str] | None = None, follow: bool = True
     ) -> Feed:

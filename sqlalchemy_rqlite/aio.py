@@ -107,6 +107,22 @@ class AdaptedRqliteConnection(AdaptedConnection):
         else:
             self._connection.forget_transaction()
 
+    def create_function(self, *arguments: Any, **options: Any) -> None:
+        """Define an SQL function: see `pyrqlite.Connection.create_function`."""
+        await_only(self._connection.create_function(*arguments, **options))
+
+    def create_aggregate(self, *arguments: Any, **options: Any) -> None:
+        """Define an aggregate function: see `pyrqlite.Connection.create_aggregate`."""
+        await_only(self._connection.create_aggregate(*arguments, **options))
+
+    def create_window_function(self, *arguments: Any, **options: Any) -> None:
+        """Define an aggregate window function: see `pyrqlite.Connection.create_window_function`."""
+        await_only(self._connection.create_window_function(*arguments, **options))
+
+    def create_collation(self, *arguments: Any, **options: Any) -> None:
+        """Define a collation: see `pyrqlite.Connection.create_collation`."""
+        await_only(self._connection.create_collation(*arguments, **options))
+
     def ping(self) -> None:
         """Raise an error if the cluster does not answer."""
         await_only(self._connection.ping())

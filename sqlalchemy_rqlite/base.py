@@ -389,8 +389,7 @@ class Sqlite3Levels(RqliteDialect):
         """Return what defines REGEXP in Python, as `sqlite://` does."""
 
         def define(connection: Any) -> None:
-            driver = getattr(connection, "driver_connection", connection)
-            driver.define_function("regexp", 2, _regexp)
+            connection.create_function("regexp", 2, _regexp, deterministic=True)
 
         return define
 

@@ -7,11 +7,11 @@ closing it, because closing would roll back the parent's writes to attached file
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, cast
+from typing import TYPE_CHECKING, Any, cast
 
 from pyrqlite._client_objects.python_functions import Authorizer, Function, Functions
 from pyrqlite._database.state.session import Session, lock_timeout
-from pyrqlite._engine.engine_session import EngineSession
+from pyrqlite._engine.engine_session import EngineSession, FunctionKind
 from pyrqlite._fork_safety import fork_barrier
 
 if TYPE_CHECKING:
@@ -27,7 +27,7 @@ def state_of(session: EngineSession) -> ClientState:
 
 
 class ClientState:
-    """A connection gets one with its first TEMP object, or if it has the interface of `sqlite3`."""
+    """A connection gets one with its first TEMP object or function, or if it has the interface of `sqlite3`."""
 
     def __init__(self) -> None:
         self.functions = Functions()
@@ -52,11 +52,18 @@ class ClientState:
         """Whether all statements are the server's, unless they make something here."""
         return not (self.names or self.authorizer or self.has_tables)
 
-    def define(self, name: str, count: int | None, function: Function) -> None:
+    def define(
+        self,
+        kind: FunctionKind,
+        name: str,
+        count: int | None,
+        callback: Any,
+        deterministic: bool = False,
+    ) -> None:
         """Add, replace or remove a function with `count` arguments, or a collation if `count` is None."""
         built_in, self.functions = (
             self.names - self.functions.names,
-            self.functions.replace(name, count, function),
+            self.functions.replace(name, count, Function(kind, callback, deterministic)),
         )
         self.names = built_in | self.functions.names
 

@@ -8,8 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Any, Literal, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
+from pyrqlite._engine.engine_session import FunctionKind
 from pyrqlite._protocol.error_mapping import statement_error
 from pyrqlite._sql.identifiers import fold
 from pyrqlite.errors import NotSupportedError, ProgrammingError
@@ -26,7 +27,7 @@ _MOST_ARGUMENTS = 127
 class Function(NamedTuple):
     """What a program has registered under a name."""
 
-    kind: Literal["scalar", "aggregate", "window", "collation"]
+    kind: FunctionKind
     callback: Callable[..., Any]
     is_deterministic: bool = False
 
@@ -41,6 +42,8 @@ class Functions:
 
     def replace(self, name: str, count: int | None, function: Function) -> Functions:
         """Return these functions with another one. If its callback is None, it is removed."""
+        if count is None and not (function.callback is None or callable(function.callback)):
+            raise TypeError("parameter must be callable")
         if "\0" in name:
             raise ValueError("embedded null character")
         name.encode()  # raises for lone surrogates, as in `sqlite3`

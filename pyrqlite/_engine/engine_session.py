@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import Any, Protocol
+from typing import Any, Literal, Protocol
 from weakref import ref
 
 from pyrqlite._database.prepare import Rows
@@ -39,6 +39,7 @@ class OpenStream(Protocol):
 
 # Runs a statement that needs nothing of the client.
 Server = Callable[["EngineSession", Statement, Rows, CallOptions], Flow[Outcome]]
+FunctionKind = Literal["scalar", "aggregate", "window", "collation"]
 
 
 class ClientObjects(Protocol):
@@ -59,7 +60,14 @@ class ClientObjects(Protocol):
     def may_need(
         self, session: EngineSession, statement: Statement, options: CallOptions
     ) -> Flow[bool]: ...
-    def define_scalar(self, name: str, arguments: int, function: Callable[..., Any]) -> None: ...
+    def define(
+        self,
+        kind: FunctionKind,
+        name: str,
+        count: int | None,
+        callback: Any,
+        deterministic: bool = False,
+    ) -> None: ...
     def leave_to_parent(self) -> None: ...
     def close(self) -> None: ...
 

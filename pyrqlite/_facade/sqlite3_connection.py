@@ -14,7 +14,7 @@ from typing import Any, ClassVar, NoReturn, cast
 
 import pyrqlite
 from pyrqlite._client_objects.client_state import state_of
-from pyrqlite._client_objects.python_functions import Authorizer, Function
+from pyrqlite._client_objects.python_functions import Authorizer
 from pyrqlite._engine.execute import execute
 from pyrqlite._engine.pragma_emulation import configure_foreign_keys
 from pyrqlite._facade.authorizer import Checks
@@ -267,32 +267,6 @@ class Connection(HookedConnection, StandardConnection, OfDriver):  # type: ignor
             return enable
 
     # What calls the program
-
-    def create_function(
-        self, name: str, narg: int, func: Any, *, deterministic: bool = False
-    ) -> None:
-        """Define a function for queries and writes. The client computes it. With None for `func`, remove it.
-
-        A statement raises OperationalError if it uses the function on too many rows, or in a trigger or an index.
-        """
-        self._define(name, narg, Function("scalar", func, deterministic))
-
-    def create_aggregate(self, name: str, n_arg: int, aggregate_class: Any) -> None:
-        """Define an aggregate function, within the limits of `create_function`."""
-        self._define(name, n_arg, Function("aggregate", aggregate_class))
-
-    def create_window_function(self, name: str, num_params: int, aggregate_class: Any, /) -> None:
-        """Define a window function, within the limits of `create_function`."""
-        self._define(name, num_params, Function("window", aggregate_class))
-
-    def create_collation(self, name: str, callback: Any, /) -> None:
-        """Define a collation, within the limits of `create_function`."""
-        if callback is not None and not callable(callback):
-            raise TypeError("parameter must be callable")
-        self._define(name, None, Function("collation", callback))
-
-    def _define(self, name: str, count: int | None, function: Function) -> None:
-        state_of(self.session).define(name, count, function)
 
     def set_authorizer(self, authorizer_callback: Authorizer | None) -> None:
         """Have a function allow or deny the actions of each statement. That costs one more read for each.

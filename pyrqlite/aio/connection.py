@@ -200,6 +200,38 @@ class AsyncConnection(BaseConnection[R]):
         """
         return Executing(AsyncCursor(self).executescript(sql_script))
 
+    async def create_function(
+        self,
+        name: str,
+        num_params: int,
+        func: Callable[..., Any] | None,
+        deterministic: bool = False,
+    ) -> None:
+        """Define an SQL function, with aiosqlite's signature: see `pyrqlite.Connection.create_function`.
+
+        `func` is a plain function, not a coroutine function. Afterwards only one task at a time may use the
+        connection, even in autocommit mode.
+        """
+        self.session.client_state().define("scalar", name, num_params, func, deterministic)
+
+    async def create_aggregate(
+        self, name: str, n_arg: int, aggregate_class: Callable[[], Any] | None
+    ) -> None:
+        """Define an aggregate function: see `pyrqlite.Connection.create_aggregate`."""
+        self.session.client_state().define("aggregate", name, n_arg, aggregate_class)
+
+    async def create_window_function(
+        self, name: str, num_params: int, aggregate_class: Callable[[], Any] | None, /
+    ) -> None:
+        """Define an aggregate window function: see `pyrqlite.Connection.create_window_function`."""
+        self.session.client_state().define("window", name, num_params, aggregate_class)
+
+    async def create_collation(
+        self, name: str, callback: Callable[[str, str], int] | None, /
+    ) -> None:
+        """Define a collation: see `pyrqlite.Connection.create_collation`."""
+        self.session.client_state().define("collation", name, None, callback)
+
     def changes(
         self, *, after: str | None = None, tables: Iterable[str] | None = None, follow: bool = True
     ) -> AsyncFeed:

@@ -6,7 +6,6 @@ from contextlib import ExitStack, suppress
 from typing import Any
 
 from pyrqlite._client_objects.client_state import state_of
-from pyrqlite._client_objects.python_functions import Function
 from pyrqlite.errors import InvalidStatementError, NotSupportedError
 from tests.model.program import Mode, Outcome, Program, Step, py, rows_as_text
 from tests.support.worlds import ASYNCIO, SYNC
@@ -34,7 +33,7 @@ class Client:
             options = {"replica": file, "freshness": 1e6, **options}
         self.connection = world.connect(url, exactly_once=program.exactly_once, **options)
         if program.calls_python:
-            state_of(self.connection.session).define("py", 1, Function("scalar", py, False))
+            state_of(self.connection.session).define("scalar", "py", 1, py, False)
         self.mode = mode
         self.block: ExitStack | None = None
         self._uses_blocks = program.blocks
