@@ -281,6 +281,9 @@ class DatabaseWrapper(SQLiteWrapper):
 
     def create_cursor(self, name: str | None = None) -> Cursor:
         """Return a new cursor. If it has a name, its result is a stream, as with PostgreSQL."""
+        # Test suites rely on SQLite's primary keys, but a key reservation would outlive a TestCase's rollback.
+        in_test_case = bool(self.atomic_blocks) and self.atomic_blocks[0]._from_testcase
+        self.connection.session.gapless_keys = in_test_case or self.creation.is_creating
         cursor = Cursor(self.connection)
         cursor.before_statement = self._begin_own_block
         return cursor.with_streams() if name else cursor

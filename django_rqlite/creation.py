@@ -39,6 +39,15 @@ class DatabaseCreation(BaseDatabaseCreation):
         self._replaced: list[dict[str, Any]] = []
         # The settings from before the first test database.
         self._real: dict[str, Any] = {}
+        self.is_creating = False
+
+    def create_test_db(self, *arguments: Any, **options: Any) -> Any:
+        """Create the test database and return its name. Its data migrations leave no gaps in primary keys."""
+        self.is_creating = True
+        try:
+            return super().create_test_db(*arguments, **options)
+        finally:
+            self.is_creating = False
 
     def _get_test_db_name(self) -> str:
         settings_dict = self.connection.settings_dict

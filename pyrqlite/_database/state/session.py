@@ -230,6 +230,8 @@ class Session:
     conventions: Conventions = PEP_249
     # The program decodes texts itself. Bytes that are not UTF-8 are then lone surrogates, and no error.
     has_text_factory: bool = False
+    # New rows get SQLite's next key in any mode. Concurrent INSERTs then conflict, so this is meant for tests.
+    gapless_keys: bool = False
     # How many pipeline blocks are open.
     pipelines: int = 0
     # One of the open pipeline blocks is a `migration` block.

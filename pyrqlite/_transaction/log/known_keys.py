@@ -14,10 +14,11 @@ from pyrqlite._plan.keys.max_key_changes import KeyChanges
 
 
 class GivenKeys(NamedTuple):
-    """The largest key that writes have given to each table, and the tables for which it is not known."""
+    """The part of `OwnKeys` that a savepoint restores."""
 
     largest: Mapping[str, int]
     unknown: frozenset[str]
+    last: Mapping[str, int]
 
 
 class OwnKeys:
@@ -28,7 +29,7 @@ class OwnKeys:
         self.largest: dict[str, int] = {}
         # The last reserved key that the transaction has taken. It was larger than all committed ones.
         self.taken: dict[str, int] = {}
-        # Under the database lock: the key before SQLite's next one, as long as that is known.
+        # Without reservations: the key before SQLite's next one, as long as that is known.
         self.last: dict[str, int] = {}
         # The tables in `last` with AUTOINCREMENT: the keys of deleted or skipped rows are not used again.
         self.sequences: set[str] = set()
@@ -84,11 +85,11 @@ class OwnKeys:
 
     def given(self) -> GivenKeys:
         """Return a copy of the state that `rollback_to` restores, for a savepoint."""
-        return GivenKeys({**self.largest}, frozenset(self._unknown))
+        return GivenKeys({**self.largest}, frozenset(self._unknown), {**self.last})
 
     def rollback_to(self, given: GivenKeys) -> None:
-        """Restore the state of a savepoint, and forget SQLite's next keys."""
-        self.largest, self.last, self._unknown = {**given.largest}, {}, {*given.unknown}
+        """Restore the state of a savepoint. SQLite also restores its next keys."""
+        self.largest, self.last, self._unknown = {**given.largest}, {**given.last}, {*given.unknown}
 
 
 def _regions_of(table: str, key: int) -> tuple[Region, Region]:

@@ -97,8 +97,8 @@ def _is_intact(transaction: Transaction, table: Table) -> bool:
 
 
 def takes_keys_of_sqlite(session: Session) -> bool:
-    """Return whether writers have the database lock. Then they need no reservation, and leave no gaps."""
-    return session.mode.rules.gapless_keys
+    """Return whether keys need no reservation: the writer holds the database lock, or expects no other writer."""
+    return session.mode.rules.gapless_keys or session.gapless_keys
 
 
 def _reads_sequences(plan: Plan) -> bool:
