@@ -399,6 +399,18 @@ def is_database_name(name: object) -> bool:
     return isinstance(name, str) and re.fullmatch(r"[\w-]+", name) is not None
 
 
+def allow_foreign_keys(target: str, options: dict[str, Any]) -> dict[str, Any]:
+    """Return connection options that start an embedded server with `fk`, unless they say otherwise.
+
+    A connection can turn off the server's enforcement, but cannot add it. The `sqlite3` interface keeps it off
+    until `PRAGMA foreign_keys = ON`.
+    """
+    settings = options.get("embedded") or {}
+    if target.startswith((":memory:", "file:")) and isinstance(settings, Mapping):
+        return {**options, "embedded": {"fk": True, **settings}}
+    return options
+
+
 class Secret(str):
     """A text that a report of an error does not show, for a dict or a tuple that others hold."""
 

@@ -22,6 +22,7 @@ from sqlalchemy.sql.util import surface_selectables_only
 
 import pyrqlite
 from pyrqlite.errors import hides_locals
+from pyrqlite.options import allow_foreign_keys
 from sqlalchemy_rqlite.batch_mode import is_step, mark_migration, step
 from sqlalchemy_rqlite.reflection import Reflection
 from sqlalchemy_rqlite.snapshots import keep_snapshot_if_begun, watch_sessions
@@ -384,6 +385,13 @@ class RqliteDialect(Reflection):
 
 class Sqlite3Levels(RqliteDialect):
     """The isolation levels of `sqlite+rqlite://`, whose transactions are those of `sqlite3`; and its REGEXP."""
+
+    @hides_locals
+    def connect(self, *arguments: Any, **options: Any) -> DBAPIConnection:
+        """Open a connection. An embedded server accepts `PRAGMA foreign_keys = ON`, as in `pyrqlite.sqlite3`."""
+        if arguments:
+            options = allow_foreign_keys(str(arguments[0]), options)
+        return super().connect(*arguments, **options)
 
     def on_connect(self) -> Callable[[DBAPIConnection], None]:
         """Return what defines REGEXP in Python, as `sqlite://` does."""

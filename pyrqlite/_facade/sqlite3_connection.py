@@ -31,7 +31,7 @@ from pyrqlite._sql.identifiers import quote_name
 from pyrqlite._sql.schema import INTERNAL_PREFIX
 from pyrqlite._sql.statement import parse
 from pyrqlite.errors import hides_locals
-from pyrqlite.options import LEGACY_TRANSACTION_CONTROL, make_options
+from pyrqlite.options import LEGACY_TRANSACTION_CONTROL, allow_foreign_keys, make_options
 
 # The server is built with SQLite's defaults. Newer versions allow more arguments of a function.
 _LIMITS = {
@@ -90,7 +90,7 @@ class Connection(HookedConnection, StandardConnection, OfDriver):  # type: ignor
         target = open_target(database, uri)
         if target.path is not None:
             check_placeholder(target.path)
-        options = {"password": target.password, **options}
+        options = {"password": target.password, **allow_foreign_keys(target.name, options)}
         is_read_committed = str(isolation_level).upper().replace("_", " ") == "READ COMMITTED"
         if autocommit != LEGACY_TRANSACTION_CONTROL and not is_read_committed:
             isolation_level = "SERIALIZABLE"  # then `sqlite3` does not look at it either

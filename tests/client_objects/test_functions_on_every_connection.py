@@ -17,7 +17,8 @@ from pyrqlite import aio
 from tests.support.servers import RunningServer
 
 WRITES = [
-    "CREATE TABLE town (country TEXT, name TEXT, people INT CHECK (people > 0), slug TEXT, PRIMARY KEY (country, name))",
+    "CREATE TABLE town (country TEXT, name TEXT, people INT CHECK (people > 0), slug TEXT, "
+    "PRIMARY KEY (country, name))",
     "INSERT INTO town VALUES ('dk', 'Århus', 290, NULL), ('de', 'Gießen', 94, NULL), ('de', 'Ulm', 129, NULL)",
     "UPDATE town SET slug = casefold(name) WHERE country = 'de'",
 ]

@@ -7,6 +7,7 @@ import sqlite3 as standard
 import sys
 from collections.abc import Iterator
 from contextlib import closing
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -242,3 +243,40 @@ def test_the_time_of_a_write_with_keys_off_is_known() -> None:
     done, failed = (Result(None, [], [], None, 0, error) for error in (None, "failed"))
     assert version_table.written_time(items, [done] * len(items)) == 7
     assert version_table.written_time(items, [failed] * (len(items) - 1) + [done]) == 0
+
+
+def check_the_pragma_turns_keys_on(execute: Any) -> None:
+    execute("CREATE TABLE staff (id INTEGER PRIMARY KEY, boss REFERENCES staff ON DELETE CASCADE)")
+    execute("INSERT INTO staff VALUES (1, NULL), (2, 1), (3, 99)")
+    execute("PRAGMA foreign_keys = ON")
+    with pytest.raises(Exception, match="FOREIGN KEY constraint failed"):
+        execute("INSERT INTO staff VALUES (4, 99)")
+    execute("DELETE FROM staff WHERE id = 1")
+    assert execute("SELECT id FROM staff").fetchall() == [(3,)]
+
+
+@pytest.mark.parametrize("name", [":memory:", "", "{}/app.db", "file:{}/app.db"])
+def test_an_embedded_server_accepts_the_pragma(name: str, tmp_path: Path) -> None:
+    with closing(sqlite3.connect(name.format(tmp_path), isolation_level=None)) as connection:
+        check_the_pragma_turns_keys_on(connection.execute)
+
+
+@pytest.mark.parametrize("name", [":memory:", "{}/app.db"])
+def test_an_embedded_engine_accepts_the_pragma(name: str, tmp_path: Path) -> None:
+    url = f"sqlite+rqlite:///{name.format(tmp_path)}"
+    engine = sqlalchemy.create_engine(url, isolation_level="AUTOCOMMIT")
+    with engine.connect() as connection:
+        check_the_pragma_turns_keys_on(connection.exec_driver_sql)
+    engine.dispose()
+
+
+def test_an_embedded_async_engine_accepts_the_pragma() -> None:
+    async def main() -> None:
+        engine = create_async_engine("sqlite+rqlite:///:memory:", isolation_level="AUTOCOMMIT")
+        async with engine.connect() as connection:
+            await connection.run_sync(
+                lambda sync: check_the_pragma_turns_keys_on(sync.exec_driver_sql)
+            )
+        await engine.dispose()
+
+    asyncio.run(main())
