@@ -14,6 +14,7 @@ from collections.abc import Sequence
 from typing import NoReturn
 
 import pyrqlite
+from pyrqlite._cli.arguments import parse_url_command
 from pyrqlite._cli.commands import (
     backup,
     changes,
@@ -39,7 +40,12 @@ def main(arguments: Sequence[str] | None = None) -> int:
     commands = parser.add_subparsers(required=True, metavar="COMMAND")
     for module in _MODULES:
         module.add_commands(commands)
-    options = parser.parse_args(arguments)
+    words = sys.argv[1:] if arguments is None else arguments
+    command = commands.choices.get(words[0]) if words else None
+    if command and command.get_default("takes_url"):
+        options = parse_url_command(command, words[1:])
+    else:
+        options = parser.parse_args(words)
     try:
         return int(options.run(options) or 0)
     except (pyrqlite.Error, OSError) as error:

@@ -6,9 +6,10 @@ import argparse
 import contextlib
 import getpass
 import os
+import re
 import sys
 import warnings
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any, TypeAlias
 
 import pyrqlite
@@ -16,21 +17,68 @@ from pyrqlite.options import Options, resolve
 
 Commands: TypeAlias = "argparse._SubParsersAction[Any]"
 
+# No user or password: the scheme decides whether they are encrypted, so it is not guessed.
+_HOST_AND_PORT = r"(?:[\w.-]+|\[[\da-fA-F:.]+\]):\d+"
+_BARE_ADDRESS = re.compile(rf"(?!file:){_HOST_AND_PORT}(?:,{_HOST_AND_PORT})*/?(?:\?[^@]*)?")
+
 
 def add_url_command(
-    commands: Commands, name: str, run: Callable[[argparse.Namespace], int | None], help: str
+    commands: Commands,
+    name: str,
+    run: Callable[[argparse.Namespace], int | None],
+    help: str,
+    *,
+    is_destructive: bool = False,
 ) -> argparse.ArgumentParser:
-    """Add a command whose first argument is a URL. `run` returns the exit code; None means 0."""
+    """Add a command whose first argument is a URL.
+
+    `run` returns the exit code; None means 0. A destructive command does not use RQLITE_URL,
+    because a forgotten variable could point it at the wrong cluster.
+    """
+    default = "Required: RQLITE_URL is not used" if is_destructive else "Default: RQLITE_URL"
     parser: argparse.ArgumentParser = commands.add_parser(
         name, help=help, description=f"{help[0].upper()}{help[1:]}."
     )
     parser.add_argument(
         "url",
-        help="one or more nodes, with all options of connect(): https://user@host1:4001,host2:4001?ca_cert=... "
+        nargs="?",
+        help="localhost:4001, or a URL with any options of connect(): "
+        f"https://user@host1:4001,host2:4001?ca_cert=ca.pem. {default}. "
         "The password comes from the variable RQLITE_PASSWORD, or you are asked for it",
     )
-    parser.set_defaults(parser=parser, run=run)
+    parser.set_defaults(parser=parser, run=run, takes_url=True, is_destructive=is_destructive)
     return parser
+
+
+def parse_url_command(parser: argparse.ArgumentParser, words: Sequence[str]) -> argparse.Namespace:
+    """Parse the arguments of a command from `add_url_command`, and fill in its URL."""
+    # Plain parse_args would take the URL for the file in `backup URL --yes FILE`.
+    options = parser.parse_intermixed_args(words)
+    # Every address has a colon. Any other word is the next argument, as in `status store.raft`.
+    if ":" not in (options.url or ""):
+        options = parser.parse_intermixed_args([_default_url(options), *words])
+    options.url = with_scheme(options.url)
+    return options
+
+
+def _default_url(options: argparse.Namespace) -> str:
+    parser: argparse.ArgumentParser = options.parser
+    if re.match(r"(?i)https?://|file:|:memory:", with_scheme(getattr(options, "file", ""))):
+        parser.error("name a file after the URL")
+    if options.is_destructive:
+        parser.error(
+            "this command is destructive, so it does not use RQLITE_URL: "
+            "give the URL, followed by the other arguments"
+        )
+    url = os.environ.get("RQLITE_URL") or getattr(options, "node", None)
+    if not url:
+        parser.error("give a URL, such as localhost:4001, or set the variable RQLITE_URL")
+    return url
+
+
+def with_scheme(address: str, scheme: str = "http") -> str:
+    """Turn `host:4001` or `host1:4001,host2:4001` into a URL. Return other strings unchanged."""
+    return f"{scheme}://{address}" if _BARE_ADDRESS.fullmatch(address) else address
 
 
 def connect(url: str) -> contextlib.closing[pyrqlite.Connection]:

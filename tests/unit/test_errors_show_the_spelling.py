@@ -73,7 +73,7 @@ def test_other_lists(given: dict[str, Any]) -> None:
 
 
 @pytest.mark.parametrize(
-    "command", ["nodes http://a:1 http://b:2", "run --database app.db=a:1,b:2 -- true"]
+    "command", ["nodes http://a:1 http://b:2", "run --database app.db=a:1;b:2 -- true"]
 )
 def test_other_lists_in_commands(command: str, capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(SystemExit):

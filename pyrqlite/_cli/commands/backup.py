@@ -8,7 +8,7 @@ import shutil
 import sys
 from contextlib import nullcontext
 
-from pyrqlite._cli.arguments import Commands, add_url_command, confirm, connect
+from pyrqlite._cli.arguments import Commands, add_url_command, confirm, connect, with_scheme
 from pyrqlite._cli.progress import step
 
 
@@ -21,6 +21,11 @@ def add_commands(commands: Commands) -> None:
     )
     backup.add_argument("--compress", action="store_true", help="compress it with gzip")
     backup.add_argument("--table", action="append", default=[], help="only this table (sql)")
+    backup.add_argument(
+        "--node",
+        metavar="URL",
+        help="copy this node's own data, which may be stale; works without a leader",
+    )
     export = add_url_command(
         commands,
         "export",
@@ -42,11 +47,13 @@ def _backup(options: argparse.Namespace) -> int:
     # A bar would draw over a pager, and fill the mail of cron.
     shown = step("Copying") if options.file != "-" and sys.stderr.isatty() else nullcontext()
     with connect(options.url) as connection, shown as progress:
+        scheme = connection.session.options.scheme or "http"
         size = connection.admin.backup(
             sys.stdout.buffer if options.file == "-" else options.file,
             fmt=options.format,
             compress=options.compress,
             tables=options.table,
+            node=with_scheme(options.node, scheme) if options.node else None,
             progress=progress,
         )
     print(f"The backup is complete: {size:,} bytes.", file=sys.stderr)

@@ -10,10 +10,18 @@ from pyrqlite._cli.arguments import Commands, add_url_command
 def add_commands(commands: Commands) -> None:
     """Add the commands of this module."""
     load = add_url_command(
-        commands, "load", _load, "move a SQLite file to a cluster, or run a file of SQL"
+        commands,
+        "load",
+        _load,
+        "move a SQLite file to a cluster, or run a file of SQL",
+        is_destructive=True,
     )
     boot = add_url_command(
-        commands, "boot", _load, "move a SQLite file of any size to a single node"
+        commands,
+        "boot",
+        _load,
+        "move a SQLite file of any size to a single node",
+        is_destructive=True,
     )
     compare = add_url_command(
         commands, "compare", _compare, "compare a cluster with a SQLite file, table by table"

@@ -23,7 +23,9 @@ def add_commands(commands: Commands) -> None:
     ready.add_argument("--sync", action="store_true", help="it must also have applied the log")
     step_down = add_url_command(commands, "step-down", _step_down, "let another node lead")
     step_down.add_argument("--to", metavar="ID", help="the new leader (default: any voter)")
-    remove = add_url_command(commands, "remove", _remove, "remove a node from the cluster")
+    remove = add_url_command(
+        commands, "remove", _remove, "remove a node from the cluster", is_destructive=True
+    )
     remove.add_argument("id", help="the id of the node, as `pyrqlite nodes` shows it")
     remove.add_argument("--yes", action="store_true", help="do not ask for confirmation")
     snapshot = add_url_command(commands, "snapshot", _snapshot, "make a node take a snapshot")
@@ -43,17 +45,23 @@ def _nodes(options: argparse.Namespace) -> int:
     if options.json:
         print(json.dumps([dataclasses.asdict(node) for node in found], indent=2))
     else:
-        for node in found:
-            print(_described(node))
+        _print_table([("ID", "ROLE", "ADDRESS", "VERSION", "RESPONSE"), *map(_node_row, found)])
     return 0 if all(n.reachable for n in found) and any(n.leader for n in found) else 1
 
 
-def _described(node: NodeInfo) -> str:
+def _node_row(node: NodeInfo) -> tuple[str, ...]:
     role = "leader" if node.leader else "voter" if node.voter else "read-only"
-    if not node.reachable:
-        return f"{node.id}  {role}  cannot be reached: {node.error or 'no answer'}"
-    took = "" if node.time is None else f"  {node.time * 1000:.1f} ms"
-    return f"{node.id}  {role}  {node.api_address or node.address}  {node.version or ''}{took}"
+    if node.reachable:
+        response = "-" if node.time is None else f"{node.time * 1000:.1f} ms"
+    else:
+        response = f"cannot be reached: {node.error or 'no response'}"
+    return node.id, role, node.api_address or "-", node.version or "-", response
+
+
+def _print_table(rows: list[tuple[str, ...]]) -> None:
+    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
+    for row in rows:
+        print("  ".join(map(str.ljust, row, widths)).rstrip())
 
 
 def _status(options: argparse.Namespace) -> None:

@@ -11,7 +11,7 @@ import sys
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from pyrqlite._cli.arguments import Commands, password_of
+from pyrqlite._cli.arguments import Commands, password_of, with_scheme
 
 if TYPE_CHECKING:
     from pyrqlite._facade.redirect import Redirection
@@ -42,7 +42,8 @@ def add_commands(commands: Commands) -> None:
 
 
 def _file_and_url(text: str) -> tuple[str, str]:
-    if not (match := _DATABASE.fullmatch(text)):
+    path, _, address = text.partition("=")
+    if not (match := _DATABASE.fullmatch(f"{path}={with_scheme(address)}")):
         raise argparse.ArgumentTypeError(
             "write FILE=URL, with a URL that begins with http or https. Several nodes follow it with commas, "
             "as in host1:4001,host2:4001"

@@ -16,10 +16,16 @@ def add_commands(commands: Commands) -> None:
         "log the changes of tables, also those by other programs",
     )
     track.add_argument("table", nargs="*", help="the tables (default: all, also later ones)")
-    track.add_argument("--stop", action="store_true", help="stop tracking, and remove the triggers")
+    track.add_argument(
+        "--stop",
+        action="store_true",
+        dest="is_destructive",
+        help="stop tracking, and remove the triggers; needs an explicit URL",
+    )
 
 
 def _track(options: argparse.Namespace) -> None:
     with connect(options.url) as connection:
+        change = connection.admin.untrack if options.is_destructive else connection.admin.track
         for table in options.table or [None]:
-            (connection.admin.untrack if options.stop else connection.admin.track)(table)
+            change(table)

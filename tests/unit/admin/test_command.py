@@ -49,8 +49,10 @@ def url(embedded_server: EmbeddedServer) -> str:
 
 def test_nodes(url: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["nodes", url]) == 0
-    line = capsys.readouterr().out
-    assert line.startswith(f"1  leader  {url}  v10")
+    header, row = capsys.readouterr().out.splitlines()
+    assert header.split() == ["ID", "ROLE", "ADDRESS", "VERSION", "RESPONSE"]
+    assert row.startswith(f"1   leader  {url}  v10")
+    assert (header.index("ADDRESS"), header.index("VERSION")) == (row.index(url), row.index("v10"))
     assert main(["nodes", url, "--json"]) == 0
     (node,) = json.loads(capsys.readouterr().out)
     assert (node["id"], node["leader"], node["api_address"]) == ("1", True, url)
@@ -130,3 +132,63 @@ def test_failures(url: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]) 
 def test_boot_takes_one_node(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["boot", "http://node1:4001,node2:4001", "not read.db"]) == 1
     assert "name one in the URL" in capsys.readouterr().err
+
+
+def test_url_from_the_environment(
+    url: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setenv("RQLITE_URL", url.removeprefix("http://"))
+    assert main(["status", "store.raft.state"]) == 0
+    assert capsys.readouterr().out == '"Leader"\n'
+    assert main(["changes", "--heartbeat", "9", "t"]) == 0
+    assert '"row": {"a": 1}' in capsys.readouterr().out
+    assert main(["track", "--stop", url]) == 0
+    assert main(["nodes"]) == 0
+    assert main(["backup", str(tmp_path / "12:00.db")]) == 0
+    assert main(["compare", str(tmp_path / "12:00.db")]) == 0
+
+
+def test_explicit_address_overrides_the_environment(
+    url: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("RQLITE_URL", "http://127.0.0.1:1")
+    address, file = url.removeprefix("http://"), str(tmp_path / "copy.db")
+    assert main(["backup", f"127.0.0.1:1,{address}?timeout=30", "--yes", file]) == 0
+    assert main(["load", address, "--yes", file]) == 0
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize(
+    ("command", "message"),
+    [
+        ("load other.db --yes", "does not use RQLITE_URL"),
+        ("boot other.db --yes", "does not use RQLITE_URL"),
+        ("remove node3:4002 --yes", "does not use RQLITE_URL"),
+        ("track --stop", "does not use RQLITE_URL"),
+        ("track --stop t", "does not use RQLITE_URL"),
+        ("backup localhost:4001", "name a file"),
+        ("nodes otherhost", "unrecognized arguments"),
+    ],
+)
+def test_environment_does_not_complete(
+    command: str, message: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setenv("RQLITE_URL", "http://127.0.0.1:1")
+    with pytest.raises(SystemExit, match="2"):
+        main(command.split())
+    assert message in capsys.readouterr().err
+
+
+def test_missing_url(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
+    monkeypatch.delenv("RQLITE_URL", raising=False)
+    with pytest.raises(SystemExit, match="2"):
+        main(["nodes"])
+    assert "set the variable RQLITE_URL" in capsys.readouterr().err
+
+
+def test_backup_from_a_node(url: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delenv("RQLITE_URL", raising=False)
+    for index, cluster in enumerate([[], ["127.0.0.1:1"]]):
+        file = str(tmp_path / f"{index}.db")
+        assert main(["backup", *cluster, file, "--node", url.removeprefix("http://")]) == 0
+        assert main(["compare", url, file]) == 0
