@@ -114,4 +114,4 @@ def test_a_command_in_a_pipe() -> None:
 @pytest.mark.slow
 def test_the_demo_in_a_pipe() -> None:
     done = python(str(Path(__file__).parents[2] / "examples" / "demo.py"))
-    assert b"rows read" in done.stdout, done.stderr
+    assert b"Nothing was lost" in done.stdout, done.stderr

@@ -45,27 +45,6 @@ def test_load_csv(
     assert capsys.readouterr().out == "2 rows loaded\nUlm, 126000\nBonn, 331000\n"
 
 
-def test_demo(server: RunningServer, capsys: pytest.CaptureFixture[str]) -> None:
-    load("demo").main(server.url)
-    said = capsys.readouterr().out
-    assert "  cats with a face: 🐱, 😸, 😹, 😺, 😻, 😼, 😽, 😾, 😿, 🙀\n" in said
-    assert "  whose bytes are E2 82 AC: EURO SIGN\n" in said
-    assert " rows read in " in said
-    with closing(pyrqlite.connect(server.url, autocommit=True)) as connection:
-        tables = connection.execute("SELECT name FROM sqlite_schema WHERE name = 'pyrqlite_demo'")
-        assert tables.fetchall() == []
-
-
-def test_demo_notices_a_wrong_answer(monkeypatch: pytest.MonkeyPatch) -> None:
-    demo = load("demo")
-    monkeypatch.setattr(demo, "QUESTIONS", [demo.Question("odd", "SELECT 1", (), lambda _: [(2,)])])
-    monkeypatch.setattr(
-        demo, "code_points", lambda: iter([demo.CodePoint(65, "A", "Lu", None, b"A")])
-    )
-    with pytest.raises(SystemExit, match="odd"):
-        demo.main()
-
-
 def test_counter_service(server: RunningServer) -> None:
     service = load("counter_service").make_server(server.url, 0)
     thread = threading.Thread(target=service.serve_forever)

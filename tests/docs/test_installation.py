@@ -60,22 +60,22 @@ def clone(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.mark.slow
-def test_example_runs_twice_and_tour_runs(clone: Path, tmp_path: Path) -> None:
+def test_example_runs_twice_and_demo_runs(clone: Path, tmp_path: Path) -> None:
     activate = f"source '{clone}/.venv/bin/activate'\n"
     # Outside of the clone, Python finds only what was installed.
     (tmp_path / "example.py").write_text(block("import pyrqlite"), encoding="utf-8")
     for _ in range(2):
         assert shell(activate + "python example.py", tmp_path) == "Sirius -1.46\n"
     assert shell(f"'{clone}/.venv/bin/pyrqlite' --version", tmp_path).startswith("pyrqlite 3.")
-    assert "rows read" in shell(activate + block("demo.py\n"), clone)
+    assert "Nothing was lost" in shell(activate + block("demo.py\n"), clone)
 
 
 @pytest.mark.slow
 @pytest.mark.cluster
-def test_tour_runs_on_three_nodes(clone: Path) -> None:
+def test_demo_runs_on_three_nodes(clone: Path) -> None:
     with LocalCluster(3) as cluster:
         commands = block("demo.py http").replace("http://localhost:4001", cluster.nodes[0].url)
-        assert "rows read" in shell(commands, clone)
+        assert "Nothing was lost" in shell(commands, clone)
 
 
 @pytest.mark.slow
