@@ -317,8 +317,7 @@ class Connection(BaseConnection[R]):
 
     def _release_locks(self) -> None:
         """Give back the locks of a transaction that was rolled back, so that others go on."""
-        with fail_if_unreachable():
-            run(release_own_locks(self.session), self.session.cluster.transport.send)
+        run(release_own_locks(self.session), self.session.cluster.transport.send)
 
     def transaction(self) -> AbstractContextManager[None]:
         """Return a block that commits at its end, or rolls back after an error.
@@ -337,7 +336,7 @@ class Connection(BaseConnection[R]):
         """
         session = self._detach()
         if session is not None:
-            with self._logged(), fail_if_unreachable():
+            with self._logged():
                 run(release_own_locks(session), session.cluster.transport.send)
                 release(self.options, session.database)
 

@@ -300,7 +300,7 @@ class AsyncConnection(BaseConnection[R]):
 
     async def _release_locks(self) -> None:
         """Give back the locks of a transaction that was rolled back, so that others go on."""
-        with self._logged(), fail_if_unreachable():
+        with self._logged():
             await self._run_in_loop(self.session, release_own_locks(self.session))
 
     @property
@@ -376,7 +376,7 @@ class AsyncConnection(BaseConnection[R]):
         session = self._detach()
         if session is None:
             return
-        with self._logged(), fail_if_unreachable():
+        with self._logged():
             await self._run_in_loop(session, release_own_locks(session))
         await _transports.release(
             self._first_loop,

@@ -27,6 +27,7 @@ from pyrqlite import (
 )
 from pyrqlite.admin._backup.integrity import SqliteCheck, check_complete, database_size
 from tests.support.connections import Connect
+from tests.support.restarts import NO_RETRY
 from tests.support.rqlited import RqlitedCluster, RqlitedNode, wait_until
 from tests.support.servers import ClusterFactory, NodeFactory, RunningServer, fresh
 from tests.support.worlds import ASYNCIO, SYNC, World
@@ -240,7 +241,7 @@ class TestBackups:
         compress: bool,
     ) -> None:
         node = rqlited_factory()
-        connection = connect(node.url, world=world)
+        connection = connect(node.url, world=world, retry=NO_RETRY)
         connection.admin.load(large(tmp_path / "given", 20))
 
         def kill(done: int, total: int | None) -> None:

@@ -16,6 +16,7 @@ from pyrqlite import (
     UnreachableError,
 )
 from tests.support.connections import Connect, Files, tls_options
+from tests.support.restarts import NO_RETRY
 from tests.support.rqlited import NodeOptions, RqlitedCluster, RqlitedNode, wait_until
 from tests.support.servers import ClusterFactory, NodeFactory, fresh
 from tests.support.worlds import ASYNCIO, SYNC, World
@@ -112,7 +113,7 @@ class TestRestarts:
         self, rqlited_factory: NodeFactory, connect: Connect, transport: dict[str, Any]
     ) -> None:
         node = rqlited_factory()
-        connection = connect(node.url, **transport)
+        connection = connect(node.url, retry=NO_RETRY, **transport)
         connection.execute("CREATE TABLE t (a)")
         node.kill()
         for sql in ("SELECT 1", "INSERT INTO t VALUES (1)", "DELETE FROM t RETURNING a"):

@@ -13,6 +13,7 @@ from sqlalchemy.engine import ObjectKind
 from rqlite_embedded import EmbeddedServer
 from tests.conformance.sqlalchemy_suite.server import dialect_url
 from tests.dialect.counting import requests
+from tests.support.restarts import NO_RETRY
 
 SCHEMA = """
 CREATE TABLE parent (id INTEGER PRIMARY KEY, code TEXT NOT NULL, CONSTRAINT uq_code UNIQUE (code)) STRICT;
@@ -223,7 +224,7 @@ def test_an_inspector_may_be_kept(filled: Engine) -> None:
 
 def test_a_server_that_is_gone() -> None:
     with EmbeddedServer(None) as server:
-        engine = create_engine(dialect_url(server.url))
+        engine = create_engine(dialect_url(server.url), connect_args={"retry": NO_RETRY})
         connection = engine.connect()
         inspector = inspect(connection)
     with pytest.raises(sa.exc.OperationalError, match="could be reached") as caught:

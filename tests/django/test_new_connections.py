@@ -74,7 +74,7 @@ def test_queries_wait_for_a_restart_but_health_checks_do_not(
     tmp_path: Path, fake_clock: FakeClock, use: str
 ) -> None:
     with closing(RestartingServer(tmp_path)) as server:
-        settings = {"NAME": server.url, "OPTIONS": {"retry": server.policy}}
+        settings: dict[str, Any] = {"NAME": server.url, "OPTIONS": {"retry": server.policy}}
         with closing(wrapper(**settings)) as connection:
             connection.ensure_connection()
         server.stop()

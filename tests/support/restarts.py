@@ -10,6 +10,8 @@ from pyrqlite._cluster.retry_policies import leader_retry
 from rqlite_embedded import EmbeddedServer, Options
 from tests.support.rqlited import free_port
 
+NO_RETRY = tenacity.Retrying(stop=tenacity.stop_after_attempt(1))
+
 
 class RestartingServer:
     """After `stop()`, it starts again during the second backoff of `policy`. `waits` counts the backoffs."""

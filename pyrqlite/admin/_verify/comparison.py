@@ -18,6 +18,7 @@ from itertools import chain
 from typing import Any
 
 from pyrqlite._cluster.node_info import NodeInfo
+from pyrqlite._cluster.retry_policies import fail_if_unreachable
 from pyrqlite._database.state.session import send_statements
 from pyrqlite._protocol.endpoints import EXECUTE
 from pyrqlite._protocol.messages import Item, item
@@ -269,7 +270,8 @@ class _Comparison:
     def _failures_of(self, member: ComparedNode, report: TableReport) -> Iterator[None]:
         """Record why a node, or only its table, cannot be read, and go on without it."""
         try:
-            yield
+            with fail_if_unreachable():
+                yield
         except _LateError as error:
             member.problem = str(error)
         except UnreachableError as error:
