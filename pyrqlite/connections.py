@@ -56,15 +56,18 @@ class Connection(connection.Connection):
         if isinstance(port, str) and not port.strip().isdecimal():
             # int() would quote it, and in an address that was split at the wrong colon it is the password.
             raise InterfaceError("a port is a number from 1 to 65535")
+        # The defaults of this signature must not contradict the URL.
+        if host != "localhost":
+            options["host"] = host
+        if detect_types:
+            options["detect_types"] = detect_types
         port_of_scheme = 443 if scheme == "https" or ssl_context else 80
         super().__init__(
             make_options(
-                host=host,
                 port=port_of_scheme if port is None else int(port),
                 ssl_context=ssl_context,
                 timeout=seconds,
                 connect_timeout=seconds,
-                detect_types=detect_types,
                 **options,
             )
         )

@@ -426,8 +426,11 @@ def _hashable(value: Any) -> Any:
     return id(value) if value.__class__.__hash__ is None else value
 
 
-def resolve(options: Options) -> Options:
-    """The options with those of the URL in them; InterfaceError where the URL is none, or says otherwise."""
+def resolve(options: Options, keywords: Collection[str] = ()) -> Options:
+    """Merge the URL's options into `options`. Raises InterfaceError if the URL is invalid or disagrees.
+
+    `keywords` names the options that the caller passed, which count even if they have their default value.
+    """
     target = options.target
     if options.is_embedded or (target is None and options.scheme is not None):
         return options
@@ -436,11 +439,24 @@ def resolve(options: Options) -> Options:
     found = _from_url(target)
     for f in dataclasses.fields(options):
         given = getattr(options, f.name)
-        if f.name in found and given not in (f.default, found[f.name]):
+        is_given = given != f.default or (f.name in keywords and given is not None)
+        if is_given and _normalize(f.name, found.get(f.name, given)) != _normalize(f.name, given):
             raise InterfaceError(
                 f"the URL and the keyword {f.name} have different values: leave one of them out"
             )
-    return dataclasses.replace(options, target=None, **found)
+    merged = dataclasses.replace(options, target=None, **found)
+    is_manual = merged.autocommit == 0 and ("autocommit" in keywords or "autocommit" in found)
+    level = _normalize("isolation_level", merged.isolation_level)
+    if is_manual and level == "AUTOCOMMIT" and found.keys() & {"autocommit", "isolation_level"}:
+        raise InterfaceError(
+            "autocommit=False contradicts isolation_level=AUTOCOMMIT: leave one of them out"
+        )
+    return merged
+
+
+def _normalize(name: str, value: Any) -> Any:
+    """Return an option's value in a form in which equivalent spellings are equal."""
+    return value.upper().replace("_", " ") if name == "isolation_level" and value else value
 
 
 def make_options(*args: Any, **kwargs: Any) -> Options[Any]:
@@ -457,7 +473,7 @@ def make_options(*args: Any, **kwargs: Any) -> Options[Any]:
 @functools.lru_cache(32, typed=True)  # to check them takes almost as long as a query
 def _make_options(*args: Any, **kwargs: Any) -> Options[Any]:
     check_names(kwargs)
-    return resolve(Options(*args, **kwargs))
+    return resolve(Options(*args, **kwargs), kwargs)
 
 
 def _from_url(url: str) -> Mapping[str, Any]:

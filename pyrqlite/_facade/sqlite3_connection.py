@@ -91,15 +91,16 @@ class Connection(HookedConnection, StandardConnection, OfDriver):  # type: ignor
         if target.path is not None:
             check_placeholder(target.path)
         options = {"password": target.password, **allow_foreign_keys(target.name, options)}
-        is_read_committed = str(isolation_level).upper().replace("_", " ") == "READ COMMITTED"
-        if autocommit != LEGACY_TRANSACTION_CONTROL and not is_read_committed:
-            isolation_level = "SERIALIZABLE"  # then `sqlite3` does not look at it either
+        level = str(isolation_level).upper().replace("_", " ")
+        # With `autocommit` set, `sqlite3` ignores its own isolation levels.
+        if autocommit == LEGACY_TRANSACTION_CONTROL or level in ("READ COMMITTED", "SERIALIZABLE"):
+            options["isolation_level"] = isolation_level
+        if detect_types != 0:  # the default must not contradict the URL
+            options["detect_types"] = detect_types
         super().__init__(
             make_options(
                 target.name,
                 lock_timeout=timeout,
-                detect_types=detect_types,
-                isolation_level=isolation_level,
                 autocommit=autocommit,
                 **options,
             )
