@@ -49,6 +49,13 @@ class ErrorWrapper(DatabaseErrorWrapper):
         raise known(*shown.args).with_traceback(traceback) from exc_value
 
 
+def translate_conflict(error: pyrqlite.SerializationError) -> OperationalError:
+    """Return the backend's exception for a conflict that the driver has reported."""
+    translated = (_class_of(error) or SerializationError)(*error.args)
+    translated.__cause__ = error
+    return translated
+
+
 def _class_of(error: BaseException) -> type[OperationalError] | None:
     if isinstance(error, pyrqlite.OutcomeUnknownError):
         return OutcomeUnknownError

@@ -13,7 +13,7 @@ from typing import Any, ParamSpec, TypeVar, overload
 import tenacity
 from django.db import DEFAULT_DB_ALIAS, connections, transaction
 
-from django_rqlite.errors import SerializationError
+from django_rqlite.errors import SerializationError, translate_conflict
 from django_rqlite.request_state import RequestState
 from pyrqlite import Attempts
 
@@ -67,7 +67,7 @@ def retry_on_conflict(
 
     @functools.wraps(function)
     def run(*args: P.args, **kwargs: P.kwargs) -> T:
-        attempts, state = Attempts(), RequestState([*args, *kwargs.values()])
+        attempts, state = Attempts(translate_conflict), RequestState([*args, *kwargs.values()])
         is_first = True
 
         def attempt() -> T:
@@ -84,7 +84,10 @@ def retry_on_conflict(
                     if not is_first:
                         state.restore()
                     is_first = False
-                    return function(*args, **kwargs)
+                    result = function(*args, **kwargs)
+                    if transaction.get_rollback(using):  # atomic() would roll back silently
+                        attempts.raise_caught_conflict()
+                    return result
             finally:
                 if obstacle := state.obstacle():
                     attempts.stop(f"The view is not run again: {obstacle}.")

@@ -20,6 +20,7 @@ from pyrqlite._database.state.database import Database, acquire, release
 from pyrqlite._database.state.session import CallOptions, Outcome, Replica, pending_writes
 from pyrqlite._engine.cluster_switch import release_own_locks
 from pyrqlite._engine.engine_session import EngineReplica
+from pyrqlite._engine.execute import ping
 from pyrqlite._engine.transaction_control import (
     abandon_block,
     close_block,
@@ -248,9 +249,9 @@ class Connection(BaseConnection[R]):
         return self.run(last_write(self.session))
 
     def ping(self) -> None:
-        """Ask the cluster whether it answers; OperationalError if it does not."""
+        """Raise OperationalError if the cluster does not respond. A ping opens no transaction."""
         with fail_if_unreachable():
-            self.execute("SELECT 1")
+            self.run(ping(self.session, self.defaults))
 
     def pipeline(self) -> AbstractContextManager[None]:
         """Return a block in which writes wait for the commit: they have no results, and their errors come then.
@@ -322,7 +323,9 @@ class Connection(BaseConnection[R]):
     def transaction(self) -> AbstractContextManager[None]:
         """Return a block that commits at its end, or rolls back after an error.
 
-        Inside another transaction it is a savepoint.
+        If the open transaction is implicit and has only read, the block adopts and commits it; the earlier reads
+        are validated too. After uncommitted writes, `BEGIN` or `lock()`, or inside another block, the block is a
+        savepoint and commits nothing.
 
         At its end it raises the errors of `commit`.
         """
@@ -413,8 +416,8 @@ def run_transaction(
     """Run `function(connection)` as a transaction, commit it, and return what it returned.
 
     After a SerializationError it runs again, as `retry` says; so the function must do nothing but work on the
-    connection. Any other error rolls back and is raised. If the connection is in a transaction already, it raises
-    ProgrammingError.
+    connection. A conflict is retried even if the function catches it or wraps it in another exception. Any other
+    error rolls back and is raised. If the connection is in a transaction already, it raises ProgrammingError.
 
     If any connection of the driver has committed a write inside the function, the function does not run again.
     """
@@ -437,6 +440,12 @@ def run_transaction(
 
 def policy_of(connection: BaseConnection, retry: tenacity.Retrying | None) -> tenacity.Retrying:
     """Return how often to run a transaction on this connection; ProgrammingError if one is open."""
+    if not isinstance(connection, BaseConnection):
+        raise TypeError(
+            f"run_transaction needs a pyrqlite connection, not {type(connection).__name__}. "
+            "With SQLAlchemy, write sqlalchemy_rqlite.run_transaction(engine, function), or "
+            "sqlalchemy_rqlite.aio.run_transaction for asyncio. With Django, use @django_rqlite.retry_on_conflict"
+        )
     check_policy("retry", retry)
     if connection.in_transaction:
         raise ProgrammingError(

@@ -363,7 +363,6 @@ class RqliteDialect(Reflection):
     def do_ping(self, dbapi_connection: DBAPIConnection) -> bool:
         """Return True if the cluster answers; raise an error if not."""
         dbapi_connection.ping()
-        dbapi_connection.rollback()  # the ping began a transaction
         return True
 
     def is_disconnect(

@@ -9,7 +9,7 @@ from typing import Any, TypeVar, overload
 
 import tenacity
 from sqlalchemy import Connection, Engine, event
-from sqlalchemy.exc import DBAPIError
+from sqlalchemy.exc import DBAPIError, OperationalError
 from sqlalchemy.orm import Session, scoped_session, sessionmaker
 
 from pyrqlite import Attempts, SerializationError, conflict_retry
@@ -59,7 +59,13 @@ def run_transaction(
 def new_attempts() -> Attempts:
     """Return the attempts for one call. They also learn of the writes of all other engines."""
     _listen_to_engines()
-    return Attempts()
+    return Attempts(_translate_conflict)
+
+
+def _translate_conflict(error: SerializationError) -> OperationalError:
+    translated = OperationalError(None, None, error)
+    translated.__cause__ = error
+    return translated
 
 
 @contextmanager
@@ -67,7 +73,13 @@ def recording_commit(argument: Any, attempts: Attempts) -> Iterator[None]:
     """Return a block in which the commit of a session ends the attempts, even if it has written nothing.
 
     Else a conflict in one `after_commit` hook would run the others twice.
+
+    Entering the block raises a conflict that the function has caught, if the transaction was rolled back. After a
+    failed flush, SQLAlchemy would skip the commit silently.
     """
+    owner = argument() if callable(argument) else argument  # a scoped session is a registry
+    if not (owner.in_transaction() and getattr(owner, "is_active", True)):
+        attempts.raise_caught_conflict()
     info = argument.info if hasattr(argument, "flush") else {}  # a connection has no such hooks
     info[_ATTEMPTS] = attempts
     try:

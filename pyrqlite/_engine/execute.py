@@ -71,6 +71,7 @@ from pyrqlite.errors import (
     NotSupportedError,
     ProgrammingError,
 )
+from pyrqlite.events import listeners, record_statement
 
 
 def execute(
@@ -96,6 +97,16 @@ def _execute_after_check(
     """Check that the cluster has the database of the option `name`, then run the statement."""
     yield from database_name.check(session)
     return (yield from execute(session, sql, parameters, options))
+
+
+def ping(session: EngineSession, options: CallOptions) -> Flow[None]:
+    """Run a trivial query outside of any transaction."""
+    statement = parse("SELECT 1")
+    if listeners:
+        record_statement(statement.text)
+    if session.options.name is not None and database_name.needs_check(session):
+        yield from database_name.check(session)
+    yield from read(session, statement.bind(()), options)
 
 
 def execute_many(

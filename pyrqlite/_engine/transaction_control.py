@@ -78,10 +78,13 @@ def rollback(session: EngineSession) -> None:
 
 
 def open_block(session: EngineSession) -> str | None:
-    """Begin a transaction and return None; or, if one is open, set a savepoint and return its name."""
+    """Open a `transaction()` block. Return its savepoint's name, or None if the block owns the transaction."""
     transaction = session.transaction
     if transaction is None or not transaction.is_open:
         session.begin(is_block=True)
+        return None
+    if transaction.has_only_read:
+        transaction.become_block()
         return None
     name = f"_pyrqlite_{len(transaction.log.savepoints)}"
     _savepoint(session, name)

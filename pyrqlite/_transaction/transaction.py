@@ -36,6 +36,7 @@ from typing import Protocol, TypeVar
 from pyrqlite._cluster.dns_pinning import ClusterMovedError
 from pyrqlite._database.delivery.dry_run import DryRun, dry_run
 from pyrqlite._database.delivery.request_builder import SqlRequest
+from pyrqlite._database.delivery.retry_guard import record_conflict
 from pyrqlite._database.leases import Lock
 from pyrqlite._database.schema_loader import schema_after
 from pyrqlite._database.state.session import Session
@@ -188,6 +189,10 @@ class Transaction:
         log = self.log
         return not (self.is_explicit or log.writes or log.savepoints or self.error)
 
+    def become_block(self) -> None:
+        """Hand this transaction to a `transaction()` block. The commit still validates the earlier reads."""
+        self.is_explicit = self._is_block = True
+
     def postpone(self) -> None:
         """Leave it to the next statement whether a transaction begins, if this one is still empty.
 
@@ -312,7 +317,7 @@ class Transaction:
         """
         if isinstance(self.error, SerializationError):
             self._remember_conflict(self.error)
-        elif self.log.has_used_data:  # it was the next one; a pool's ping is not
+        elif self.log.has_used_data:  # it was the next one
             self._session.has_conflicted = self._session.has_failed_write = False
         self.discard()
 
@@ -349,6 +354,8 @@ class Transaction:
             self.error = error
             self._leave(FAILED)
             self.lock.abandon()
+            if isinstance(error, SerializationError):
+                record_conflict(error)
 
     def resolve(self, error: Error, resolutions: Set[str]) -> Flow[None]:
         """Undo what SQLite undoes after a violation with one of these resolutions. If in doubt, abort."""
@@ -405,7 +412,7 @@ class Transaction:
         with self._failing_if_interrupted():
             self.log.release(name)
         if self.log.replica_reads is not None and not self.keeps_snapshot():
-            self.log.replica_reads.release_snapshot()  # a block in an implicit transaction has ended
+            self.log.replica_reads.release_snapshot()  # an implicit transaction has no savepoint left
         if self._ends_with_release and not self.log.savepoints:
             yield from self.commit()
 
@@ -443,7 +450,7 @@ class Transaction:
         if self._status is FAILED:
             raise OperationalError(
                 f"the transaction has failed, and has to be rolled back before anything else: {self.error}"
-            )
+            ) from self.error
         if self._status is ENDED:
             raise OperationalError(
                 "the transaction was rolled back, by another task, while this statement ran: it has no effect. "
@@ -462,8 +469,7 @@ class Transaction:
     def shows_one_state(self) -> bool:
         """Return whether each result is validated against the earlier ones before the program sees it.
 
-        An implicit transaction may only read and never commit. It must not fail for that, unless it is inside a
-        `transaction()` block, which is a savepoint there.
+        An implicit transaction may only read and never commit. Without a savepoint, it must not fail for that.
         """
         return (self.is_explicit or bool(self.log.savepoints)) and self.log.is_serializable
 

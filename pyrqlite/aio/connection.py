@@ -21,6 +21,7 @@ from pyrqlite._database.state.database import Database, acquire, check_same_serv
 from pyrqlite._database.state.session import CallOptions, Outcome, Replica
 from pyrqlite._engine.cluster_switch import release_own_locks
 from pyrqlite._engine.engine_session import EngineReplica, EngineSession
+from pyrqlite._engine.execute import ping
 from pyrqlite._engine.transaction_control import (
     abandon_block,
     close_block,
@@ -266,9 +267,9 @@ class AsyncConnection(BaseConnection[R]):
         return await self.run(last_write(self.session))
 
     async def ping(self) -> None:
-        """Ask the cluster whether it answers; OperationalError if it does not."""
+        """Raise OperationalError if the cluster does not respond. A ping opens no transaction."""
         with fail_if_unreachable():
-            await self.execute("SELECT 1")
+            await self.run(ping(self.session, self.defaults))
 
     async def lock(self, name: str, *, wait: bool = True) -> bool:
         """Wait until no other transaction has the lock of this name, and keep it until this transaction ends.
@@ -350,7 +351,9 @@ class AsyncConnection(BaseConnection[R]):
     def transaction(self) -> AbstractAsyncContextManager[None]:
         """Return a block that commits at its end, or rolls back after an error.
 
-        Inside another transaction it is a savepoint.
+        If the open transaction is implicit and has only read, the block adopts and commits it; the earlier reads
+        are validated too. After uncommitted writes, `BEGIN` or `lock()`, or inside another block, the block is a
+        savepoint and commits nothing.
 
         The block belongs to the task that enters it, and to tasks created inside it. Other tasks that use the
         connection get a ProgrammingError. Entering raises that error while another task runs a statement.

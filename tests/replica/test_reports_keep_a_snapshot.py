@@ -143,9 +143,16 @@ def test_an_implicit_transaction_has_one_only_in_a_block(site: Site, change: Cha
         assert query(connection, N) == [(1,)]
         change()
         assert query(connection, N) == [(1,)]
+    assert not connection.in_transaction
     assert query(connection, N) == [(2,)]
-    with pytest.raises(SerializationError):
-        connection.commit()
+
+
+def test_a_block_validates_the_reads_that_it_adopts(site: Site, change: Change) -> None:
+    connection = site.connect(autocommit=False)
+    query(connection, N)
+    change()
+    with pytest.raises(SerializationError), connection.transaction():
+        connection.execute("INSERT INTO t VALUES (2, 7)")
 
 
 def test_it_is_at_least_as_new_as_a_read_asks_for(site: Site, report: Connection) -> None:
