@@ -13,6 +13,7 @@ import sys
 import warnings
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from types import FrameType
 from typing import NamedTuple, ParamSpec, TypeVar
 
 __all__ = [
@@ -197,18 +198,43 @@ class UncommittedWarning(UserWarning):
     """Writes were lost because they were never committed."""
 
 
-# Modules between the cause of a warning and the line of the user.
-_BETWEEN = ("pyrqlite", "sqlalchemy")
+# Packages whose frames lie between the cause of a warning and the application's line.
+_BETWEEN = (
+    "pyrqlite",
+    "sqlalchemy",
+    "sqlalchemy_rqlite",
+    "django",
+    "django_rqlite",
+    "contextlib",
+    "tenacity",
+)
 
 
 def warn(message: str, category: type[UserWarning]) -> None:
-    """Warn at the line of the user that called the driver, directly or through SQLAlchemy."""
-    level = 2
-    frame = sys._getframe(1)
-    while frame.f_back is not None and frame.f_globals.get("__name__", "").startswith(_BETWEEN):
+    """Warn at the application's line that called the driver, directly or through SQLAlchemy or Django."""
+    frame = _application_frame(sys._getframe(1))
+    # SQLAlchemy's asyncio layer calls the driver in a greenlet, whose stack ends before the application's.
+    if _is_library(frame) and (greenlet := sys.modules.get("greenlet")):
+        parent = greenlet.getcurrent().parent
+        frame = _application_frame(getattr(parent, "gr_frame", None) or frame)
+    warnings.warn_explicit(
+        message,
+        category,
+        frame.f_code.co_filename,
+        frame.f_lineno,
+        frame.f_globals.get("__name__", "<string>"),
+        frame.f_globals.setdefault("__warningregistry__", {}),
+    )
+
+
+def _application_frame(frame: FrameType) -> FrameType:
+    while frame.f_back is not None and _is_library(frame):
         frame = frame.f_back
-        level += 1
-    warnings.warn(message, category, stacklevel=level)
+    return frame
+
+
+def _is_library(frame: FrameType) -> bool:
+    return frame.f_globals.get("__name__", "").partition(".")[0] in _BETWEEN
 
 
 def hides_locals(function: Callable[P, T]) -> Callable[P, T]:

@@ -126,6 +126,12 @@ def register_converter(typename: str, converter: Converter, /) -> None:
     converters[typename.upper()] = converter
 
 
+IN_LIST_ADVICE = (
+    "For IN, write one placeholder for each value, as in IN (?, ?, ?), "
+    "or write IN (SELECT value FROM json_each(?)) and pass json.dumps(list(values))"
+)
+
+
 def adapt(value: object) -> Value:
     """`value` as None, int, float, str or bytes, as `sqlite3` does it; else ProgrammingError."""
     adapter = adapters.get(type(value))
@@ -141,9 +147,11 @@ def adapt(value: object) -> Value:
     try:
         return bytes(memoryview(value))  # type: ignore[arg-type]
     except TypeError:
+        advice = "convert it, or teach the driver with register_adapter()"
+        if isinstance(value, (list, tuple, set, frozenset, range)):
+            advice += f". {IN_LIST_ADVICE}"
         raise ProgrammingError(
-            f"type {type(value).__name__!r} is not supported as a parameter: convert it, or teach the driver "
-            "with register_adapter()"
+            f"type {type(value).__name__!r} is not supported as a parameter: {advice}"
         ) from None
 
 

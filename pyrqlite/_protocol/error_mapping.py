@@ -72,6 +72,13 @@ _RULES = (
         1,
     ),
     _Rule(
+        r'near "%": syntax error',
+        errors.InvalidStatementError,
+        "SQLITE_ERROR",
+        1,
+        "for placeholders, write ? instead of %s, and :name instead of %(name)s",
+    ),
+    _Rule(
         r"syntax error|incomplete input|unrecognized token|ambiguous column name|already exists|"
         r"already another table or index|has no column named|has \d+ columns but \d+ values|"
         r"\d+ values for \d+ columns|wrong number of arguments|misuse of|"

@@ -20,7 +20,7 @@ from typing import Any, NamedTuple
 
 from pyrqlite._sql.text_edits import Edit, splice
 from pyrqlite.errors import DataError, InvalidStatementError, ProgrammingError
-from pyrqlite.types import AS_THEY_ARE, Value
+from pyrqlite.types import AS_THEY_ARE, IN_LIST_ADVICE, Value
 
 Parameters = Sequence[object] | Mapping[str, object]
 Adapt = Callable[[object], Value]
@@ -46,7 +46,8 @@ class Placeholders:
     count: int  # how many values SQLite wants
     names: tuple[str | None, ...]  # of each value, without the prefix
 
-    def __init__(self, written: Iterable[tuple[int, str]]) -> None:
+    def __init__(self, written: Iterable[tuple[int, str]], sql: str = "") -> None:
+        self._sql = sql  # for advice in errors
         numbers: dict[str, int] = {}
         count = 0
         self.all = []
@@ -90,7 +91,7 @@ class Placeholders:
                 "(which has no names): pass a dict."
             )
         if len(parameters) != self.count:
-            raise _wrong_count(self.count, len(parameters))
+            raise _wrong_count(self.count, len(parameters), self._sql)
         return parameters
 
     def arrange_all(self, rows: Sequence[Parameters]) -> Sequence[Sequence[object]]:
@@ -124,7 +125,7 @@ class Placeholders:
             raise ProgrammingError("numbered placeholders begin with :1")
         wanted = max(numbers)
         if wanted != len(parameters):
-            raise _wrong_count(wanted, len(parameters))
+            raise _wrong_count(wanted, len(parameters), self._sql)
         return [parameters[number - 1] for number in numbers]
 
 
@@ -141,10 +142,15 @@ def _as_sequence(parameters: object) -> Sequence[object]:
     return [parameters[index] for index in range(len(parameters))]
 
 
-def _wrong_count(wanted: int, supplied: int) -> ProgrammingError:
+def _wrong_count(wanted: int, supplied: int, sql: str) -> ProgrammingError:
+    advice = ""
+    if supplied > wanted and re.search(r"(?<!')%(\(\w+\))?[sd]\b", sql):
+        advice = " For placeholders, write ? instead of %s, and :name instead of %(name)s."
+    elif supplied > wanted and re.search(r"\bIN\s*\(\s*\?\s*\)", sql, re.IGNORECASE):
+        advice = f" {IN_LIST_ADVICE}."
     return ProgrammingError(
         "Incorrect number of bindings supplied. "
-        f"The current statement uses {wanted}, and there are {supplied} supplied."
+        f"The current statement uses {wanted}, and there are {supplied} supplied.{advice}"
     )
 
 

@@ -235,7 +235,7 @@ def _parse(sql: str, recurs: bool = True) -> Statement:
     )
     parameter = TokenKind.PARAMETER  # looked up once, for a long VALUES
     placeholders = Placeholders(
-        (token.start, token.text) for token in tokens if token.kind is parameter
+        ((token.start, token.text) for token in tokens if token.kind is parameter), text
     )
     return Statement(
         text,

@@ -22,6 +22,7 @@ from django.test import RequestFactory
 from django.utils import timezone
 
 from django_rqlite import SerializationError, UniqueConflictError, retry_on_conflict
+from pyrqlite import PerformanceWarning
 from tests.django.conftest import use
 from tests.django.shop.models import Customer, Order
 
@@ -65,6 +66,11 @@ class TestAtomic:
             assert names() == []
             in_a_thread(lambda: Customer.objects.create(name="ann"))
             pytest.fail(f"it has seen {names()}")
+
+    def test_warning_points_at_the_application(self) -> None:
+        with pytest.warns(PerformanceWarning) as caught, transaction.atomic():
+            list(Customer.objects.select_for_update(skip_locked=True).order_by("name")[1:2])
+        assert caught[0].filename == __file__
 
     def test_rolls_back(self) -> None:
         with pytest.raises(ZeroDivisionError), transaction.atomic():
@@ -246,6 +252,29 @@ class TestRetrying:
                 told = sorted(pool.map(race, [name] * clients))
                 key = Customer.objects.get(name=name).pk
                 assert told == [(key, False)] * (clients - 1) + [(key, True)]
+
+    @pytest.mark.parametrize("reaction", ["wrap", "continue", "return"])
+    @pytest.mark.parametrize("statement", ["read", "write"])
+    def test_caught_conflict(self, statement: str, reaction: str) -> None:
+        caught: list[Exception] = []
+
+        @retry_on_conflict
+        def view() -> None:
+            if not names():
+                in_a_thread(lambda: Customer.objects.create(name="ann"))
+            try:
+                if statement == "read":
+                    names()
+                Customer.objects.update(name="bob")
+            except OperationalError as error:
+                caught.append(error)
+                if reaction == "wrap":
+                    raise LookupError from error
+            if reaction == "continue":
+                names()
+
+        view()
+        assert (len(caught), names()) == (1, ["bob"])
 
     def test_needs_the_outermost_block(self) -> None:
         with pytest.raises(RuntimeError), transaction.atomic():

@@ -1,13 +1,15 @@
-"""A mistyped option suggests the right one, and a wrong list of nodes shows the right form."""
+"""Errors say what to write instead, and warnings point at the line to change."""
 
 from __future__ import annotations
 
+import asyncio
 from contextlib import closing
 from typing import Any
 
 import pytest
 from sqlalchemy import create_engine
 from sqlalchemy.exc import ArgumentError
+from sqlalchemy.ext.asyncio import create_async_engine
 
 import pyrqlite
 from pyrqlite._cli import main
@@ -79,3 +81,44 @@ def test_other_lists_in_commands(command: str, capsys: pytest.CaptureFixture[str
     with pytest.raises(SystemExit):
         main(command.split())
     assert "host1:4001,host2:4001" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("autocommit", [True, False])
+def test_placeholders_of_other_drivers(autocommit: bool) -> None:
+    mistakes: list[tuple[str, Any, str]] = [
+        ("SELECT * FROM star WHERE id = %s", (1,), "instead of %s"),
+        ("SELECT * FROM star WHERE id = %(id)s", {"id": 1}, ":name instead"),
+        ("INSERT INTO star VALUES (%s, %s)", (1, 2), "instead of %s"),
+        ("INSERT INTO star VALUES (%(id)s, 2)", {"id": 1}, ":name instead"),
+        ("SELECT * FROM star WHERE id IN (?)", ([1, 2],), "json_each"),
+        ("SELECT * FROM star WHERE id IN (?)", [1, 2], "json_each"),
+        ("DELETE FROM star WHERE id IN :ids", {"ids": (1, 2)}, "json_each"),
+        ("SELECT strftime('%s', ?)", (1, 2), "2 supplied.$"),
+    ]
+    with closing(pyrqlite.connect(":memory:", autocommit=autocommit)) as connection, connection:
+        connection.execute("CREATE TABLE star (id INTEGER PRIMARY KEY, s)")
+        connection.execute("INSERT INTO star VALUES (7, 4)")
+        for sql, parameters, advice in mistakes:
+            with pytest.raises(pyrqlite.ProgrammingError, match=advice):
+                connection.execute(sql, parameters)
+        assert connection.execute("SELECT id %s FROM star").fetchall() == [(3,)]
+
+
+def test_engine_in_place_of_a_connection() -> None:
+    engine: Any = create_engine("rqlite://a")
+    with pytest.raises(TypeError, match=r"sqlalchemy_rqlite\.run_transaction"):
+        pyrqlite.run_transaction(engine, print)
+
+
+def test_warning_points_at_the_awaiting_line() -> None:
+    async def main() -> None:
+        engine = create_async_engine("rqlite+aiopyrqlite:///:memory:")
+        async with engine.begin() as connection:
+            await connection.exec_driver_sql("CREATE TABLE job (id INTEGER PRIMARY KEY, kind)")
+        async with engine.begin() as connection:
+            await connection.exec_driver_sql("SELECT DISTINCT kind FROM job FOR UPDATE SKIP LOCKED")
+        await engine.dispose()
+
+    with pytest.warns(pyrqlite.PerformanceWarning) as caught:
+        asyncio.run(main())
+    assert caught[0].filename == __file__
