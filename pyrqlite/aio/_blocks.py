@@ -17,8 +17,8 @@ _joined: ContextVar[tuple[Block, ...]] = ContextVar("pyrqlite_blocks", default=(
 def other_task_error() -> ProgrammingError:
     """Return the error for a task that would interfere with another task's transaction."""
     return ProgrammingError(
-        "another task is using this connection, and a transaction or a TEMP table belongs to one "
-        "task: open a connection for each task; they share their sockets"
+        "another task is using this connection, and a transaction, a TEMP table or a Python function "
+        "belongs to one task: open a connection for each task; they share their sockets"
     )
 
 
