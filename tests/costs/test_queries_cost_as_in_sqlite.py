@@ -15,6 +15,7 @@ from tests.costs.query_steps import SPREADS, compare
 from tests.costs.steps import CountedServer, counted_server
 from tests.model.schemas import random_schema
 from tests.model.statements import Statements
+from tests.support.isolation import PROXY_VARIABLES
 from tests.support.recorded_queries import VARIABLE, Query, recorded_queries
 
 SCHEMA = (
@@ -71,13 +72,12 @@ OTHER_SHORTCUTS = [
 DJANGO = "tests.django.suite"
 SQLALCHEMY = "pytest tests/conformance/sqlalchemy_suite/test_suite.py"
 SQLALCHEMY_ORM = "tests.conformance.sqlalchemy_suite.upstream sqlalchemy"
-# The arguments of `python -m`.
+# The arguments of `python -m`. A quick suite must not download anything.
 QUICK_SUITES = {
-    "django": f"{DJANGO} ordering",
     "sqlalchemy": f"{SQLALCHEMY} -k SelectTest",
 }
 WIDE_SUITES = {
-    "django_queries": f"{DJANGO} queries lookup",
+    "django_queries": f"{DJANGO} queries lookup ordering",
     "django_aggregates": f"{DJANGO} aggregation aggregation_regress annotations",
     "django_expressions": f"{DJANGO} expressions expressions_window",
     "django_relations": f"{DJANGO} prefetch_related select_related filtered_relation composite_pk",
@@ -142,7 +142,8 @@ def test_queries_of_the_model_checker(counted: CountedServer, seed: int) -> None
 def test_queries_of_the_orms(
     counted: CountedServer, suite: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setenv(VARIABLE, str(tmp_path))
+    for name, value in {**PROXY_VARIABLES, VARIABLE: str(tmp_path)}.items():
+        monkeypatch.setenv(name, value)
     arguments = (QUICK_SUITES | WIDE_SUITES)[suite].split()
     subprocess.run([sys.executable, "-m", *arguments], cwd=Path(__file__).parents[2], check=True)
     queries = recorded_queries(tmp_path)
