@@ -80,6 +80,7 @@ def verify(
     """
     resolved = resolve(Options(target, **{**options, "autocommit": True}))
     with ExitStack() as stack:
+        stack.enter_context(fail_if_unreachable())  # a dead node is a finding
         connection = stack.enter_context(closing(Connection(resolved)))
         report = Report(_members(connection, wait))
         leader, reader = report.nodes[0], connection
@@ -270,8 +271,7 @@ class _Comparison:
     def _failures_of(self, member: ComparedNode, report: TableReport) -> Iterator[None]:
         """Record why a node, or only its table, cannot be read, and go on without it."""
         try:
-            with fail_if_unreachable():
-                yield
+            yield
         except _LateError as error:
             member.problem = str(error)
         except UnreachableError as error:
