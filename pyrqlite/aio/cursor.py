@@ -174,6 +174,10 @@ class AsyncCursor(BaseCursor[R]):
     def __exit__(self, *_: object) -> None:
         BaseCursor.close(self)
 
+    def __await__(self) -> Generator[Any, Any, Self]:
+        """Return this cursor, so that aiosqlite's `await connection.cursor()` works."""
+        return self.__aenter__().__await__()
+
     async def __aenter__(self) -> Self:
         return self
 

@@ -158,6 +158,15 @@ class TestUse:
 
         asyncio.run(main())
 
+    def test_cursor_can_be_awaited(self, url: str) -> None:
+        async def main() -> None:
+            async with aio.connect(url) as connection:
+                cursor = await connection.cursor()
+                await cursor.execute("SELECT 1")
+                assert await cursor.fetchall() == [(1,)]
+
+        asyncio.run(main())
+
     def test_execute_is_a_coroutine(self, url: str) -> None:
         async def main() -> None:
             async with aio.connect(url) as connection:
