@@ -25,6 +25,7 @@ from pyrqlite._cluster.leader_probe import (
 )
 from pyrqlite._cluster.node_info import LISTING, NodeInfo, listed_nodes
 from pyrqlite._cluster.node_pool import Member, NodePool
+from pyrqlite._cluster.retry_decision import is_backend_down
 from pyrqlite._transport.sans_io import (
     Flow,
     Request,
@@ -129,7 +130,7 @@ def _probe(
         enough,
     )
     for node, outcome, seconds in results:
-        if isinstance(outcome, Response):
+        if isinstance(outcome, Response) and not is_backend_down(outcome):
             nodes.mark_alive(node)
             nodes.add_latency(node, seconds)
         else:

@@ -137,6 +137,15 @@ def classify_response(
     return FailedAttempt(failure, f"{response.status} {text}".strip(), response)
 
 
+def is_backend_down(response: Response) -> bool:
+    """Return whether a proxy reports that it cannot reach a node. A 504 may only mean a slow query."""
+    return (
+        response.status in (502, 503)
+        and not response.headers.get("x-rqlite-version", "")
+        and response.body.strip() != b"leader not found"
+    )
+
+
 def _failure_of(status: int) -> Failure:
     if status in _STATUSES:
         return _STATUSES[status]

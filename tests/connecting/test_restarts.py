@@ -78,6 +78,18 @@ def test_a_long_outage_ends_waiting_until_a_node_responds() -> None:
     assert nodes.Nodes(NotSent("refused"), OK).play(send_request(known, READ)).status == 200
 
 
+@pytest.mark.parametrize("status", [502, 503])
+def test_calls_wait_for_a_node_behind_a_proxy(status: int) -> None:
+    proxied, down = nodes.cluster(retry=None), [nodes.Reply(status, b"no backend")] * 2
+    with pytest.raises(UnreachableError):  # no node has ever responded
+        nodes.Nodes(*down).play(send_request(proxied, READ))
+    nodes.Nodes(OK).play(send_request(proxied, READ))
+    assert nodes.Nodes(*down, *down, OK).play(send_request(proxied, READ)).status == 200
+    assert proxied.begin_restart_wait(-60.0)
+    with pytest.raises(UnreachableError):  # the proxy's responses do not renew the wait
+        nodes.Nodes(*down).play(send_request(proxied, READ))
+
+
 def test_waits_for_a_leader_are_counted(monkeypatch: pytest.MonkeyPatch) -> None:
     retries: list[None] = []
     monkeypatch.setattr("pyrqlite._cluster.failover.record_retry", lambda: retries.append(None))

@@ -322,7 +322,9 @@ class TestStatuses:
     def test_gateways_and_reads(self, status: int) -> None:
         """The only address may be a load balancer's, so it is asked once more."""
         assert Nodes(Reply(status, b""), OK).play(send_request(cluster(), READ)).status == 200
-        assert type(failure_of(Nodes(*[Reply(status, b"")] * 2), READ)) is OperationalError
+        error = failure_of(Nodes(*[Reply(status, b"")] * 2), READ)
+        assert type(error) is (OperationalError if status == 504 else UnreachableError)
+        assert error.http_status == status
 
     def test_infinity_in_the_answer_to_a_write(self) -> None:
         body = b"json: error calling MarshalJSON for type: json: unsupported value: +Inf"
