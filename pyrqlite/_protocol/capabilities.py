@@ -58,8 +58,6 @@ class Capabilities:
     leaders: set[str] = field(default_factory=set)
     # The ids of the nodes that were down at each listing. They may be old.
     unknown_nodes: frozenset[str] = frozenset()
-    # The last listing had all members of the cluster, and each has told its version.
-    knows_all_nodes: bool = False
     # When the nodes were listed, and when that is due again, by _monotonic.now().
     listed_at: float | None = None
     next_listing: float = 0.0
@@ -84,14 +82,6 @@ class Capabilities:
         with_lock(self)
         self._derive()
 
-    @property
-    def has_jsonb_each(self) -> bool:
-        """Whether the driver's own writes may use jsonb_each. A node without it would silently drop them.
-
-        rqlite 9.3.7 has it too. But such a node may go back to an older version, and then replay its log.
-        """
-        return self.knows_all_nodes and self.has_exact_json_reals
-
     def read_header(self, header: str) -> None:
         """Learn from the header X-Rqlite-Version of an answer."""
         with self._lock:
@@ -102,13 +92,8 @@ class Capabilities:
             if self.is_mixed and not was_mixed:
                 self.next_listing = 0.0
 
-    def record_nodes(
-        self, versions: Mapping[str, str | None], *, has_all_members: bool = False
-    ) -> None:
-        """Learn from the versions of the nodes, by their ids. One that is down has None, and keeps its last.
-
-        Only the cluster's own list `has_all_members`: a URL may name just some.
-        """
+    def record_nodes(self, versions: Mapping[str, str | None]) -> None:
+        """Learn from the versions of all nodes, by their ids. One that is down has None, and keeps its last."""
         with self._lock:
             self._listed = listed = {
                 node: self._listed.get(node) if version is None else version
@@ -126,7 +111,6 @@ class Capabilities:
                 for each in filter(None, found):
                     self._add(version_text(each))
             self._derive()
-            self.knows_all_nodes = has_all_members and all(versions.values()) and all(found)
 
     def postpone_listing(self) -> None:
         """Set the time of the next listing."""

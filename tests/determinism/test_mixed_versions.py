@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from contextlib import closing
-from unittest import mock
 
 import pytest
 
@@ -13,7 +12,6 @@ from pyrqlite import Connection, DeterminismWarning, NotSupportedError
 from pyrqlite._cluster.discovery import nodes_in
 from pyrqlite._cluster.node_info import NodeInfo
 from pyrqlite._database.state import server_versions
-from pyrqlite._plan.packing import bulk_insert
 from pyrqlite._sql.statement import parse
 from tests.costs.meter import measure
 from tests.support.fake_clock import FakeClock
@@ -45,12 +43,6 @@ class Cluster:
         rows = [(n / 3,) for n in range(100)]
         cost = measure(lambda: self.connection.executemany("INSERT INTO t(x) VALUES (?)", rows))
         return cost.requests[-1].sent_bytes < 100 * len("INSERT INTO t(x) VALUES (?)") + 2000
-
-    def uses_jsonb_each(self) -> bool:
-        """Return whether a bulk insert needs that function."""
-        with mock.patch.object(bulk_insert, "_as_select", wraps=bulk_insert._as_select) as spy:
-            self.connection.executemany("INSERT INTO t(doc) VALUES (?)", [("a",), ("b",)])
-        return "jsonb_each" in bulk_insert._as_select(*spy.call_args.args)
 
 
 @pytest.fixture
@@ -124,26 +116,6 @@ def test_forms_follow_the_oldest_node(cluster: Cluster) -> None:
         cluster.becomes(version)
         cluster.connection.execute("DELETE FROM t")
         assert cluster.is_fast() == is_fast, version
-
-
-@pytest.mark.every_case
-@pytest.mark.parametrize("version", ["v8.31.3", OLD, "unknown", "10", DOWN])
-def test_jsonb_each_needs_the_word_of_each_node(cluster: Cluster, version: str | None) -> None:
-    assert cluster.uses_jsonb_each()
-    cluster.becomes(version)
-    assert not cluster.uses_jsonb_each()
-    cluster.becomes(NEW)
-    assert cluster.uses_jsonb_each()
-
-
-def test_jsonb_each_needs_the_list_of_members(
-    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(server_versions, "nodes_in", lambda _: None)
-    cluster.becomes(NEW)
-    assert not cluster.uses_jsonb_each()
-    cluster.connection.session.database.capabilities.record_nodes({"in": NEW, "the URL": NEW})
-    assert not cluster.uses_jsonb_each()
 
 
 def test_a_reader_gets_the_fast_forms_again(cluster: Cluster) -> None:

@@ -36,7 +36,6 @@ def _list_versions(database: Database[ReplicaT]) -> Flow[None]:
         results += yield from _ask([node for node in known if node != first])
     versions = _listed(results)
     if versions is None:
-        capabilities.knows_all_nodes = False
         # Without the permission `status`, the refusal of each node still has its version.
         headers = {
             str(node): outcome.headers.get("x-rqlite-version", "") or ""
@@ -51,7 +50,7 @@ def _list_versions(database: Database[ReplicaT]) -> Flow[None]:
             for header in headers.values():
                 capabilities.read_header(header)
     else:
-        capabilities.record_nodes(versions, has_all_members=True)
+        capabilities.record_nodes(versions)
     capabilities.listed_at = _monotonic.now()
     capabilities.postpone_listing()
 

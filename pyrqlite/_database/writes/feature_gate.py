@@ -36,7 +36,6 @@ def admit_write(session: Session, *statements: Statement) -> Flow[None]:
     """Make sure that all nodes can run these statements. Raises NotSupportedError if not."""
     if session.options.is_embedded:
         session.database.capabilities.next_listing = float("inf")
-        session.database.capabilities.knows_all_nodes = True
         return
     database = session.database
     capabilities, now = database.capabilities, _monotonic.now()

@@ -107,7 +107,6 @@ def _packed_items(
             limit=session.options.max_request_bytes,
             unkeyed=unkeyed,
             packs_reals=session.database.capabilities.has_exact_json_reals,
-            has_jsonb_each=session.database.capabilities.has_jsonb_each,
         )
     except bulk_insert.NotPackable:
         return None

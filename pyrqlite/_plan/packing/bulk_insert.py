@@ -37,7 +37,7 @@ from pyrqlite.types import Value
 # For wider rows one statement for each row is faster: ->> searches the row from its start for each column.
 _MOST_COLUMNS = 40
 _CHUNK_ROWS = 1000  # measured: the server takes a tenth less time than for 4000 and more
-_BINARY_ROWS = "temp.jsonb_each(?)"  # the fastest: no row is printed and parsed again
+# Not jsonb_each, which is faster: a node before 9.3.7 that joins later would replay the log without these rows.
 _ROWS = "temp.json_each(?)"
 # json_each prints a row anew for each use of `value`. This prints it once: OFFSET keeps SQLite from flattening it.
 _WIDE_ROWS = f"(SELECT key, value FROM {_ROWS} LIMIT -1 OFFSET 0)"
@@ -156,12 +156,11 @@ def pack(
     limit: int,
     unkeyed: UnkeyedInsert | None = None,
     packs_reals: bool = True,
-    has_jsonb_each: bool = False,
 ) -> list[list[Any]]:
     """Return the statements that insert `rows`, each with its one parameter.
 
     If the INSERT is `unkeyed`, its keys count up from the next one that is not reserved. `packs_reals` says whether
-    the server reads a REAL in JSON exactly, `has_jsonb_each` whether each node is known to have that function.
+    the server reads a REAL in JSON exactly.
 
     Raises what binding the rows one by one would raise, NotPackable, and DataError for more than `limit` bytes.
     """
@@ -177,7 +176,7 @@ def pack(
         size += len(text)
         if size > limit:
             raise too_large(limit)
-        statements.append([_as_select(later if start else first, cells, has_jsonb_each), text])
+        statements.append([_as_select(later if start else first, cells), text])
     return statements
 
 
@@ -189,13 +188,12 @@ def too_large(limit: int) -> DataError:
     )
 
 
-def _as_select(statement: Statement, cells: Sequence[str], has_jsonb_each: bool) -> str:
+def _as_select(statement: Statement, cells: Sequence[str]) -> str:
     """Return the INSERT with a SELECT in place of VALUES, and these cells in place of the placeholders."""
     insert = statement.tree
     assert isinstance(insert, tree.Insert)
     [row] = insert.rows
-    portable = _WIDE_ROWS if len(cells) >= _WIDE_COLUMNS else _ROWS
-    source = _BINARY_ROWS if has_jsonb_each else portable
+    source = _WIDE_ROWS if len(cells) >= _WIDE_COLUMNS else _ROWS
     edits = [
         Edit(insert.source.start, row.items[0].start, "SELECT "),
         *(Edit(each.start, each.stop, cells[each.number - 1]) for each in row.walk(tree.Parameter)),

@@ -143,7 +143,6 @@ def test_triggers_fire_for_each_row(one: Connection, other: Connection) -> None:
 
 def test_table_named_json_each(one: Connection, other: Connection) -> None:
     other.execute("CREATE TABLE json_each (a)")
-    other.execute("CREATE TABLE jsonb_each (a)")
     insert(one, 10)
     assert query(one, "SELECT count(*) FROM t") == [(10,)]
     one.commit()
