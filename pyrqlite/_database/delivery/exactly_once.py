@@ -52,6 +52,7 @@ from pyrqlite._database.system_tables.idempotency_keys import (
     IdempotencyKey,
     renewal,
 )
+from pyrqlite._database.system_tables.version_pruning import PRUNE_VERSIONS
 from pyrqlite._plan.binding.system_table_names import (
     GENERATION,
     IDEMPOTENCY_KEYS,
@@ -327,8 +328,10 @@ def checked_notes(
         writes = short_write_set(writes)
     now = database.clock.last_sent = database.clock.next()
     notes = [version_table.note(writes, assertion, now, inserted)]
-    if SCHEMA in writes and database.has_table(ROW_KEYS):
-        notes.append(FORGET_ROW_KEYS)
+    if SCHEMA in writes:
+        notes.append(PRUNE_VERSIONS)
+        if database.has_table(ROW_KEYS):
+            notes.append(FORGET_ROW_KEYS)
     if database.replica is not None:
         notes.append(version_table.is_latest(now))
         database.replica.expect(writes)

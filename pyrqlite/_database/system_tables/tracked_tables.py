@@ -44,6 +44,7 @@ _UNTRACKED, _WANTED, _LOGGED, _RESET = -1, 0, 1, 2
 # sqlite-vec does not declare all of its shadow tables, and writes them by blob I/O, which fires no trigger.
 _INSIDE_OF_VEC0 = ("_vector_chunks", "_metadatachunks", "_metadatatext")  # a number follows
 _NAMES = f"json_group_object(substr(name, {len(_ROW) + 1}), n) FROM {VERSIONS} WHERE {_IS_ROW}"
+TRACKED_NAMES = f"SELECT substr(name, {len(_ROW) + 1}) AS tracked FROM {VERSIONS} WHERE {_IS_ROW}"
 CLOCK_AND_NAMES = f"{version_table.TIME}, {_NAMES}"
 
 
@@ -197,7 +198,8 @@ def renewal(schema: Schema, names: TrackedNames) -> list[Item]:
     unwanted = sorted(schema.tracked.keys() - wanted.keys() - {CHANGES})
     outdated, gone = _outdated(schema, names, wanted), _gone(names, wanted)
     items = _drop_triggers(schema, [*unwanted, *outdated])
-    items += (_set_state(name, _WANTED) for name in gone)
+    # If all tables are tracked, a new table with this name needs no row to be tracked again.
+    items += (_forget(name) if names.has_all else _set_state(name, _WANTED) for name in gone)
     if wanted or _keeps_unused_log(schema, names, unwanted):
         items += _start_logging(schema, outdated)
         # Changes may be missing from the log, and DDL changes rows without a trigger.
