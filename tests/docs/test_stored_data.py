@@ -1,0 +1,103 @@
+"""The section "What the driver stores" of administration.md."""
+
+from __future__ import annotations
+
+import re
+import sqlite3
+import subprocess
+import sys
+import time
+from contextlib import closing
+from pathlib import Path
+from urllib.request import Request, urlopen
+
+import pytest
+
+import pyrqlite
+from pyrqlite._plan.binding.system_table_names import CREATE
+from tests.support.rqlited import RqlitedNode
+from tests.support.servers import NodeFactory, RunningServer
+
+PAGE = Path(__file__).parents[2] / "docs" / "administration.md"
+EMAIL = "erase-me@example.org"
+
+
+def add_people(connection: pyrqlite.Connection) -> None:
+    connection.execute("CREATE TABLE person (email TEXT PRIMARY KEY, born DATE)")
+    connection.admin.track()
+    for email in (EMAIL, "stays@example.org"):
+        connection.execute("INSERT INTO person VALUES (?, '1990-01-01')", [email])
+
+
+def erase(connection: pyrqlite.Connection) -> None:
+    connection.execute("DELETE FROM person WHERE email = ? RETURNING *", [EMAIL]).fetchall()
+
+
+def holders(connection: pyrqlite.Connection) -> set[str]:
+    """Return the tables that contain the address, without the driver's prefix."""
+    tables = connection.execute("SELECT name FROM sqlite_schema WHERE type = 'table'").fetchall()
+    return {
+        name.removeprefix("_pyrqlite_")
+        for (name,) in tables
+        for row in connection.execute(f"SELECT * FROM {name}").fetchall()
+        if EMAIL in str(tuple(row))
+    }
+
+
+def test_every_table_is_listed() -> None:
+    assert {*CREATE} <= {*re.findall(r"^\| `(\w+)`", PAGE.read_text(), re.MULTILINE)}
+
+
+def test_retention(server: RunningServer, monkeypatch: pytest.MonkeyPatch) -> None:
+    now = time.time()
+    monkeypatch.setattr(time, "time", lambda: now)
+    with closing(pyrqlite.connect(server.url, autocommit=True)) as connection:
+        add_people(connection)
+        with closing(pyrqlite.connect(server.url, autocommit=False)) as locker:
+            locker.execute("SELECT * FROM person WHERE email = ? FOR UPDATE", [EMAIL])
+            assert holders(connection) == {"person", "changes", "tickets"}
+            locker.rollback()
+        connection.execute("UPDATE person SET born = NULL RETURNING *").fetchall()
+        assert "slots" in holders(connection)
+        connection.execute("UPDATE person SET born = NULL")
+        assert "slots" not in holders(connection)
+        erase(connection)
+        for _ in range(12):
+            assert holders(connection) == {"slots", "changes"}
+            now += 24 * 3600
+            connection.execute("UPDATE person SET born = NULL")
+        assert holders(connection) == {"changes"}
+        connection.admin.untrack()
+        assert holders(connection) == set()
+
+
+@pytest.mark.slow
+@pytest.mark.rqlited
+def test_removal(rqlited_factory: NodeFactory, tmp_path: Path) -> None:
+    def run(command: str, node: RqlitedNode) -> None:
+        arguments = [command, node.url, str(clean), "--yes"]
+        subprocess.run([sys.executable, "-m", "pyrqlite", *arguments], check=True)
+
+    def is_on_disk(node: RqlitedNode) -> bool:
+        files = filter(Path.is_file, node.directory.rglob("*"))
+        return any(EMAIL.encode() in file.read_bytes() for file in files)
+
+    old, new, clean = rqlited_factory(), rqlited_factory(), tmp_path / "clean.db"
+    with closing(pyrqlite.connect(old.url, autocommit=True)) as connection:
+        add_people(connection)
+        erase(connection)
+        assert holders(connection) == {"slots", "changes"}
+        run("export", old)
+        run("load", old)
+        assert holders(connection) == set()
+        headers = {"Content-Type": "application/octet-stream"}
+        urlopen(Request(f"{old.url}/db/load", clean.read_bytes(), headers)).close()
+        owners = connection.execute("SELECT name FROM sqlite_schema WHERE sql NOT NULL")
+        assert owners.fetchall() == [("person",)]
+    assert is_on_disk(old)
+    with closing(sqlite3.connect(clean)) as file:
+        file.execute("VACUUM")
+    run("load", new)
+    assert not is_on_disk(new)
+    with closing(pyrqlite.connect(new.url, autocommit=True)) as connection:
+        assert connection.execute("SELECT email FROM person").fetchall() == [("stays@example.org",)]
