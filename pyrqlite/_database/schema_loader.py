@@ -30,13 +30,21 @@ from pyrqlite._protocol.endpoints import (
 )
 from pyrqlite._protocol.messages import Answer, Item, Result, dumps, first_error
 from pyrqlite._sql.identifiers import quote_name
-from pyrqlite._sql.schema import Column, Schema, Table, View
+from pyrqlite._sql.planner_statistics import STATISTICS_QUERIES, Statistics
+from pyrqlite._sql.schema import INTERNAL_PREFIX, Column, Schema, Table, View
 from pyrqlite._sql.schema_queries import SCHEMA_QUERIES, Changes, describes
 from pyrqlite._transport.sans_io import Flow
 from pyrqlite.errors import AccessDeniedError, DatabaseError, OperationalError
 
 # A connection of the server with an old schema would report old columns. Any read reloads its schema.
 _RELOAD_SCHEMA = "SELECT count(*) FROM main.sqlite_schema"
+# ANALYZE alone leaves the schema version as it is. So a node's open read connections, and other clients, would keep
+# the old statistics while the node's write connection uses the new ones.
+_BUMP_SCHEMA_VERSION = (
+    version_table.TAKE_LOCK,
+    f"CREATE VIEW {INTERNAL_PREFIX}analyzed AS SELECT 1",
+    f"DROP VIEW {INTERNAL_PREFIX}analyzed",
+)
 # Other clients may change the schema between a load and the renewal of triggers.
 _MOST_RENEWALS = 10
 
@@ -99,6 +107,7 @@ def _load(session: Session, level: str) -> Flow[list[Item]]:
     cache = session.database.schema_cache
     changes = Changes(cache.schema)
     items: list[Item] = [changes.item, CAPABILITIES_QUERY, tracked_tables.CLOCK_AND_NAMES]
+    items += STATISTICS_QUERIES
     follows_own_ddl, cache.own_ddl_until = _monotonic.now() < cache.own_ddl_until, 0.0
     try:
         if follows_own_ddl:
@@ -110,7 +119,7 @@ def _load(session: Session, level: str) -> Flow[list[Item]]:
     except AccessDeniedError:
         cache.put(None)
         raise
-    described, capabilities, clock = answer.results
+    described, capabilities, clock, *statistics = answer.results
     session.database.capabilities.record_result(capabilities)
     # Hundreds of tasks may have waited for this answer. Each would build a schema, and plan anew for it.
     digest, loaded = hash((*changes.item, *described.check().values[0])), cache.loaded
@@ -118,11 +127,20 @@ def _load(session: Session, level: str) -> Flow[list[Item]]:
         loaded = cache.loaded = digest, schema_in(changes, described)
     schema, tracked = loaded[1], tracked_tables.TrackedNames.read(clock)
     session.database.created_tables.clear()
+    cache.statistics = _statistics_in(statistics, cache.statistics)
     cache.put(schema, session.database.clock.read(clock))
     cache.digest = 0
     session.database.clock.has_tracking = tracked.has_any
     cache.tracked_names = tracked
     return tracked_tables.renewal(schema, tracked)
+
+
+def _statistics_in(results: Sequence[Result], known: Statistics | None) -> Statistics | None:
+    """Return the statistics in the results of `STATISTICS_QUERIES`; `known` itself if they are unchanged."""
+    found = Statistics(*("[]" if each.error else each.values[0][0] for each in results))
+    if found == Statistics():
+        return None
+    return known if found == known else found
 
 
 def _load_and_renew(session: Session, level: str = "strong") -> Flow[DatabaseError | None]:
@@ -144,8 +162,12 @@ def _load_and_renew(session: Session, level: str = "strong") -> Flow[DatabaseErr
     return OperationalError("the schema changes too often to renew the triggers: try again later")
 
 
-def expire_after_ddl(session: Session) -> Flow[None]:
+def expire_after_ddl(session: Session, *, has_analyzed: bool = False) -> Flow[None]:
     """Let the schema expire after DDL. If that may have rebuilt or renamed a tracked table, repair it now."""
+    if has_analyzed:
+        # The ANALYZE is applied, and must not look as if it had failed.
+        with suppress(OperationalError):
+            yield from send_repeatable(session, _BUMP_SCHEMA_VERSION, as_transaction(EXECUTE))
     session.database.schema_cache.record_own_ddl()
     session.database.expire_schema()
     if session.database.clock.has_tracking:

@@ -388,7 +388,9 @@ def _attempt(
     except BaseException:
         state.forget()
         raise
-    yield from expire_after_ddl(session)
+    yield from expire_after_ddl(
+        session, has_analyzed=any(each.verb == "ANALYZE" for each in statements)
+    )
     return Outcome()
 
 

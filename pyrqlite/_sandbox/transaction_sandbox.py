@@ -34,6 +34,7 @@ from pyrqlite._sandbox.loaded_predicates import Checkpoint, LoadedPredicates, St
 from pyrqlite._sandbox.run_result import Attempt, ClockReadings
 from pyrqlite._sandbox.sandbox import Sandbox
 from pyrqlite._sql.identifiers import fold
+from pyrqlite._sql.planner_statistics import STATISTICS_TABLES, Statistics
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.schema_queries import SCHEMA_QUERIES, schema_from_rows
 from pyrqlite._sql.statement import Statement
@@ -71,10 +72,17 @@ class _SandboxSavepoint(NamedTuple):
 class TransactionSandbox:
     """The sandbox of one transaction at a time. Its SQLite is always in a transaction, which is never committed."""
 
-    def __init__(self, schema: Schema, encoding: str, *, is_in_file: bool = False) -> None:
-        self.is_in_file = is_in_file
+    def __init__(
+        self,
+        schema: Schema,
+        encoding: str,
+        statistics: Statistics | None = None,
+        *,
+        is_in_file: bool = False,
+    ) -> None:
+        self.is_in_file, self.statistics = is_in_file, statistics
         copy = empty_copy(encoding, cached_statements=200, is_in_file=is_in_file)
-        self._parts = LazySchemaCopy(schema, copy)
+        self._parts = LazySchemaCopy(schema, copy, statistics)
         self._sandbox, self._sqlite = Sandbox(copy), copy.connection
         self._definitions = self._committed = _Definitions(schema)
         self._cursor = self._sqlite.cursor()  # for statements that do not run inside of others
@@ -199,7 +207,13 @@ class TransactionSandbox:
         found = schema_from_rows(answers, base, kept)
         views = {name: each for name, each in found.views.items() if name != PLACEHOLDER}
         objects = {name: each for name, each in found.objects.items() if name != PLACEHOLDER}
-        return replace(found, views=views, objects=objects, tracked=base.tracked)
+        tables = dict(found.tables)
+        for name in STATISTICS_TABLES:  # the sandbox's own must not pass for the server's
+            if name in base.objects:
+                objects[name], tables[name] = base.objects[name], base.tables[name]
+            elif name in objects:
+                del objects[name], tables[name]
+        return replace(found, tables=tables, views=views, objects=objects, tracked=base.tracked)
 
     def _use(self, schema: Schema) -> None:
         """Remove all hooks. The next ones are for this schema."""

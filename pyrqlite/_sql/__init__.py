@@ -29,6 +29,7 @@ The other modules:
     template            t-strings as SQL with placeholders
     schema              the model of tables, indexes, views and triggers
     schema_queries      the queries from whose results that model is built
+    planner_statistics  the results of ANALYZE, which a sandbox copies
     pragma              classify PRAGMAs; refuse what would change only one connection of a node
     volatile_functions  the functions that read a clock, a random source or the state of a connection
     writing_functions   the functions of extensions that write from within a query

@@ -26,6 +26,7 @@ from pyrqlite._database.system_tables.version_table import Clock
 from pyrqlite._fork_safety import with_lock
 from pyrqlite._plan.conflicts.regions import Region
 from pyrqlite._protocol.capabilities import Capabilities
+from pyrqlite._sql.planner_statistics import Statistics
 from pyrqlite._sql.schema import Schema
 from pyrqlite.options import Options
 
@@ -53,6 +54,8 @@ class SchemaCache:
         self.schema: Schema | None = None
         self.time = 0
         self.expires_at = 0.0
+        # The leader's statistics at the last load; None if it has none.
+        self.statistics: Statistics | None = None
         self.tracked_names = TrackedNames()
         # A hash of the answer that last confirmed the schema. Until `doubted_until`, an equal hash saves a full
         # load.

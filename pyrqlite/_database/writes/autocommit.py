@@ -332,8 +332,8 @@ def change_database(session: Session, prepared: Prepared, options: CallOptions) 
         session, items, options, DEFINITION, None, form, unless=no_effect_query(statement)
     )
     check_all(answer.results)
-    if statement.kind is StatementKind.DEFINITION:
-        yield from expire_after_ddl(session)
+    if statement.kind is StatementKind.DEFINITION or statement.verb == "ANALYZE":
+        yield from expire_after_ddl(session, has_analyzed=statement.verb == "ANALYZE")
     return Outcome()
 
 

@@ -19,11 +19,14 @@ from pyrqlite._plan.binding.column_values import names_in
 from pyrqlite._plan.binding.schema_copy import SchemaCopy
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold
+from pyrqlite._sql.planner_statistics import Statistics
 from pyrqlite._sql.schema import INTERNAL_PREFIX, Schema, SchemaObject, reachable
 
 # A view that takes the rowid 1 in sqlite_schema. So SQLite gives no object a rowid that `_put_in_order` may need.
 PLACEHOLDER = f"{INTERNAL_PREFIX}placeholder"
 _SEQUENCES = "sqlite_sequence"
+# Creates the statistics tables if necessary, and makes the query planner read them.
+_LOAD_STATISTICS = "ANALYZE sqlite_schema"
 
 
 class LazySchemaCopy:
@@ -33,14 +36,18 @@ class LazySchemaCopy:
     a statement.
     """
 
-    def __init__(self, schema: Schema, copy: SchemaCopy) -> None:
-        self._schema, self._copy = schema, copy
+    def __init__(
+        self, schema: Schema, copy: SchemaCopy, statistics: Statistics | None = None
+    ) -> None:
+        self._schema, self._copy, self._statistics = schema, copy, statistics
         # The tables and views, in order. Each was made with its indexes and triggers. DDL may have dropped some.
         self.made: dict[str, None] = {}
         self.readable: set[str] = set()
         self.writable: set[str] = set()
         copy.connection.pragma("foreign_keys", schema.enforces_foreign_keys)
         copy.accepts(f"CREATE VIEW {PLACEHOLDER} AS SELECT 1")
+        if statistics:
+            copy.connection.execute(_LOAD_STATISTICS)
 
     def allow_reads(self, names: Iterable[str]) -> None:
         """Create what is needed to query these tables and views, and to load rows into them."""
@@ -118,7 +125,7 @@ class LazySchemaCopy:
             self.made |= dict.fromkeys(new)
             self._create(new)
 
-    def _create(self, names: Iterable[str]) -> None:
+    def _create(self, names: list[str]) -> None:
         with_actions: list[SchemaObject] = []
         for name in names:
             own, table = self._schema.objects[name], self._schema.tables.get(name)
@@ -127,6 +134,16 @@ class LazySchemaCopy:
                 with_actions.append(own[0])
         if with_actions:
             self._put_in_order(with_actions)
+        if self._statistics:
+            self._copy_statistics(self._statistics, names)
+
+    def _copy_statistics(self, statistics: Statistics, names: Iterable[str]) -> None:
+        sqlite = self._copy.connection
+        has_stat4 = sqlite.table_exists("main", "sqlite_stat4")  # it depends on how apsw was built
+        for name in names:
+            for insert, row in statistics.inserts(name, has_stat4=has_stat4):
+                sqlite.execute(insert, row)
+        sqlite.execute(_LOAD_STATISTICS)
 
     @cached_property
     def _rowids(self) -> dict[str, int]:

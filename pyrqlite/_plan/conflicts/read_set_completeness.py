@@ -129,9 +129,16 @@ def shows_implicit_rowid(
 def promises_order(statement: Statement, schema: Schema | None) -> bool:
     """Return whether the program may rely on the order of rows. SQLite keeps that of a view or subquery."""
     return any(
-        node.has(tree.OrderingTerm) or isinstance(node, tree.Unknown)
+        _orders_result(node) or isinstance(node, tree.Unknown)
         for node in with_views(statement, schema)
     )
+
+
+def _orders_result(node: tree.Node) -> bool:
+    """Return whether there is an ORDER BY outside of IN, where it only chooses the members of a set."""
+    terms = {*node.walk(tree.OrderingTerm)}
+    in_sets = (each.among.walk(tree.OrderingTerm) for each in node.walk(tree.In))
+    return bool(terms and terms.difference(*in_sets))
 
 
 def with_views(statement: Statement, schema: Schema | None) -> list[tree.Node]:

@@ -173,6 +173,7 @@ class Write(Step):
 
     # The program knows its result. In a pipeline it does not.
     has_result: bool = True
+    is_analyze: bool = False
     # The statement, if it is DDL.
     definition: Statement | None = None
     # It is an INSERT, REPLACE, UPDATE or DELETE.

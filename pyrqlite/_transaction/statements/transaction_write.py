@@ -145,6 +145,7 @@ def _new_write(
     write.changed, write.own_key = plan.changed_columns, keyed.column
     write.key_changes = plan.key_changes.bind(keyed.rows, keyed.keys)
     write.is_volatile = completed.is_volatile
+    write.is_analyze = plan.statement.verb == "ANALYZE"
     write.steady_table = original.steady_table
     if not write.is_dml and plan.statement.kind is StatementKind.DEFINITION:
         write.definition, write.has_missed_rows = plan.statement, bool(log.deferred)

@@ -108,8 +108,9 @@ class Commit:
             yield from self._lock.release()
             return
         results = yield from self._apply_and_unlock()
-        if self._log.changes_schema:
-            yield from expire_after_ddl(self._session)
+        has_analyzed = self._log.has_pragma and any(write.is_analyze for write in self._log.writes)
+        if self._log.changes_schema or has_analyzed:
+            yield from expire_after_ddl(self._session, has_analyzed=has_analyzed)
         # Last, since a filter may make its warning an error.
         _compare_counts(self._log, results)
 

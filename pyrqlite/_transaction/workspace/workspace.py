@@ -50,6 +50,7 @@ from pyrqlite._plan.conflicts.predicate import Predicate, Row
 from pyrqlite._plan.fallback import NeedsServer, SandboxLost
 from pyrqlite._plan.sandboxing.supported_writes import redefined_table
 from pyrqlite._protocol.endpoints import FOREIGN_KEYS_OFF
+from pyrqlite._sql.planner_statistics import Statistics
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement
 from pyrqlite._transaction.log.digest import Digest
@@ -73,15 +74,19 @@ def _new_pool(encoding: str) -> deque[TransactionSandbox]:
     return deque(maxlen=_MOST_IDLE)
 
 
-def take_sandbox(schema: Schema, encoding: str, *, is_in_file: bool = False) -> TransactionSandbox:
+def take_sandbox(
+    schema: Schema, encoding: str, statistics: Statistics | None, *, is_in_file: bool = False
+) -> TransactionSandbox:
     """Return a sandbox without rows. Do not give one back that `is_in_file`: forked processes would share it."""
     idle: deque[TransactionSandbox] = deque() if is_in_file else schema.keep(_new_pool, encoding)
     try:
-        return idle.pop()
+        while (sandbox := idle.pop()).statistics is not statistics:
+            continue  # it predates an ANALYZE
     except IndexError:
         from pyrqlite._sandbox.transaction_sandbox import TransactionSandbox  # it imports apsw
 
-        return TransactionSandbox(schema, encoding, is_in_file=is_in_file)
+        return TransactionSandbox(schema, encoding, statistics, is_in_file=is_in_file)
+    return sandbox
 
 
 def give_back(schema: Schema, encoding: str, sandbox: TransactionSandbox) -> None:
@@ -117,6 +122,8 @@ class Workspace:
         self.schema = self._equal_schema = schema
         self._capabilities = capabilities = session.database.capabilities
         self._encoding, self.overridden = capabilities.encoding, capabilities.overridden
+        # Fixed for the transaction: a replay with other statistics could return rows in another order.
+        self.statistics = session.database.schema_cache.statistics
         self._dependencies = Dependencies(log)
         self.predicates = FetchedPredicates(session, log, schema, self._dependencies)
         # Fetched rows have changed, and the results of the steps have not been compared since.
@@ -313,7 +320,9 @@ class Workspace:
             )
         needs_file = self.predicates.kept.file is not None
         if self._sandbox is None or needs_file > self._sandbox.is_in_file:
-            self._sandbox = take_sandbox(self.schema, self._encoding, is_in_file=needs_file)
+            self._sandbox = take_sandbox(
+                self.schema, self._encoding, self.statistics, is_in_file=needs_file
+            )
             self._applied, self._applied_rows, self._loading = 0, 0, None
         elif self._extra is not False:
             self._extra = True

@@ -99,7 +99,7 @@ class TestOneStatement:
             ("CREATE TABLE x (a)", {"last_insert_id": 7, "rows_affected": 3}, (-1, None)),
             ("DROP TABLE t", {"last_insert_id": 7, "rows_affected": 3}, (-1, None)),
             ("PRAGMA user_version = 3", {"last_insert_id": 7, "rows_affected": 3}, (-1, None)),
-            ("ANALYZE", {"last_insert_id": 7, "rows_affected": 3}, (-1, None)),
+            ("REINDEX", {"last_insert_id": 7, "rows_affected": 3}, (-1, None)),
         ],
     )
     def test_counts(

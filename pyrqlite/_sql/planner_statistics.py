@@ -1,0 +1,48 @@
+"""The statistics that ANALYZE has stored on a node: https://sqlite.org/fileformat2.html#stat1tab.
+
+They decide which index a query uses, and therefore the order of rows that tie. A sandbox needs a copy, or the pages
+that it returns would overlap those from the server.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+from pyrqlite._fork_safety import cached_property
+from pyrqlite._sql.identifiers import fold
+
+# Each query fails on a node that lacks its table. rqlited ignores the sqlite_stat4 of an imported file.
+STATISTICS_QUERIES = (
+    "SELECT json_group_array(json_array(tbl, idx, stat)) FROM main.sqlite_stat1",
+    "SELECT json_group_array(json_array(tbl, idx, neq, nlt, ndlt, hex(sample)))"
+    " FROM main.sqlite_stat4 WHERE sqlite_compileoption_used('ENABLE_STAT4')",
+)
+_INSERTS = {
+    "sqlite_stat1": "INSERT INTO sqlite_stat1 VALUES (?, ?, ?)",
+    "sqlite_stat4": "INSERT INTO sqlite_stat4 VALUES (?, ?, ?, ?, ?, unhex(?))",
+}
+STATISTICS_TABLES = frozenset(_INSERTS)
+
+
+@dataclass(frozen=True)
+class Statistics:
+    """The JSON results of `STATISTICS_QUERIES`. They are parsed on first use."""
+
+    stat1: str = "[]"
+    stat4: str = "[]"
+
+    def inserts(self, table: str, *, has_stat4: bool) -> Iterator[tuple[str, list[str]]]:
+        """Yield the statements, with their values, that copy the statistics of a table (folded)."""
+        for target, row in self._rows_by_table.get(table, ()):
+            if has_stat4 or target == "sqlite_stat1":
+                yield _INSERTS[target], row
+
+    @cached_property
+    def _rows_by_table(self) -> dict[str, list[tuple[str, list[str]]]]:
+        found: dict[str, list[tuple[str, list[str]]]] = {}
+        for target, result in zip(_INSERTS, (self.stat1, self.stat4), strict=True):
+            for row in json.loads(result):
+                found.setdefault(fold(str(row[0])), []).append((target, row))
+        return found
