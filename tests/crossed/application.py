@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import multiprocessing
 import signal
+from collections.abc import Iterator
 from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 from typing import Any
 from unittest import mock
@@ -14,6 +15,7 @@ import pytest
 
 import pyrqlite
 from pyrqlite import sqlite3
+from pyrqlite._sandbox.sandbox import Sandbox
 from pyrqlite._transport import Transport
 from pyrqlite._transport.sans_io import Request, Response
 from pyrqlite.node import Node
@@ -25,6 +27,13 @@ INTERFACES: dict[str, Any] = {"blocking": pyrqlite, "asyncio": worlds, "sqlite3"
 BALANCE = "SELECT balance FROM account WHERE id = 1"
 DEPOSIT = "UPDATE account SET balance = balance + 1 WHERE id = 1"
 ALL = "SELECT id, balance FROM account ORDER BY id"
+INVOICES = """
+CREATE TABLE invoice (id INTEGER PRIMARY KEY, due INT, reminders INT, note TEXT);
+CREATE INDEX by_due ON invoice (due);
+WITH s(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM s WHERE i < 600)
+INSERT INTO invoice SELECT i, 1000 - i, 0, 'unpaid' FROM s ORDER BY i;
+ANALYZE
+"""
 
 
 def connect(ways: Configuration, url: str, folder: Path) -> Any:
@@ -39,6 +48,14 @@ def connect(ways: Configuration, url: str, folder: Path) -> Any:
         timeout=60,
         **({"autocommit": False} if ways["mode"] == "SERIALIZABLE" else {}),
     )
+
+
+@contextmanager
+def loading_rows(expected: range) -> Iterator[None]:
+    """Check how many of the server's rows a block loads into sandboxes."""
+    with mock.patch.object(Sandbox, "load", autospec=True, side_effect=Sandbox.load) as load:
+        yield
+    assert sum(len(call.args[2]) for call in load.call_args_list) in expected
 
 
 class Recorder:
@@ -188,6 +205,35 @@ class Application:
         with pytest.raises(pyrqlite.OperationalError, match="no such table"):
             self.other.execute("SELECT * FROM rich")
 
+    def table_cache(self) -> None:
+        self.sent.clear()
+        self.connection.execute("BEGIN")
+        for key in range(1, 61):
+            cursor = self.connection.execute(
+                "UPDATE invoice SET reminders = 1 WHERE id = ?", (key,)
+            )
+            assert cursor.rowcount == 1
+        fetches = len(self.targets(b"invoice"))
+        # At READ COMMITTED each statement has to see the latest rows.
+        assert fetches >= 60 if self.ways["mode"] == "READ COMMITTED" else fetches < 40
+        self.connection.execute("COMMIT")
+        assert self.other.execute("SELECT sum(reminders) FROM invoice").fetchall() == [(60,)]
+        self.commit()
+
+    def partial_fetch(self) -> None:
+        self.connection.execute("BEGIN")
+        self.connection.execute("UPDATE invoice SET due = 2000 WHERE id = 600")
+        with loading_rows(range(2, 300)):
+            assert self.rows("SELECT id FROM invoice ORDER BY due LIMIT 2") == [(599,), (598,)]
+        self.connection.execute("COMMIT")
+        self.commit()
+
+    def pushdown(self) -> None:
+        self.connection.execute("CREATE TEMP TABLE deadline AS SELECT 500 AS day")
+        with loading_rows(range(1)):
+            assert self.rows("SELECT count(*) FROM invoice JOIN deadline ON due < day") == [(100,)]
+        self.commit()
+
     def queue(self) -> None:
         self.sent.clear()
         # In the modes of `sqlite3`, a queued write begins no transaction.
@@ -245,6 +291,9 @@ def run(ways: Configuration, url: str, folder: Path) -> None:
         application.commit()
         if ways["temp"]:
             application.temp()
+            application.pushdown()
+        application.table_cache()
+        application.partial_fetch()
         application.write()
         if ways["queue"]:
             application.queue()

@@ -49,6 +49,7 @@ def test_application(ways: Configuration, server: RunningServer, tmp_path: Path)
     with closing(pyrqlite.connect(server.url, autocommit=True)) as connection:
         connection.execute("CREATE TABLE account (id INTEGER PRIMARY KEY, balance INTEGER)")
         connection.execute("INSERT INTO account VALUES (1, 100), (2, 50)")
+        connection.executescript(application.INVOICES)
     with balancer(server.url) if ways["balancer"] else nullcontext(server.url) as url:
         if ways["fork"] and hasattr(os, "fork"):
             # This process must not fork: a thread of its embedded server may hold a lock of SQLite.

@@ -11,6 +11,7 @@ from itertools import count
 from pathlib import Path
 
 from tests.model.histories import STEPS, random_program, small_programs, with_file
+from tests.model.large_tables import large_program
 from tests.model.program import Program
 from tests.model.search import SERVERS, Checker, refuses_too_much
 
@@ -24,6 +25,7 @@ def main() -> int:
     parser.add_argument("--steps", type=int, default=STEPS, help="of each program; more is faster")
     parser.add_argument("--server", choices=SERVERS, default="embedded")
     parser.add_argument("--small", action="store_true", help="run all small histories instead")
+    parser.add_argument("--large", action="store_true", help="hundreds of rows, and statistics")
     parser.add_argument("--replica", action="store_true", help="the clients read a replica")
     parser.add_argument("--shrink", type=int, default=sys.maxsize, help="only so many of each kind")
     parser.add_argument(
@@ -33,7 +35,8 @@ def main() -> int:
 
     # The caches of plans are large, and each full collection looks at all of them.
     gc.set_threshold(100_000)
-    generated = (random_program(seed, options.steps) for seed in count(options.seed))
+    generate = large_program if options.large else random_program
+    generated = (generate(seed, options.steps) for seed in count(options.seed))
     programs: Iterable[Program] = small_programs() if options.small else generated
     if options.replica:
         programs = map(with_file, programs, count(options.seed))

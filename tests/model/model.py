@@ -9,7 +9,8 @@ the same outcome for each of its steps.
   moves no version.
 - At READ COMMITTED a read is explained alone, unless the transaction has written its row. What ROLLBACK TO
   has undone need not hold, as in a database with locks.
-- A conflict needs a write of somebody else during the transaction. But DDL without the driver, or a restore, may
+- A lone client never gets SerializationError, at any isolation level.
+  A conflict needs a write of somebody else during the transaction. But DDL without the driver, or a restore, may
   cost each client one later conflict that names the schema. Another client's INSERT may take an automatic key
   before it commits, which is a conflict of the INSERT that had this key.
 - A new key is higher than all keys that are there, except those that others have committed since the

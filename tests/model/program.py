@@ -72,7 +72,7 @@ class Step(NamedTuple):
 
     @property
     def is_ordered(self) -> bool:
-        """Whether SQL defines the order of the rows. The generator writes only total orders."""
+        """Whether the order of the rows is compared. Only `large_tables.PAGE` leaves ties to the query plan."""
         return self.is_read and ("ORDER BY" in self.sql or "FROM ranked" in self.sql)
 
     @property

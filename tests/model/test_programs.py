@@ -11,6 +11,7 @@ import apsw
 import pytest
 
 from tests.model.histories import random_program, small_programs
+from tests.model.large_tables import large_program
 from tests.model.program import Call, Difference, Mode, NewKeys, Program, Step
 from tests.model.search import Checker, refuses_too_much
 from tests.support.properties import SCALE
@@ -37,6 +38,33 @@ def expect_no_difference(checker: Checker, programs: Iterable[Program]) -> None:
 @pytest.mark.every_case
 def test_random_programs(checker: Checker, programs: int) -> None:
     expect_no_difference(checker, map(random_program, range(round(programs * SCALE))))
+
+
+@pytest.mark.parametrize(
+    "checker", ["embedded", pytest.param("rqlited", marks=pytest.mark.rqlited)], indirect=True
+)
+@pytest.mark.every_case
+@pytest.mark.slow
+def test_large_tables(checker: Checker) -> None:
+    expect_no_difference(checker, map(large_program, range(round(6 * SCALE))))
+
+
+def test_large_tables_reveal_a_sandbox_without_statistics(checker: Checker) -> None:
+    with mock.patch("pyrqlite._database.schema_loader._statistics_in", return_value=None):
+        assert any(checker.difference(large_program(seed)) for seed in range(6))
+
+
+def test_conflict_of_a_lone_client_is_a_difference(checker: Checker) -> None:
+    setup = ("CREATE TABLE t (id INTEGER PRIMARY KEY, n); INSERT INTO t VALUES (1, 0)",)
+    steps = (
+        Step(0, "execute", "UPDATE t SET n = n + 1 WHERE id = 1"),
+        Step(0, "execute", "SELECT n FROM t WHERE id = 1"),
+        Step(0, "commit", pause=0.05),
+    )
+    with mock.patch("pyrqlite._transaction.log.digest.Digest.matches", return_value=False):
+        difference = checker.difference(Program(setup, steps, ("read committed",)))
+    assert difference is not None
+    assert difference.kind == "conflict of a lone client"
 
 
 @pytest.mark.slow
