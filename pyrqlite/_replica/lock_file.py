@@ -85,7 +85,8 @@ class LockFile:
                 raise InterfaceError(f"{self._path} is not the lock of a replica: move it away")
             fcntl.flock(self._descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
             if not os.fstat(self._descriptor).st_size:
-                os.ftruncate(self._descriptor, _SIZE)
+                # Allocate the block now: on a full disk, touching a mapped hole raises SIGBUS.
+                os.pwrite(self._descriptor, bytes(_SIZE), 0)
         except BaseException as error:
             self._close()
             if isinstance(error, BlockingIOError):
