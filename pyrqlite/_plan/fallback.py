@@ -12,3 +12,7 @@ class NeedsServer(Exception):
 
 class SandboxLost(NeedsServer):
     """The server has to run the statement, and the sandbox no longer holds the state of the transaction."""
+
+
+class SandboxStorageError(SandboxLost):
+    """The sandbox cannot write its temporary file, usually because the disk is full."""

@@ -18,11 +18,12 @@ import apsw
 
 from pyrqlite._plan.binding.schema_copy import SchemaCopy
 from pyrqlite._plan.conflicts.predicate import Layout, Row
-from pyrqlite._plan.fallback import NeedsServer, SandboxLost
+from pyrqlite._plan.fallback import NeedsServer, SandboxLost, SandboxStorageError
 from pyrqlite._sql.schema import Table
 from pyrqlite.types import Value
 
 Columns = list[tuple[str, str]]  # names and declared types
+STORAGE_ERRORS = (apsw.FullError, apsw.IOError, apsw.CantOpenError)
 _IS_DEFERRED = attrgetter("is_deferred")
 
 
@@ -76,6 +77,8 @@ class Sandbox:
             elif new:
                 with self.without_actions(table):
                     self.sqlite.executemany(layout.insert, new)
+        except STORAGE_ERRORS as error:
+            raise SandboxStorageError(str(error)) from error
         except (apsw.Error, NeedsServer) as error:
             raise SandboxLost(f"the rows of {layout.name} cannot be copied: {error}") from None
         return new

@@ -25,14 +25,14 @@ import apsw
 from pyrqlite._plan.binding.lazy_schema_copy import PLACEHOLDER, LazySchemaCopy
 from pyrqlite._plan.binding.schema_copy import empty_copy
 from pyrqlite._plan.conflicts.predicate import Layout, Predicate, Row, layouts_of
-from pyrqlite._plan.fallback import NeedsServer, SandboxLost
+from pyrqlite._plan.fallback import NeedsServer, SandboxLost, SandboxStorageError
 from pyrqlite._plan.sandboxing import supported_sql
 from pyrqlite._plan.sandboxing.sandbox_plan import SandboxPlan, Shows
 from pyrqlite._sandbox import constraint_hooks
 from pyrqlite._sandbox.ddl_effects import Effect, run_ddl
 from pyrqlite._sandbox.loaded_predicates import Checkpoint, LoadedPredicates, Stale
 from pyrqlite._sandbox.run_result import Attempt, ClockReadings
-from pyrqlite._sandbox.sandbox import Sandbox
+from pyrqlite._sandbox.sandbox import STORAGE_ERRORS, Sandbox
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.planner_statistics import STATISTICS_TABLES, Statistics
 from pyrqlite._sql.schema import Schema
@@ -313,6 +313,8 @@ class TransactionSandbox:
                 attempt.count += attempt.changes
                 if plan.allows_one_row and attempt.changes > 1:
                     self._refuse("the effect of its triggers may depend on the order of rows")
+        except STORAGE_ERRORS as error:
+            raise SandboxStorageError(str(error)) from error
         except (apsw.Error, UnicodeDecodeError) as error:
             self._refuse(str(error))  # the server words all other errors
         finally:

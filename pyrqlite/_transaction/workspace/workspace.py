@@ -47,7 +47,7 @@ from typing import TYPE_CHECKING, TypeVar
 from pyrqlite._database.state.session import Session
 from pyrqlite._fork_safety import fork_barrier
 from pyrqlite._plan.conflicts.predicate import Predicate, Row
-from pyrqlite._plan.fallback import NeedsServer, SandboxLost
+from pyrqlite._plan.fallback import NeedsServer, SandboxLost, SandboxStorageError
 from pyrqlite._plan.sandboxing.supported_writes import redefined_table
 from pyrqlite._protocol.endpoints import FOREIGN_KEYS_OFF
 from pyrqlite._sql.planner_statistics import Statistics
@@ -305,10 +305,15 @@ class Workspace:
                 except _Missing as missing:
                     rounds += bool(missing.predicates)
                     yield from self._wait_for(missing.predicates, rounds)
-            except NeedsServer:
+            except NeedsServer as reason:
                 assert isinstance(step, Step)
                 assert step.binding is not None
                 if step.is_local and step.observed is not None:
+                    if isinstance(reason, SandboxStorageError):
+                        raise OperationalError(
+                            f"this transaction cannot write to the client's temporary folder ({reason}): "
+                            "free some space there, or set TMPDIR to another folder"
+                        ) from reason.__cause__
                     raise step.conflict() from None  # it could run before others changed its rows
                 step.binding.refused_at = self.predicates.scale
 

@@ -1,0 +1,37 @@
+"""A sandbox that cannot grow its temporary file reports that, not a conflict."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from pyrqlite import Connection, OperationalError, SerializationError
+from pyrqlite._plan.binding.schema_copy import SchemaCopy, empty_copy
+
+
+@pytest.mark.parametrize("change", ["a = 1", "a = 1, b = b || b || b"])
+def test_error_names_the_folder(
+    one: Connection, other: Connection, monkeypatch: pytest.MonkeyPatch, change: str
+) -> None:
+    def on_small_disk(*arguments: Any, **options: Any) -> SchemaCopy:
+        copy = empty_copy(*arguments, **options)
+        if options["is_in_file"]:
+            copy.connection.pragma("max_page_count", 100)  # SQLITE_FULL, as on a full disk
+        return copy
+
+    def update_all() -> None:
+        with one.transaction():
+            for key in keys:
+                one.execute(f"UPDATE t SET {change} WHERE id = ?", key)
+
+    keys = [(key,) for key in range(40)]
+    other.executemany("INSERT INTO t VALUES (?, 0, hex(zeroblob(40000)))", keys)
+    with monkeypatch.context() as patch:
+        patch.setattr("pyrqlite._sandbox.transaction_sandbox.empty_copy", on_small_disk)
+        with pytest.raises(OperationalError, match=r"temporary folder.*disk is full") as raised:
+            update_all()
+    assert not isinstance(raised.value, SerializationError)
+    assert other.execute("SELECT sum(a) FROM t").fetchone() == (0,)
+    update_all()
+    assert other.execute("SELECT sum(a) FROM t").fetchone() == (40,)
