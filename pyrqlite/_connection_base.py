@@ -36,7 +36,7 @@ from pyrqlite._database.state.session import (
 from pyrqlite._database.state.transaction_mode import SQLITE3, Mode
 from pyrqlite._engine.cluster_switch import on_one_cluster
 from pyrqlite._engine.engine_session import ClientObjects, EngineReplica, EngineSession
-from pyrqlite._engine.transaction_control import migrating
+from pyrqlite._engine.transaction_control import finalize_interrupted_contexts, migrating
 from pyrqlite._fork_safety import fork_barrier, lock_owners, with_lock
 from pyrqlite._instrumentation import observed
 from pyrqlite._lease_renewal import start_lease_renewal
@@ -323,6 +323,7 @@ class BaseConnection(Generic[R]):
 
     def _record_interruption(self) -> None:
         """Have the next call find out whether the writes of this one, which was interrupted, were applied."""
+        finalize_interrupted_contexts()
         writes = pending_writes.get()
         if writes and self._session is not None:
             self._session.interrupted_writes[current_caller()] = writes

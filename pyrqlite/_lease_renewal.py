@@ -55,9 +55,15 @@ def start_lease_renewal(session: Session) -> None:
     is_private = session.options.is_embedded and session.options.embedded_path is None
     if is_private or not queue.claim_renewal():  # no other process reaches a database in memory
         return
-    if not start_thread("pyrqlite locks", _renew_leases, session.database, session.options):
-        logger.debug("long transactions may lose their locks: no thread can be started")
-        queue.retire_renewal(None)
+    is_started = False
+    try:
+        is_started = start_thread(
+            "pyrqlite locks", _renew_leases, session.database, session.options
+        )
+    finally:
+        if not is_started:  # also after an interrupt, so that the next lock tries again
+            queue.retire_renewal(None)
+            logger.debug("long transactions may lose their locks: no thread can be started")
 
 
 def _renew_leases(database: Database[Replica], options: Options) -> None:

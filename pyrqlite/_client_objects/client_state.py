@@ -82,6 +82,12 @@ class ClientState:
         sandbox.configure(self.functions, session.state.settings, lock_timeout(session))
         return sandbox
 
+    def rollback(self) -> None:
+        """Undo what an interrupted statement has left uncommitted in the sandbox."""
+        sandbox = self.sandbox
+        if sandbox is not None and not sandbox.is_busy and sandbox.sqlite.in_transaction:
+            sandbox.rollback()
+
     def close(self) -> None:
         """Drop the TEMP objects, and close the files."""
         sandbox, self.sandbox = self.sandbox, None

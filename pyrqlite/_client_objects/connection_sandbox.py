@@ -33,7 +33,7 @@ from pyrqlite._sql.schema import (
     reachable,
 )
 from pyrqlite._sql.statement import Statement, parse
-from pyrqlite.errors import DatabaseError, IntegrityError, ProgrammingError
+from pyrqlite.errors import DatabaseError, IntegrityError, InvalidStatementError, ProgrammingError
 from pyrqlite.types import Value
 
 _INSTRUCTIONS_PER_CHECK = 1000
@@ -132,8 +132,8 @@ class ConnectionSandbox(Sandbox):
     @contextmanager
     def opening_files(self) -> Iterator[None]:
         """Open a block for an ATTACH, DETACH or VACUUM of the program. No SQL from the server runs in it."""
-        self.sqlite.limit(apsw.SQLITE_LIMIT_ATTACHED, _MOST_FILES)
         try:
+            self.sqlite.limit(apsw.SQLITE_LIMIT_ATTACHED, _MOST_FILES)
             yield
         finally:
             self.sqlite.limit(apsw.SQLITE_LIMIT_ATTACHED, 0)
@@ -168,8 +168,10 @@ class ConnectionSandbox(Sandbox):
                 return
             self._undo(was_open)
         except BaseException:
-            self._undo(was_open)
             self._temporary = None
+            # An interrupt just after RELEASE finds no savepoint. That error must not replace the interrupt.
+            with suppress(InvalidStatementError):
+                self._undo(was_open)
             raise
         finally:
             self.loaded.clear()
@@ -217,8 +219,8 @@ class ConnectionSandbox(Sandbox):
 
     def load_all(self, found: Iterable[tuple[Layout, Sequence[Row]]]) -> None:
         """Store rows as they are. A CHECK may need a function of the server, and a parent table may be gone."""
-        self.sqlite.pragma("ignore_check_constraints", True)
         try:
+            self.sqlite.pragma("ignore_check_constraints", True)
             with self._without_keys():
                 for layout, rows in found:
                     if any(each.name == layout.table.name for each in self.copy.missing):
@@ -255,8 +257,8 @@ class ConnectionSandbox(Sandbox):
     @contextmanager
     def _without_keys(self) -> Iterator[None]:
         was_on = self.enforces_foreign_keys
-        self.enforce_foreign_keys(False)
         try:
+            self.enforce_foreign_keys(False)
             yield
         finally:
             self.enforce_foreign_keys(was_on)
@@ -302,18 +304,18 @@ class ConnectionSandbox(Sandbox):
     def _calling_program(
         self, authorizer: Authorizer | None, must_stop: Callable[[], bool] | None = None
     ) -> Iterator[None]:
-        self.is_busy = True
-        self.sqlite.set_progress_handler(must_stop, _INSTRUCTIONS_PER_CHECK)
-        if authorizer is not None:  # this also makes SQLite compile all statements again
-            self.sqlite.authorizer = authorizer
         try:
+            self.is_busy = True
+            self.sqlite.set_progress_handler(must_stop, _INSTRUCTIONS_PER_CHECK)
+            if authorizer is not None:  # this also makes SQLite compile all statements again
+                self.sqlite.authorizer = authorizer
             with _errors():
                 yield
         finally:
             self.is_busy = False
-            self.sqlite.set_progress_handler(None)
             if authorizer is not None:
                 self.sqlite.authorizer = None
+            self.sqlite.set_progress_handler(None)
 
     # The transaction of the connection. It has a savepoint here only if a statement has run after that.
 
@@ -355,6 +357,7 @@ class ConnectionSandbox(Sandbox):
     def rollback(self) -> None:
         """Roll back the transaction, if there still is one."""
         self._savepoints, self._temporary = 0, None
+        self.loaded.clear()
         if self.sqlite.in_transaction:
             self._ask("ROLLBACK")
 

@@ -69,6 +69,7 @@ class ClientObjects(Protocol):
         deterministic: bool = False,
     ) -> None: ...
     def leave_to_parent(self) -> None: ...
+    def rollback(self) -> None: ...
     def close(self) -> None: ...
 
 
@@ -110,8 +111,15 @@ class EngineSession(Session):
         if transaction is None or transaction.takes_statements:
             return transaction
         if (status := transaction.status) is ENDED:
+            if not transaction.is_cleaned_up:
+                transaction.discard()
             self._transaction = None
         return None if status is ENDED or status is COMMITTING else transaction
+
+    @property
+    def is_committing(self) -> bool:
+        """Whether a commit is in progress, possibly in another task."""
+        return self._transaction is not None and self._transaction.status is COMMITTING
 
     def is_shared(self) -> bool:
         """Return whether the statements of several threads or tasks may run at the same time.

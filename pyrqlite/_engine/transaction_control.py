@@ -6,8 +6,10 @@ writes of other programs. Each acts on the connection's own `Transaction` instea
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
+from traceback import walk_tb
 
 from pyrqlite._database.leases import release_locks
 from pyrqlite._database.state.session import Outcome
@@ -72,9 +74,30 @@ def commit_open(session: EngineSession) -> Flow[None]:
 
 
 def rollback(session: EngineSession) -> None:
-    """Roll back the open transaction, if there is one."""
+    """Roll back the open transaction, if there is one, and clean up after an interrupt.
+
+    A signal handler can raise inside any cleanup code. So this also releases the locks and undoes the client-side
+    writes that no transaction owns any more.
+    """
+    finalize_interrupted_contexts()
     if session.transaction is not None:
         session.transaction.rollback()
+    if not session.is_committing:
+        session.database.locks.leave_orphans(session.is_alive)
+        if session.client is not None:
+            session.client.rollback()
+
+
+def finalize_interrupted_contexts() -> None:
+    """Run the cleanup of a `@contextmanager` if the current exception struck inside contextlib's own code.
+
+    The traceback keeps such a generator suspended. Its cleanup would run whenever the application drops the
+    exception, possibly in the middle of a later transaction.
+    """
+    for frame, _ in walk_tb(sys.exc_info()[2]):
+        if frame.f_code.co_qualname.startswith("_GeneratorContextManager."):
+            with suppress(RuntimeError):  # the frame is still running, so it does the cleanup
+                frame.clear()
 
 
 def open_block(session: EngineSession) -> str | None:

@@ -113,6 +113,8 @@ class Transaction:
     joined: Participant | None = None
     # It is implicit here, but the program has begun it in a framework that sends no BEGIN.
     _is_begun_elsewhere = False
+    # `discard` ran to its end. If a signal handler interrupted it, the session calls it again.
+    is_cleaned_up = False
 
     def __init__(
         self,
@@ -327,8 +329,8 @@ class Transaction:
         self.lock.abandon()
         self._close_workspace()
         if self.joined is not None:
-            sandbox, self.joined = self.joined, None
-            sandbox.rollback()
+            self.joined.rollback()
+        self.joined, self.is_cleaned_up = None, True
 
     def _close_workspace(self) -> None:
         workspace, self.workspace = self.workspace, None

@@ -58,12 +58,20 @@ class Ticket:
     wakeup: Future[None] = field(default_factory=Future)
     # Later tickets of this process have larger places.
     place: int = field(default_factory=itertools.count().__next__)
-    _taker: weakref.ref[object] = field(default_factory=lambda: weakref.ref(current_caller()))
+    _taker: weakref.ref[Caller] = field(default_factory=lambda: weakref.ref(current_caller()))
 
     @property
     def is_of_caller(self) -> bool:
         """Whether the running thread or task took this ticket, and so cannot release it while waiting."""
         return self._taker() is current_caller()
+
+    @property
+    def has_lost_caller(self) -> bool:
+        """Whether the thread or task that took this ticket has finished."""
+        taker = self._taker()
+        if isinstance(taker, threading.Thread):
+            return not taker.is_alive()
+        return taker is None or taker.done()
 
     @property
     def is_renewed(self) -> bool:
@@ -148,19 +156,30 @@ class LocalQueue:
     def leave(self, ticket: Ticket, *, is_deleted: bool = False) -> None:
         """Remove a ticket, and wake those whose turn it is. Unless it `is_deleted`, the server still has it."""
         with self._lock:
-            if self._tickets.pop(ticket.id, None) is None:
+            if ticket.id not in self._tickets:
                 return
             _all_tickets.pop(ticket.id, None)
             if not self.has_forgotten:
                 del self._released[:-_REMEMBERED_TICKETS]
             self._released.append(ticket.id)
             self.has_forgotten |= not is_deleted
+            self._tickets.pop(ticket.id, None)  # last, so that an interrupted call can be repeated
             self._left_at = monotonic()
             taken: set[str] = set()
             for each in self.tickets():
                 if taken.isdisjoint(tickets.in_the_way(each.names)) and not each.wakeup.done():
                     each.wakeup.set_result(None)
                 taken |= each.names
+
+    def leave_orphans(self, is_alive: Callable[[], bool]) -> None:
+        """Remove the remaining tickets of a connection, identified by its `is_alive`, after a rollback.
+
+        An exception from a signal handler can separate a ticket from its transaction. Tickets of other running
+        threads and tasks stay: they belong to concurrent statements on a shared connection.
+        """
+        for each in self.tickets() if self._tickets else ():
+            if each.is_alive is is_alive and (each.is_of_caller or each.has_lost_caller):
+                self.leave(each)
 
     def forget(self) -> Item:
         """Return the statement that deletes the tickets that have left. If it fails, set `has_forgotten`."""

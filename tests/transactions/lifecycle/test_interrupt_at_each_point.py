@@ -1,0 +1,186 @@
+"""After an exception from a signal handler, `rollback()` leaves a usable connection that holds no lock.
+
+CPython runs signal handlers when a Python function starts and when a C function returns. A profile hook raises at
+these points, one per run. The third kind of point, a loop's backward jump, is not visible to the hook.
+"""
+
+from __future__ import annotations
+
+import inspect
+import sys
+import uuid
+from collections.abc import Callable, Iterator
+from contextlib import closing, suppress
+from functools import partial
+from pathlib import Path
+from traceback import format_exception
+from types import FrameType
+
+import pytest
+
+import pyrqlite
+from pyrqlite import Connection
+from pyrqlite._plan.binding.system_table_names import QUEUE
+from tests.support.servers import RunningServer
+
+# Python reports and drops an exception that strikes in a finalizer.
+pytestmark = pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
+STRIDES = pytest.mark.parametrize(
+    "stride", [pytest.param(53, id="sample"), pytest.param(1, id="all", marks=pytest.mark.slow)]
+)
+DRIVER = (str(Path(pyrqlite.__file__).parent), inspect.getfile(closing))
+SCHEMA = """
+CREATE TABLE account (id INTEGER PRIMARY KEY, name TEXT UNIQUE, balance INT CHECK (balance > -1e9));
+CREATE TABLE entry (id TEXT PRIMARY KEY, account INT REFERENCES account, day DEFAULT CURRENT_DATE);
+INSERT INTO account VALUES (1, 'ann', 0), (2, 'bob', 0);
+"""
+
+
+class TimeLimitError(Exception):
+    """Raised by a task queue's signal handler."""
+
+
+@pytest.fixture(autouse=True)
+def no_heartbeats(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Keep the renewal thread from deleting tickets, which would race with the checks or hide a leak."""
+    monkeypatch.setattr("pyrqlite._lease_renewal.run", lambda flow, _: flow.close())
+
+
+def interrupts(
+    task: Callable[[], object], stride: int, prepare: Callable[[], object] = bool
+) -> Iterator[BaseException]:
+    """Interrupt `task` once at every `stride`-th point, and yield each exception, which keeps its frames alive."""
+    seen: set[object] = set()
+    raised: list[BaseException] = []
+
+    def hook(frame: FrameType, event: str, _: object) -> None:
+        if event not in ("call", "c_return"):
+            return
+        code, caller = frame.f_code, frame.f_back or frame
+        point = id(code), frame.f_lasti, id(caller.f_code), caller.f_lasti
+        if point in seen or (event == "call" and code.co_flags & inspect.CO_GENERATOR):
+            return
+        if code.co_filename.startswith(DRIVER) or (
+            event == "call" and caller.f_code.co_filename.startswith(DRIVER)
+        ):
+            seen.add(point)
+            if len(seen) % stride == 0:
+                raised.append(TimeLimitError() if len(seen) % 2 else KeyboardInterrupt())
+                raise raised[0]  # this also removes the hook
+
+    while True:
+        prepare()
+        try:
+            sys.setprofile(hook)
+            task()
+        except (TimeLimitError, KeyboardInterrupt) as error:
+            if error not in raised:
+                raise
+        finally:
+            sys.setprofile(None)
+        if not raised:
+            break
+        print(*format_exception(raised[0], limit=-6))  # the last one explains a failure
+        yield raised[0]
+        raised.clear()
+    assert len(seen) > 50
+
+
+def transfer(connection: Connection) -> None:
+    connection.execute("UPDATE account SET balance = balance + 1 WHERE id = 1")
+    connection.execute("INSERT INTO entry (id, account) VALUES (?, 1)", [uuid.uuid4().hex])
+    connection.execute("UPDATE account SET balance = balance - 1 WHERE id = 2")
+
+
+def immediate(connection: Connection) -> None:
+    connection.execute("BEGIN IMMEDIATE")
+    transfer(connection)
+    connection.commit()
+
+
+def row_locks(connection: Connection) -> None:
+    with connection.transaction():
+        connection.lock("payroll")
+        connection.execute("SELECT * FROM account WHERE name = 'ann' FOR UPDATE")
+
+
+def claim(connection: Connection) -> None:
+    query = "SELECT * FROM account ORDER BY id LIMIT 1 FOR UPDATE SKIP LOCKED"
+    assert pyrqlite.run_transaction(connection, lambda c: c.execute(query).fetchall())[0][0] == 1
+
+
+def autocommit(connection: Connection) -> None:
+    connection.execute("UPDATE account SET balance = balance WHERE id = 1 RETURNING name")
+    connection.execute("SELECT * FROM account WHERE id = 1 FOR UPDATE NOWAIT")
+
+
+def rolled_back(connection: Connection) -> None:
+    connection.execute("BEGIN IMMEDIATE")
+    with connection.transaction(), connection.pipeline():
+        connection.execute("UPDATE account SET balance = balance + 1 WHERE id = 1")
+    connection.rollback()
+
+
+def temp_table(connection: Connection) -> None:
+    connection.execute("CREATE TEMP TABLE IF NOT EXISTS staging (id INTEGER PRIMARY KEY)")
+    assert connection.execute("SELECT * FROM staging JOIN account USING (id)").fetchall() == []
+    connection.execute("BEGIN")
+    connection.execute("INSERT INTO staging SELECT id FROM account")
+    assert connection.execute("SELECT id FROM staging").fetchall() == [(1,), (2,)]
+    connection.rollback()
+
+
+@STRIDES
+@pytest.mark.every_case
+@pytest.mark.parametrize("task", [immediate, row_locks, claim, autocommit, rolled_back, temp_table])
+def test_rollback_recovers(
+    server: RunningServer, task: Callable[[Connection], None], stride: int
+) -> None:
+    check_recovery(server.url, task, stride)
+
+
+@pytest.mark.slow
+def test_rollback_recovers_with_foreign_keys(enforcing: str) -> None:
+    check_recovery(enforcing, immediate, 1)
+
+
+def check_recovery(url: str, task: Callable[[Connection], None], stride: int) -> None:
+    with closing(pyrqlite.connect(url, autocommit=True, lock_timeout=5)) as connection:
+        connection.executescript(SCHEMA)
+        immediate(connection)
+        task(connection)
+        for error in interrupts(partial(task, connection), stride):
+            try:
+                raise error
+            except type(error):
+                connection.rollback()
+            assert not connection.in_transaction
+            assert not connection.session.database.locks.has_tickets()
+            with connection.transaction():
+                query = f"SELECT sum(balance), (SELECT count(*) FROM {QUEUE}) FROM account"
+                [(total, tickets)] = connection.execute(query)
+            assert total == 0
+            # A request that was in flight may add its ticket after the rollback. Waiters evict such a ticket.
+            if tickets and "blocking.py" in "".join(format_exception(error)):
+                immediate(connection)
+            else:
+                assert not tickets
+
+
+@STRIDES
+def test_commit_after_an_interrupted_query_stores_or_raises(
+    server: RunningServer, stride: int
+) -> None:
+    with closing(pyrqlite.connect(server.url)) as connection:
+        connection.executescript(SCHEMA)
+        connection.commit()
+        read = partial(connection.execute, "SELECT balance FROM account WHERE id = 1")
+        commits = 0
+        for _ in interrupts(read, stride, partial(transfer, connection)):
+            with suppress(pyrqlite.OperationalError):
+                assert read().fetchall() == [(commits + 1,)]
+                connection.commit()
+                commits += 1
+            connection.rollback()
+            assert read().fetchall() == [(commits,)]
+        connection.rollback()
