@@ -316,6 +316,12 @@ SABOTAGES = {
 }
 
 
+@pytest.fixture(autouse=True)
+def without_statistics(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The rules must also hold if the schema came from a node that has no statistics."""
+    monkeypatch.setattr("pyrqlite._database.schema_loader._statistics_in", returns(None))
+
+
 @pytest.mark.parametrize("name", ATTACKS)
 def test_attack(checker: Checker, name: str) -> None:
     assert checker.difference(ATTACKS[name]) is None
