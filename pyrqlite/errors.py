@@ -155,7 +155,7 @@ class SerializationError(OperationalError):
 
 
 class OutcomeUnknownError(OperationalError):
-    """The response to a write was lost: it may have been applied, or may still be applied later.
+    """A write may have been applied, or may still be: its response was lost, or the leader's disk is full.
 
     It was not sent again. Look whether it took effect before you repeat it. `applied` is True if the driver has
     found out that it was applied: after an interrupt, or if only the commit of an attached file failed.

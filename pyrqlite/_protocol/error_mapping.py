@@ -238,10 +238,15 @@ def http_error(status: int, body: str, node: str, path: str = "") -> errors.Data
     return error
 
 
+def is_disk_error(text: str | None) -> bool:
+    """Return whether a node reports a full or failing disk. Other nodes may have applied the same request."""
+    return text is not None and text.startswith(("database or disk is full", "disk I/O error"))
+
+
 def is_sqlite_error(text: str) -> bool:
-    """Return whether the error of a whole call comes from SQLite, which has then applied nothing."""
+    """Return whether the error of a whole call comes from SQLite, which has then applied nothing on that node."""
     known = type(statement_error(text)) is not errors.OperationalError
-    return known or text.startswith(("cannot ", "database "))
+    return known or is_disk_error(text) or text.startswith(("cannot ", "database "))
 
 
 def request_error(text: str, node: str) -> errors.DatabaseError:

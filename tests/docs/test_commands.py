@@ -44,6 +44,7 @@ RUN_ELSEWHERE = {
     "pyrqlite cluster": "tests/admin/test_local_cluster.py",
     "python examples/demo.py": "tests/docs/test_installation.py",
     "pyrqlite run --database ~/airflow/airflow.db=http://node1": "tests/facade/test_redirect.py",
+    "pyrqlite backup node-": "tests/admin/test_full_disk.py",
     "harlequin ": "test_harlequin",
     "curl -X DELETE http://host1": "test_repair",
     "curl -X POST http://host1": "test_repair",

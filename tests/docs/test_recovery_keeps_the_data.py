@@ -30,7 +30,7 @@ DATA = """
 def test_one_node_is_left(has_restarted: bool, rqlited_binary: Path, tmp_path: Path) -> None:
     http, raft = free_port(), free_port()
     addresses = [f"127.0.0.{number}:{http}" for number in (1, 2, 3)]
-    save, list_nodes, verify = files("recover.md", "bash")
+    save, list_nodes, verify = files("recover.md", "bash")[3:]
 
     def here(text: str) -> str:
         text = text.replace(":4001 ", f":{http} ").replace(":4002", f":{raft}")
@@ -71,7 +71,7 @@ def test_one_node_is_left(has_restarted: bool, rqlited_binary: Path, tmp_path: P
             nodes[0].wait()
             start(0)
 
-        title = (GUIDES / "recover.md").read_text().splitlines()[0].removeprefix("# ")
+        title = (GUIDES / "recover.md").read_text().rpartition("\n## ")[2].splitlines()[0]
         wait_until(lambda: title in diagnosis(), what="the advice to read the guide")
         said = diagnosis()
         assert f"No node answers at {addresses[1]}, {addresses[2]}" in said.replace("http://", "")

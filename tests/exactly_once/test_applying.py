@@ -206,11 +206,16 @@ class TestTable:
 
     def test_failed_count_is_no_success(self) -> None:
         reply = results({}, CHANGED, {"error": "database or disk is full"})
-        with pytest.raises(OperationalError, match="disk"):
+        with pytest.raises(OutcomeUnknownError, match="disk"):
             play(Nodes(reply))
 
 
 class TestLostAnswers:
+    def test_full_disk_at_the_retry(self) -> None:
+        with pytest.raises(OutcomeUnknownError, match="Free disk space") as caught:
+            play(Nodes(LOST, results({}, {"error": "database or disk is full"})))
+        assert caught.value.sqlite_errorname == "SQLITE_FULL"
+
     def test_retry_is_the_same_request(self) -> None:
         nodes = Nodes(LOST, applied(CHANGED))
         assert counts_of(play(nodes)) == [(1, 9)]
@@ -361,6 +366,6 @@ class TestCommits:
         self.written(LOST, TAKEN, invalidated("[-1,null]"))
 
     def test_failure_of_the_drivers_own_statement_is_no_conflict(self) -> None:
-        with pytest.raises(OperationalError, match="disk") as caught:
+        with pytest.raises(OutcomeUnknownError, match="disk") as caught:
             self.written(results({"error": "database or disk is full"}))
         assert not isinstance(caught.value, SerializationError)

@@ -12,11 +12,11 @@ def add_commands(commands: Commands) -> None:
     parser = add_url_command(
         commands, "check", _check, "say what is wrong with a cluster, and what to do"
     )
-    parser.epilog = (
-        "It changes no table. The exit code is 1 if there is an error; advice leaves it 0."
-    )
+    parser.epilog = "It changes none of your tables. The exit code is 1 if there is an error; advice leaves it 0."
     parser.add_argument(
-        "--no-trials", action="store_true", help="only read: do not try the server's behaviours"
+        "--no-trials",
+        action="store_true",
+        help="only read: do not try the server's behaviours or look for lost writes",
     )
     parser.add_argument(
         "--wait",

@@ -6,6 +6,7 @@ What the driver repeats, beyond a single request (which `_cluster/failover.py` s
     the answer to a write is lost  no answer, bad gateway       with `exactly_once`: sends it     for 10 seconds
                                                                 again with its key
                                                                 else: OutcomeUnknownError         never
+    the leader's disk is full      disk is full, I/O error      OutcomeUnknownError               never
     a driver's table is missing    no such table                creates it, sends again           once
     the database is locked         LockedError                  takes a ticket, sends again       for `lock_timeout`
     the schema is newer            NewerError                   loads it, prepares again          49 times
@@ -65,7 +66,7 @@ from pyrqlite._plan.conflicts.regions import MOST_BUCKETS, SCHEMA, Region, short
 from pyrqlite._plan.keys.key_injection import FORGET_ROW_KEYS
 from pyrqlite._plan.packing.captured_returning import captured_rows
 from pyrqlite._protocol.endpoints import EXECUTE, REQUEST, Endpoint, as_transaction
-from pyrqlite._protocol.error_mapping import statement_error
+from pyrqlite._protocol.error_mapping import is_disk_error, statement_error
 from pyrqlite._protocol.messages import Answer, Item, Result, first_error
 from pyrqlite._transport.sans_io import Flow, Interrupted, RequestKind
 from pyrqlite.errors import (
@@ -200,6 +201,7 @@ def _final_answer(
     """
     write = IdempotentWrite(session, request.timeout)
     try:
+        yield from _raise_disk_error(session, outcome)
         if request.key is not None and isinstance(outcome, list | Error):
             answer = yield from write.settle(request, request.key, outcome, sent_at)
             if write.is_lost:
@@ -223,6 +225,23 @@ def _final_answer(
     except (UnicodeEncodeError, NewerError, LockedError, _MissingTableError):
         pending_writes.set(())  # nothing was sent, or applied
         raise
+
+
+def _raise_disk_error(session: Session, outcome: _Outcome) -> Flow[None]:
+    """Raise OutcomeUnknownError if the leader logged a write, but could not apply it because of its disk.
+
+    The idempotency key cannot reveal the outcome, and must not be reused: only the other nodes have stored it.
+    """
+    error = first_error(outcome) if isinstance(outcome, list) else outcome
+    if isinstance(error, Error) and is_disk_error(str(error)) and not session.options.is_embedded:
+        record_commit()  # the next request may be interrupted
+        yield from _move_clock(session)
+        unknown = OutcomeUnknownError(
+            f"{error}: the leader could not apply this write, but it is in the Raft log, so other nodes may "
+            "have applied it. Do not repeat it yet. Free disk space, then run `pyrqlite check`"
+        )
+        vars(unknown).update(vars(error))  # the node and SQLite's error code
+        raise unknown from error
 
 
 def _may_be_applied_elsewhere(error: DatabaseError) -> bool:
@@ -274,7 +293,7 @@ class _MissingTableError(Exception):
 
 
 class _NodeFailedError(Exception):
-    """The leader could not run a statement of the driver, since its disk is full or the like; other nodes may."""
+    """The leader could not run a statement of the driver, for example after a timeout; other nodes may."""
 
     def __init__(self, error: Error) -> None:
         super().__init__(str(error))
@@ -467,12 +486,14 @@ class IdempotentWrite:
                 outcome = request.results_in((yield from self.send_until_answered(request.send)))
         except OutcomeUnknownError:
             raise
-        except Error:
+        except Error as error:
+            yield from _raise_disk_error(self._session, error)
             counts = (yield from self.invalidate(key)) if self.is_lost else None
             self._keys.release(key, is_applied=counts is not None)
             if counts is None:
                 raise
             return counts.answer(count)
+        yield from _raise_disk_error(self._session, outcome)
         has_failed, key_error = outcome[-1].error is not None, outcome[0].error or ""
         is_refused = REFUSED in key_error
         if has_failed and (is_refused or self.is_lost):

@@ -35,6 +35,7 @@ from pyrqlite._protocol.endpoints import (
     RECURSIVE_TRIGGERS,
     Endpoint,
 )
+from pyrqlite._protocol.error_mapping import is_disk_error
 from pyrqlite._protocol.messages import Answer, Item, Result, dumps, loads
 from pyrqlite._sql.schema import Schema
 from pyrqlite._transport.sans_io import Flow, Request, RequestKind, Response, Split
@@ -253,7 +254,13 @@ def _split(
     transactions = chain.split(answer["results"], counts)
     if transactions is None:
         raise ValueError("the server has not given one result for each statement")
-    shares = map(WriteRequest.answer_of, parts, transactions[1:], times)
+    shares = [*map(WriteRequest.answer_of, parts, transactions[1:], times)]
+    if failed := [at for at, results in enumerate(transactions[1:]) if "error" in results[-1]]:
+        errors = (result.get("error") for result in answer["results"])
+        if disk_error := next(filter(is_disk_error, errors), None):
+            # Other nodes may have applied any member that failed here, so none may be sent again.
+            for at in failed:
+                shares[at] = {"results": [], "error": disk_error}
     return [
         None if each is None else Response(200, response.headers, dumps(each), response.node)
         for each in shares

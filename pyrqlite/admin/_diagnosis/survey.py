@@ -285,7 +285,7 @@ def _document(reply: Reply) -> Any:
     return None
 
 
-def _results(reply: Reply) -> list[Result] | None:
+def results_of(reply: Reply) -> list[Result] | None:
     """Return the results of queries; None unless all have succeeded."""
     if isinstance(reply, Response) and reply.status == 200:
         with suppress(DatabaseError):
@@ -310,9 +310,9 @@ def _examine(survey: Survey) -> None:
         got = dict(zip(requests, replies, strict=True))
         codes = {name: each.status for name, each in got.items() if isinstance(each, Response)}
         node.denied |= {name for name in codes if codes[name] == 401} - {"leader"}
-        node.finds_leader = codes.get("leader") == 301 or bool(_results(got["leader"]))
+        node.finds_leader = codes.get("leader") == 301 or bool(results_of(got["leader"]))
         node.arguments = part(_document(got["status"]), "cmdline")
-        if results := _results(got["query"]):
+        if results := results_of(got["query"]):
             [[now, foreign_keys]] = results[0].values
             node.clock_offset = now - min(max(now, began), ended)
             flag = part(node.store, "db_conf.fk_constraints")
@@ -349,7 +349,7 @@ def _let_catch_up(survey: Survey) -> None:
             if again is not None and again.name == node.name:
                 node.store = again.store
                 node.is_moving |= node.position > before
-                if results := _results(query):
+                if results := results_of(query):
                     node.definitions = _definitions_in(results)
 
 
@@ -364,7 +364,7 @@ def _read_schema(survey: Survey) -> None:
     if readable:
         node, changes = min(readable, key=lambda node: node.lag), Changes(None)
         [reply] = survey.ask([(node.address, sql_request(OWN_DATA, [changes.item]))])
-        if results := _results(reply):
+        if results := results_of(reply):
             survey.schema = changes.schema(results[0].values[0])
         else:
             node.trouble = reason_of(reply)

@@ -20,6 +20,8 @@ from typing import Any
 from pyrqlite._cluster.node_info import NodeInfo
 from pyrqlite._cluster.retry_policies import fail_if_unreachable
 from pyrqlite._database.state.session import send_statements
+from pyrqlite._database.system_tables.version_table import WRITE_COUNT, nodes_with_fewer_writes
+from pyrqlite._plan.binding.system_table_names import VERSIONS
 from pyrqlite._protocol.endpoints import EXECUTE
 from pyrqlite._protocol.messages import Item, item
 from pyrqlite._transport.sans_io import RequestKind
@@ -205,6 +207,16 @@ class _Comparison:
             if not table.order or (not table.key and report.has_other_rows):
                 # A VACUUM may have given the rows other rowids on one node.
                 self._compare_contents(table, report)
+        if self._report.differing_nodes:
+            self._compare_write_counts()
+
+    def _compare_write_counts(self) -> None:
+        """Find the nodes that have lost writes. The leader may be one of them."""
+        exists = "SELECT 1 FROM sqlite_master WHERE name = ?"
+        if self._connection.execute(exists, [VERSIONS]).fetchall():
+            copies = self._read_copies(TableReport(VERSIONS), Sql(f"SELECT {WRITE_COUNT} AS n"))
+            counts = {node: rows[0][0] for node, rows in copies.items()}
+            self._report.fewer_writes = nodes_with_fewer_writes(counts)
 
     def _compare(self, table: ComparedTable, report: TableReport) -> None:
         after: Key | None = None

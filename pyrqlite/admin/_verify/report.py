@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shlex
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
@@ -109,13 +110,15 @@ class Report:
     """What the nodes hold, compared with what the leader holds, which is the first of `nodes`.
 
     `schema` are the rows of sqlite_schema that differ. `untracked` are the untracked tables that other programs
-    were seen to write; None if that could not be checked.
+    were seen to write; None if that could not be checked. If the nodes differ, `fewer_writes` has the ids of
+    the nodes that have applied fewer writes than another node.
     """
 
     nodes: list[ComparedNode]
     schema: list[ComparedRow] = field(default_factory=list)
     tables: list[TableReport] = field(default_factory=list)
     untracked: list[str] | None = field(default_factory=list)
+    fewer_writes: list[str] = field(default_factory=list)
 
     @property
     def compared(self) -> list[ComparedNode]:
@@ -170,6 +173,27 @@ class Report:
             for node, problem in table.problems.items():
                 yield f"table {table.name} could not be compared on {node}: {problem}"
         yield self._verdict()
+        if self.differing_nodes:
+            yield from self._repair_advice()
+
+    def _repair_advice(self) -> Iterator[str]:
+        if self.fewer_writes:
+            yield f"These nodes have applied fewer writes than others: {', '.join(self.fewer_writes)}."
+        yield "Any node may have rows that the others lack. Before you repair one, back up every node:"
+        for number, member in enumerate(self.nodes, 1):
+            yield f"    pyrqlite backup node-{number}.db --node {member.address or 'URL'}"
+        leader = self.nodes[0]
+        if leader.id in self.fewer_writes:
+            yield "The leader has lost writes: do not copy its data to other nodes."
+            intact = [each for each in self.compared if each.id not in self.fewer_writes]
+            if voter := next((each for each in intact if each.voter), None):
+                yield "Transfer the leadership, then run `verify` again:"
+                yield f"    pyrqlite step-down {leader.address} --to {shlex.quote(voter.id)}"
+            else:
+                yield "Restore the most complete backup with `pyrqlite load`."
+            return
+        if not self.fewer_writes and len(self.differing_nodes) >= len(self.compared) - 1:
+            yield "No node agrees with the leader. If its rows are wrong, let it step down, and verify again."
         for node in self.differing_nodes:
             yield from self._join_anew(node)
 

@@ -26,13 +26,26 @@ def database() -> Database:
 
 
 def times(database: Database) -> dict[str, int]:
-    return dict(database.ask("SELECT name, n FROM _pyrqlite_versions"))
+    return dict(database.ask("SELECT name, n FROM _pyrqlite_versions WHERE name != '+'"))
 
 
 def test_each_write_moves_the_clock(database: Database) -> None:
     database.ask(check_and_record({Region("a*"), Region("a:1")}, {}, 0))
     database.ask(check_and_record({Region("a*"), Region("b*")}, {}, 0))
     assert times(database) == {"": 2, "a*": 2, "a:1": 1, "b*": 2}
+
+
+@pytest.mark.parametrize("start", [0, version_table.COUNT_MODULUS - 2])
+def test_lone_and_grouped_writes_are_counted(database: Database, start: int) -> None:
+    if start:
+        database.ask(["INSERT INTO _pyrqlite_versions VALUES ('+', ?)", start])
+    lone = check_and_record({Region("a*")}, {}, 123_456_789)
+    store_token, member = version_table.group_token()
+    for statement in (lone, store_token, member, member, lone):
+        database.ask(statement)
+    [(counted,)] = database.ask(f"SELECT {version_table.WRITE_COUNT}")
+    assert counted == (start + 4) % version_table.COUNT_MODULUS
+    assert version_table.nodes_with_fewer_writes({"a": counted, "b": start, "c": counted}) == ["b"]
 
 
 def test_a_late_clock_catches_up_with_what_the_process_knows(database: Database) -> None:

@@ -230,7 +230,7 @@ class TestCommit:
         nodes = Nodes(results(*[WROTE] * place, {"error": text}))
         with pytest.raises(OperationalError, match=text) as caught:
             nodes.play(commit_open(made))
-        assert type(caught.value) is OperationalError
+        assert type(caught.value) is (OutcomeUnknownError if "disk" in text else OperationalError)
         assert nodes.moves == 1  # other nodes may have applied it
         assert not made.has_conflicted
 

@@ -52,6 +52,8 @@ def test_what_it_prints(cluster: FakeCluster, capsys: pytest.CaptureFixture[str]
         "    row id=2",
         "        n2: missing",
         "The nodes DIFFER (3 nodes, 2 tables).",
+        "Any node may have rows that the others lack. Before you repair one, back up every node:",
+        *(f"    pyrqlite backup node-{n}.db --node http://n{n}:4001" for n in (1, 2, 3)),
         "To give n2 the leader's data, let it join the cluster anew:",
         """    curl -X DELETE http://n1:4001/remove -d '{"id": "n2"}'""",
         "    curl -X POST http://n1:4001/db/execute -d "
@@ -69,6 +71,7 @@ def test_the_json_that_it_prints(cluster: FakeCluster, capsys: pytest.CaptureFix
         "equal": False,
         "complete": True,
         "untracked": [],
+        "fewer_writes": [],
         "nodes": [
             {
                 "id": f"n{number}",

@@ -1,0 +1,174 @@
+"""A real node has room for a Raft entry, but not for applying it. A file size limit stands in for a full disk."""
+
+from __future__ import annotations
+
+import shutil
+import sys
+from collections.abc import Iterator
+from contextlib import ExitStack, closing, contextmanager, suppress
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import pyrqlite
+from pyrqlite import Connection, OutcomeUnknownError
+from pyrqlite.admin import check
+from tests.docs.pages import Step, reader
+from tests.docs.test_cluster_pages import files
+from tests.group_commit.conftest import together
+from tests.support.rqlited import (
+    NodeOptions,
+    RqlitedCluster,
+    RqlitedNode,
+    running_cluster,
+    wait_until,
+)
+from tests.support.write_queue import write_by_queue
+
+resource = pytest.importorskip("resource")
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.cluster,
+    pytest.mark.skipif(sys.platform != "linux", reason="needs prlimit"),
+]
+
+DATA = """
+    CREATE TABLE account (id INTEGER PRIMARY KEY, cents INTEGER CHECK (cents >= 0), photo BLOB);
+    INSERT INTO account WITH k(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM k LIMIT 100)
+        SELECT i, 0, zeroblob(10000) FROM k ORDER BY 1;
+"""
+DEPOSIT = "UPDATE account SET cents = cents + 2"
+
+
+def connect(cluster: RqlitedCluster, **options: Any) -> closing[Connection]:
+    return closing(pyrqlite.connect(cluster.leader().url, autocommit=True, **options))
+
+
+def catch_up(cluster: RqlitedCluster) -> None:
+    goal = cluster.leader().status("store.fsm_index")
+    wait_until(
+        lambda: all(node.status("store.fsm_index") >= goal for node in cluster.nodes),
+        what="all nodes have processed the log",
+    )
+
+
+def totals(cluster: RqlitedCluster) -> list[int]:
+    catch_up(cluster)
+    target = "/db/query?level=none&q=SELECT+sum(cents)+FROM+account"
+    return [node.send("GET", target).json["results"][0]["values"][0][0] for node in cluster.nodes]
+
+
+@contextmanager
+def full_disk(cluster: RqlitedCluster, node: RqlitedNode, room: int = 200_000) -> Iterator[None]:
+    catch_up(cluster)
+    size = (node.directory / "data" / "db.sqlite-wal").stat().st_size
+    resource.prlimit(node.pid, resource.RLIMIT_FSIZE, (size + room, -1))
+    yield
+    catch_up(cluster)
+    resource.prlimit(node.pid, resource.RLIMIT_FSIZE, (-1, -1))
+
+
+@pytest.fixture(params=[False, True], ids=["plain", "fk"])
+def cluster(
+    request: pytest.FixtureRequest, rqlited_binary: Path, tmp_path: Path
+) -> Iterator[RqlitedCluster]:
+    options = NodeOptions(foreign_keys=request.param, raft_timeout="500ms")
+    with running_cluster(rqlited_binary, tmp_path, 3, options) as started:
+        with connect(started) as connection:
+            connection.executescript(DATA)
+        yield started
+
+
+def commit_deposit(connection: Connection) -> None:
+    with connection.transaction():
+        connection.execute(DEPOSIT)
+
+
+@pytest.mark.parametrize("exactly_once", [True, False])
+def test_the_outcome_is_unknown(cluster: RqlitedCluster, exactly_once: bool) -> None:
+    leader = cluster.leader()
+    with ExitStack() as stack:
+        one, two = (
+            stack.enter_context(connect(cluster, exactly_once=exactly_once)) for _ in range(2)
+        )
+        one.execute(f"{DEPOSIT} WHERE id = 1")
+        write, commit = partial(one.execute, DEPOSIT), partial(commit_deposit, two)
+        for room in (0, 200_000):  # without room, even the driver's first statement fails
+            for calls in ((write,), (commit,), (commit, write)):
+                with full_disk(cluster, leader, room):
+                    errors = together(calls)
+                assert {type(each) for each in errors} == {OutcomeUnknownError}
+                assert all("Free disk space" in str(each) for each in errors)
+                one.execute(DEPOSIT)  # no node may refuse its idempotency key
+    applied, lost = 2 + 6 * 200, 8 * 200
+    assert totals(cluster) == [applied + lost * (node is not leader) for node in cluster.nodes]
+
+
+@pytest.mark.parametrize("role", ["leader", "follower"])
+def test_the_recovery_guide(cluster: RqlitedCluster, role: str, tmp_path: Path) -> None:
+    damaged = cluster.leader() if role == "leader" else cluster.followers()[0]
+    with connect(cluster) as connection, full_disk(cluster, damaged), suppress(OutcomeUnknownError):
+        connection.execute(DEPOSIT)
+    assert sorted(totals(cluster)) == [0, 200, 200]
+    run_check, back_up, verify = files("recover.md", "bash")[:3]
+
+    def run(commands: str, *, fails: bool = False) -> str:
+        for number, node in enumerate(cluster.nodes, 1):
+            commands = commands.replace(f"http://10.0.0.{number}:4001", node.url)
+        operator.follow(Step("", "sh", f"! {commands}" if fails else commands))
+        return str(operator.printed)
+
+    def follow(advice: str, command: str) -> None:
+        assert advice.index("back up every node") < advice.index(command)
+        run("\n".join(line for line in advice.splitlines() if line.startswith(f"    {command}")))
+
+    with reader(tmp_path) as operator:
+        assert f"than others: {damaged.raft_address}." in run(run_check, fails=True)
+        run(back_up)
+        advice = run(verify, fails=True)
+        if role == "leader":
+            assert "data directory" not in advice
+            follow(advice, "pyrqlite step-down")
+            advice = run(verify, fails=True)
+        assert advice.count("data directory") == 1
+        assert f"on {damaged.raft_address}: stop rqlited" in advice
+        follow(advice, "curl")
+        damaged.kill()
+        shutil.rmtree(damaged.directory / "data")
+        damaged.join = (advice.split()[-1],)
+        damaged.restart()
+        cluster.wait_ready()
+        run(run_check)
+        run(verify)
+    assert totals(cluster) == [200] * 3
+
+
+def test_a_non_voter_is_named_only_after_a_loss(rqlited_binary: Path, tmp_path: Path) -> None:
+    with (
+        running_cluster(rqlited_binary, tmp_path, 2, per_node={1: ("-raft-non-voter",)}) as cluster,
+        connect(cluster) as connection,
+    ):
+        leader, non_voter = cluster.nodes
+        connection.executescript("CREATE TABLE tag (name UNIQUE)")
+        for _ in range(2):  # the second one fails
+            write_by_queue(connection, "INSERT INTO tag VALUES ('new')")
+        connection.admin.backup(tmp_path / "dump.sql", fmt="sql")
+        connection.execute("DROP TABLE tag")
+        connection.admin.load(tmp_path / "dump.sql")
+        connection.executescript(DATA)
+        # A killed check leaves such a row.
+        connection.execute(
+            "INSERT INTO _pyrqlite_versions VALUES ('_pyrqlite_check 1700000000 a', 1)"
+        )
+        assert not {"lost", "uncounted"} & {each.kind for each in check(leader.url).findings}
+        copies = "SELECT name FROM _pyrqlite_versions WHERE name GLOB '_pyrqlite_check*'"
+        assert connection.execute(copies).fetchall() == []
+
+        with full_disk(cluster, non_voter, room=0):
+            connection.execute(DEPOSIT)
+            assert "uncounted" in {each.kind for each in check(leader.url, wait=1).findings}
+        connection.execute("DROP TABLE tag")
+        [error] = check(leader.url).errors
+        assert f"than others: {non_voter.raft_address}." in error.problem
