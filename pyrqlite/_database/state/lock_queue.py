@@ -2,7 +2,7 @@
 
 A ticket enters the queue on the server (`system_tables/lock_tickets.py`) once no earlier ticket of the process
 blocks it. Until then its thread or task sleeps, and is woken directly. Without this queue, each waiting thread
-would poll the server.
+would poll the server. Only a transaction that already holds a lock requests rows from the server at once.
 """
 
 from __future__ import annotations
@@ -20,6 +20,7 @@ from time import monotonic
 from typing import TYPE_CHECKING, Any, TypeAlias
 
 from pyrqlite._database.system_tables import lock_tickets as tickets
+from pyrqlite._database.system_tables.wait_graph import next_ticket_id
 from pyrqlite._fork_safety import with_lock
 from pyrqlite._protocol.messages import Item
 
@@ -121,11 +122,13 @@ class LocalQueue:
         is_alive: Callable[[], bool] = lambda: True,
         *,
         is_optional: bool = False,
+        previous_id: int | None = None,
     ) -> Ticket:
-        """Return a new ticket at the end of the queue."""
+        """Return a new ticket at the end of the queue. `previous_id` is its transaction's latest ticket."""
         with self._lock:
             # Copies of a process's snapshot would share any id that follows from its memory.
-            ticket = Ticket(secrets.randbits(62), names, is_alive, is_optional)
+            new_id = secrets.randbits(62) if previous_id is None else next_ticket_id(previous_id)
+            ticket = Ticket(new_id, names, is_alive, is_optional)
             ticket.wakeup.set_running_or_notify_cancel()  # a wait that ends must not cancel it
             self._tickets[ticket.id] = _all_tickets[ticket.id] = ticket
             return ticket

@@ -282,10 +282,15 @@ def test_the_holder_of_the_database_skips(one: Connection, two: Connection) -> N
     assert not one.lock("b", wait=False)
 
 
-@pytest.mark.parametrize("plain", [f"{NEW} FOR UPDATE", "SELECT id FROM job LIMIT 2 FOR UPDATE"])
-def test_claims_and_locks_of_regions_wait_for_each_other(
-    plain: str, one: Connection, two: Connection, clock: Clock
+def test_a_claim_skips_the_rows_of_a_plain_lock(one: Connection, two: Connection) -> None:
+    query(one, f"{NEW} LIMIT 2 FOR UPDATE")
+    assert query(two, NEXT) == [(1025,)]
+
+
+def test_claims_and_table_locks_wait_for_each_other(
+    one: Connection, two: Connection, clock: Clock
 ) -> None:
+    plain = "SELECT DISTINCT id FROM job ORDER BY id FOR UPDATE"
     query(one, NEXT)
     one.execute("DELETE FROM job WHERE id = 1")
     clock.each_round = one.commit
@@ -337,7 +342,7 @@ def test_without_keys_it_waits_and_warns_once(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(claim, "MOST_KEY_VALUES", 2)
-    query(one, NEXT)
+    query(one, f"{NEW} LIMIT 2 FOR UPDATE SKIP LOCKED")
     clock.each_round = one.commit
     with pytest.warns(PerformanceWarning, match=reason) as caught:
         results = [query(two, f"{sql} FOR UPDATE SKIP LOCKED") for _ in range(2)]

@@ -1,0 +1,75 @@
+"""Statements that find cycles in the wait-for graph of the lock queue.
+
+A ticket gets all its rows at once. So a ticket for rows 1 and 2 that waits for row 1 also keeps row 2 from the
+holder of row 1. As in PostgreSQL's deadlock detector, such an edge is *soft*: reordering the queue removes it. A
+wait for a query's condition is soft too, since that lock only orders waiters. A wait for any other granted lock is
+*hard*.
+
+A ticket moves to the front if all its edges are soft and lead back to its own transaction. Therefore:
+
+- No row is granted twice. The statement that moves a ticket checks the graph itself, so it may be late or repeated.
+- The queue stays fair. A waiter is overtaken only by a transaction that it was already waiting for.
+- Only cycles of hard edges remain. Among transactions that all wait for each other without such a cycle, following
+  hard edges leads to a lock holder with only soft edges, and that transaction moves.
+"""
+
+from __future__ import annotations
+
+from pyrqlite._plan.binding.system_table_names import QUEUE
+from pyrqlite._protocol.messages import Item
+from pyrqlite._sql.minify import one_line
+
+# The ticket ids of one transaction differ only in these low bits. The remaining bits identify the transaction.
+_SERIAL_BITS = 20
+
+# The database lock is left out, because it never waits for rows. Conditions are regions, which end in * or a digit.
+_EDGES = f"""
+    request AS MATERIALIZED (
+        SELECT ticket, ticket >> {_SERIAL_BITS} AS owner, number, name, ltrim(name, '~') AS resource
+        FROM {QUEUE} WHERE name NOT IN ('*', '+', '%')
+    ), wait AS MATERIALIZED (
+        SELECT DISTINCT a.ticket, a.owner AS waiter, b.ticket AS ahead, b.owner AS blocker,
+            a.name = b.name AND a.name GLOB '*[*0-9]' AND a.name NOT GLOB 'lock *' AS is_condition
+        FROM request AS a JOIN request AS b USING (resource)
+        WHERE b.number < a.number AND a.owner != b.owner AND resource IN (a.name, b.name)
+    ), edge AS MATERIALIZED (
+        SELECT *, is_condition OR ahead IN (SELECT ticket FROM wait) AS is_soft FROM wait
+    )
+"""
+_MAY_OVERTAKE = one_line(f"""
+    WITH RECURSIVE {_EDGES}, behind(owner) AS (
+        SELECT ?1 >> {_SERIAL_BITS} UNION SELECT waiter FROM edge JOIN behind ON blocker = owner
+    )
+    SELECT min(is_soft AND blocker IN (SELECT owner FROM behind)) AND NOT EXISTS (
+        SELECT 1 FROM {QUEUE} WHERE name = '*' AND number < (SELECT number FROM {QUEUE} WHERE ticket = ?1)
+    ) FROM edge WHERE ticket = ?1
+""")
+_IS_DEADLOCKED = one_line(f"""
+    WITH RECURSIVE {_EDGES}, awaited(owner) AS (
+        SELECT blocker FROM edge WHERE ticket = ?1 AND NOT is_soft
+        UNION SELECT blocker FROM edge JOIN awaited ON waiter = owner WHERE NOT is_soft
+    )
+    SELECT 1 FROM awaited WHERE owner = ?1 >> {_SERIAL_BITS}
+""")
+
+
+def next_ticket_id(previous: int) -> int:
+    """Return the id for the next ticket of the same transaction."""
+    mask = (1 << _SERIAL_BITS) - 1
+    return (previous & ~mask) | ((previous + 1) & mask)
+
+
+def may_overtake(ticket: int) -> Item:
+    """Return a query whose value is 1 if `overtake` would move this ticket."""
+    return [_MAY_OVERTAKE, ticket]
+
+
+def overtake(ticket: int) -> Item:
+    """Return the statement that moves a ticket to the front if only soft cycles block it."""
+    front = f"(SELECT min(number) - 1 FROM {QUEUE})"
+    return [f"UPDATE {QUEUE} SET number = {front} WHERE ticket = ?1 AND ({_MAY_OVERTAKE})", ticket]
+
+
+def is_deadlocked(ticket: int) -> Item:
+    """Return a query whose value is 1 if this ticket is in a cycle of hard edges."""
+    return [_IS_DEADLOCKED, ticket]
