@@ -35,9 +35,9 @@ def test_each_write_moves_the_clock(database: Database) -> None:
     assert times(database) == {"": 2, "a*": 2, "a:1": 1, "b*": 2}
 
 
-@pytest.mark.parametrize("start", [0, version_table.COUNT_MODULUS - 2])
+@pytest.mark.parametrize("start", [-1, version_table.COUNT_MODULUS - 2])
 def test_lone_and_grouped_writes_are_counted(database: Database, start: int) -> None:
-    if start:
+    if start >= 0:  # -1 stands for a missing row
         database.ask(["INSERT INTO _pyrqlite_versions VALUES ('+', ?)", start])
     lone = check_and_record({Region("a*")}, {}, 123_456_789)
     store_token, member = version_table.group_token()
