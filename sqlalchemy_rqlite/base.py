@@ -54,8 +54,26 @@ CURSOR_OPTIONS = {
 }
 
 
+def _wait_policy(lock: Any) -> str:
+    if lock.read:  # a reader must not miss a row, or fail, because another reader has it
+        return ""
+    return " NOWAIT" * bool(lock.nowait) + " SKIP LOCKED" * bool(lock.skip_locked)
+
+
 class RqliteCompiler(SQLiteCompiler):
     """SQLite's compiler, without the functions that only Python's `sqlite3` has."""
+
+    def visit_select(self, select_stmt: Any, *args: Any, **kw: Any) -> str:
+        """Compile a SELECT, and keep its lock clause on the outermost query.
+
+        For `joinedload()` with a limit and `of=`, the ORM moves the clause into a subquery, which locks nothing.
+        """
+        text: str = super().visit_select(select_stmt, *args, **kw)
+        lock = None if self.stack else select_stmt._for_update_arg
+        state: Any = self.compile_state
+        if lock is not None and state is not None and state.statement._for_update_arg is None:
+            return f"{text} FOR UPDATE{_wait_policy(lock)}"
+        return text
 
     def for_update_clause(self, select: Any, **kw: Any) -> str:
         """Return the lock clause. The driver has only exclusive locks, and none in subqueries."""
@@ -67,9 +85,7 @@ class RqliteCompiler(SQLiteCompiler):
             as_name = {**kw, "ashint": True, "use_schema": False}
             names = dict.fromkeys(self.process(table, **as_name) for table in tables)
             clause += f" OF {', '.join(names)}"
-        if lock.read:  # a reader must not miss a row, or fail, because another reader has it
-            return clause
-        return clause + " NOWAIT" * bool(lock.nowait) + " SKIP LOCKED" * bool(lock.skip_locked)
+        return clause + _wait_policy(lock)
 
     def visit_floordiv_binary(self, binary: BinaryExpression[Any], operator: Any, **kw: Any) -> str:
         """Return the SQL for `//`. The server has no FLOOR(), which keeps the type of its argument."""

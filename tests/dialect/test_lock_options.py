@@ -76,3 +76,13 @@ def test_nowait(run: Run) -> None:
 def test_readers_do_not_skip_each_other(engine: Engine) -> None:
     shared = FIRST.with_for_update(read=True, skip_locked=True)
     assert str(shared.compile(engine)).endswith(" FOR UPDATE")
+
+
+@pytest.mark.parametrize("of", [None, Author])
+def test_eager_collection_with_a_limit_is_locked(run: Run, of: type[Author] | None) -> None:
+    def lock(one: Session, two: Session) -> None:
+        assert one.query(Author).options(joinedload(Author.books)).with_for_update(of=of).first()
+        with pytest.raises(OperationalError, match=r"(?s)lock.*NOWAIT"):
+            two.query(Author).with_for_update(nowait=True).one()
+
+    run(lock)
