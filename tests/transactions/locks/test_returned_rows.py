@@ -44,6 +44,9 @@ FORMS = [
     "SELECT total FROM invoice WHERE year = '2025' AND number = '1' FOR UPDATE",
     "SELECT total FROM invoice WHERE customer = '0a' FOR UPDATE",
     "SELECT total FROM small FOR UPDATE",
+    "SELECT total FROM customer c JOIN small ON c.id = customer FOR UPDATE",
+    "SELECT total FROM customer JOIN (SELECT * FROM small) ON id = customer FOR UPDATE",
+    "SELECT total FROM invoice JOIN json_each('[1]') ON number = value FOR UPDATE",
 ]
 
 
