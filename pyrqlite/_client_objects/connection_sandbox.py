@@ -23,6 +23,7 @@ from pyrqlite._protocol.error_mapping import statement_error
 from pyrqlite._sandbox.sandbox import Columns, Sandbox
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold, quote_name
+from pyrqlite._sql.planner_statistics import Statistics
 from pyrqlite._sql.schema import (
     INTERNAL_PREFIX,
     Column,
@@ -39,6 +40,8 @@ from pyrqlite.types import Value
 _INSTRUCTIONS_PER_CHECK = 1000
 _LONGEST_WAIT = 2**31 - 1  # milliseconds
 _MOST_FILES = 10  # SQLite's default
+# Creates the statistics tables if necessary, and makes the query planner read them.
+_LOAD_STATISTICS = "ANALYZE main.sqlite_schema"
 _SETTINGS = ("case_sensitive_like", "legacy_alter_table", "recursive_triggers")
 
 
@@ -205,7 +208,7 @@ class ConnectionSandbox(Sandbox):
         )
         self.copy.add(map(self._in_main, own), schema)
         if any(name.startswith("sqlite_stat") for name in found):
-            self._ask("ANALYZE main.sqlite_schema")  # it makes these tables
+            self._ask(_LOAD_STATISTICS)
 
     def _in_main(self, found: SchemaObject) -> SchemaObject:
         """Return an object whose text cannot mean a private one. A second statement in it might reach a file."""
@@ -230,6 +233,15 @@ class ConnectionSandbox(Sandbox):
                     self.load(layout, rows)
         finally:
             self.sqlite.pragma("ignore_check_constraints", False)
+
+    def load_statistics(self, statistics: Statistics, tables: Iterable[str]) -> None:
+        """Copy the server's statistics inside `with_tables`, so that tied rows have the server's order."""
+        self._ask(_LOAD_STATISTICS)
+        has_stat4 = self.sqlite.table_exists("main", "sqlite_stat4")
+        for name in {*map(fold, tables)}:
+            for insert, row in statistics.inserts(name, has_stat4=has_stat4):
+                self._ask(insert, *row)
+        self._ask(_LOAD_STATISTICS)
 
     def stage(self, width: int, rows: Iterable[Row]) -> str:
         """Store the rows of a result inside `with_tables`, and return the query for them."""

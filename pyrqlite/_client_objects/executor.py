@@ -281,6 +281,8 @@ class _ClientRun:
                 raise NeedsServer(f"the client's SQLite cannot read {sandbox.copy.missing[0].name}")
             if found:
                 sandbox.load_all(found)
+                if statistics := self._session.database.schema_cache.statistics:
+                    sandbox.load_statistics(statistics, (layout.table.name for layout, _ in found))
             yield
 
     def _set_rowid(self, sandbox: ConnectionSandbox, statement: Statement) -> None:

@@ -20,8 +20,8 @@ STATISTICS_QUERIES = (
     " FROM main.sqlite_stat4 WHERE sqlite_compileoption_used('ENABLE_STAT4')",
 )
 _INSERTS = {
-    "sqlite_stat1": "INSERT INTO sqlite_stat1 VALUES (?, ?, ?)",
-    "sqlite_stat4": "INSERT INTO sqlite_stat4 VALUES (?, ?, ?, ?, ?, unhex(?))",
+    "sqlite_stat1": "INSERT INTO main.sqlite_stat1 VALUES (?, ?, ?)",
+    "sqlite_stat4": "INSERT INTO main.sqlite_stat4 VALUES (?, ?, ?, ?, ?, unhex(?))",
 }
 STATISTICS_TABLES = frozenset(_INSERTS)
 

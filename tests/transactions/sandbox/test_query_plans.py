@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import closing
 
 import pytest
 
-from pyrqlite import Connection, SerializationError
+from pyrqlite import Connection, SerializationError, sqlite3
 from tests.support.fake_clock import FakeClock
 from tests.support.plain_http import send_once
 from tests.support.servers import RunningServer
@@ -23,11 +24,11 @@ INSERT INTO invoice (id, state, due) SELECT i, iif(i % 2, 'late', 'open'), i % 5
 PAGE = "SELECT id, reminders FROM invoice WHERE state IN ('open', 'late') ORDER BY due LIMIT 25 OFFSET ?"
 
 
-def check_paging(connection: Connection) -> list[int]:
+def check_paging(connection: Connection | sqlite3.Connection, sql: str = PAGE) -> list[int]:
     """Update all invoices page by page, check that each is visited once, and return their order."""
     visited = []
     for start in range(0, 200, 25):
-        page = connection.execute(PAGE, (start,)).fetchall()
+        page = connection.execute(sql, (start,)).fetchall()
         connection.executemany("UPDATE invoice SET reminders = ?2 + 1 WHERE id = ?1", page)
         visited += [key for key, _ in page]
     connection.commit()
@@ -43,6 +44,26 @@ def test_paging_after_analyze(connect: Connect, other: Connection, level: str) -
     other.execute("ANALYZE")
     assert check_paging(connection) != before
     assert check_paging(connection) != before  # with a pooled sandbox
+
+
+@pytest.mark.parametrize(
+    "sql",
+    [
+        PAGE.replace("reminders", "same(reminders)"),
+        PAGE.replace("WHERE", "WHERE same(1) AND"),
+        PAGE.replace("WHERE", "WHERE id NOT IN (SELECT id FROM paid) AND"),
+    ],
+    ids=["function in result", "function in condition", "temp table"],
+)
+@pytest.mark.every_case
+def test_paging_with_client_objects(server: RunningServer, other: Connection, sql: str) -> None:
+    other.executescript(f"{INVOICES} ANALYZE")
+    expected = [key for key, _ in query(other, PAGE.replace("25 OFFSET ?", "200"))]
+    with closing(sqlite3.connect(server.url)) as connection:
+        connection.create_function("same", 1, lambda value: value)
+        connection.execute("CREATE TEMP TABLE paid (id INTEGER PRIMARY KEY)")
+        connection.execute("INSERT INTO paid SELECT same(-id) FROM invoice WHERE id = 1")
+        assert check_paging(connection, sql) == expected
 
 
 def analyze_in_transaction(connection: Connection) -> None:
