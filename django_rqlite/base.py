@@ -248,11 +248,20 @@ class DatabaseWrapper(SQLiteWrapper):
         self._connect_for_query()
         return bool(super().get_autocommit())
 
-    def set_autocommit(self, *args: Any, **kwargs: Any) -> None:
+    def set_autocommit(self, autocommit: bool, *args: Any, **kwargs: Any) -> None:
         """Turn autocommit on or off. If the health check fails, wait for a restart."""
         self.close_if_health_check_failed()
         self._connect_for_query()
-        super().set_autocommit(*args, **kwargs)
+        restores_autocommit = autocommit or self.get_autocommit()
+        try:
+            super().set_autocommit(autocommit, *args, **kwargs)
+        except BaseException as error:
+            # If a signal handler raises here, atomic() does not clean up. Later writes would never be committed.
+            if restores_autocommit and not isinstance(error, Error) and self.connection is not None:
+                self.connection.rollback()
+                self._set_autocommit(True)
+                self.autocommit = True
+            raise
 
     def prepare_database(self) -> None:
         """Make sure that `migrate`, which calls this first, applies migrations only under its lock."""
