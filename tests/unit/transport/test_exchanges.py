@@ -432,7 +432,7 @@ connection.execute("REINDEX parent")
 
 @pytest.mark.skipif(not hasattr(os, "fork"), reason="Windows does not fork")
 def test_forked_process_does_not_use_its_parents_sockets() -> None:
-    served = answer(b'{"results":[{},{},{},{}]}')  # all but one are the driver's own
+    served = answer(b'{"results":[{},{},{},{},{}]}')  # all but one are the driver's own
     with SocketServer(*[[served] * 20] * 6) as server:
         url = f"http://127.0.0.1:{server.port}"
         script = [sys.executable, "-W", "error", "-c", FORK, url]
