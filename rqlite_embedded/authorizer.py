@@ -15,7 +15,7 @@ _WITH_ARGUMENT = frozenset(
         *("integrity_check", "quick_check", "table_info", "table_list", "table_xinfo"),
         *("application_id", "auto_vacuum", "incremental_vacuum", "optimize", "user_version"),
         *("analysis_limit", "defer_foreign_keys", "foreign_keys", "legacy_alter_table"),
-        "recursive_triggers",
+        *("read_uncommitted", "recursive_triggers"),
     )
 )
 _REFUSED_ALONE = frozenset(("wal_checkpoint",))

@@ -54,7 +54,7 @@ from pyrqlite._plan.binding.statement_shape import begins_with_common_tables
 from pyrqlite._plan.determinism.tie_breaking import may_choose_rows
 from pyrqlite._plan.effects.change_counters import reads_rowid, writes_internally
 from pyrqlite._plan.plan import WritePlan, plan
-from pyrqlite._protocol.endpoints import FOREIGN_KEYS_OFF
+from pyrqlite._protocol.endpoints import FOREIGN_KEYS_OFF, LEGACY_ALTER
 from pyrqlite._sql import tree
 from pyrqlite._sql.parameters import Parameters
 from pyrqlite._sql.pragma import PragmaKind, is_maintenance, pragma_kind, pragma_name, refuse
@@ -242,7 +242,7 @@ def _admit(session: EngineSession, statement: Statement, options: CallOptions) -
     session.drop_refused()
     refuse(statement)
     if session.state.settings:
-        statement = yield from apply_settings(session, statement)
+        statement = apply_settings(session, statement)
         yield from check_settings(session, statement, options)
     return statement
 
@@ -307,6 +307,8 @@ def _by_kind(
         return (yield from _in_hidden_transaction(session, statement, rows, options))
     if kind is StatementKind.DEFINITION and (yield from needs_keys_off(session, None, [statement])):
         options = options.with_pragma(FOREIGN_KEYS_OFF)
+    if statement.is_legacy_alter:
+        options = options.with_pragma(LEGACY_ALTER)
     schema = None
     if kind is StatementKind.DEFINITION and may_choose_rows(statement):
         session.database.expire_schema()  # DDL asserts no definitions

@@ -8,12 +8,13 @@ raises an error.
 |------------------|---------------------------|--------------------------------------------------|
 | `accept_setting` | at the PRAGMA             | records it, or finds that it changes nothing     |
 | `answer_setting` | after it was accepted     | returns the rows that SQLite would return        |
-| `apply_settings` | before a later statement  | rewrites LIKE; enforces `query_only`             |
+| `apply_settings` | before a later statement  | rewrites LIKE, marks ALTER, enforces `query_only`|
 | `check_settings` | before a later statement  | refuses a LIKE that it cannot rewrite            |
 """
 
 from __future__ import annotations
 
+from dataclasses import replace
 from functools import partial
 
 from pyrqlite import _monotonic
@@ -143,7 +144,7 @@ def _read_setting(
     return (yield from read_plain(session, Query(current, current, ()), options))
 
 
-def apply_settings(session: EngineSession, statement: Statement) -> Flow[Statement]:
+def apply_settings(session: EngineSession, statement: Statement) -> Statement:
     """Return the statement as the settings of the connection want it, or raise the error that they lead to."""
     settings = session.state.settings
     if "case_sensitive_like" in settings:
@@ -161,19 +162,9 @@ def apply_settings(session: EngineSession, statement: Statement) -> Flow[Stateme
         raise InvalidStatementError("attempt to write a readonly database")
     if "legacy_alter_table" in settings:
         match statement.tree:
-            case tree.AlterTable(table, "RENAME TO"):
-                yield from _refuse_repointing(session, table.name)
+            case tree.AlterTable(action="RENAME TO" | "RENAME COLUMN" | "DROP COLUMN"):
+                return replace(statement, is_legacy_alter=True, recurs=False)
     return statement
-
-
-def _refuse_repointing(session: EngineSession, table: tree.Name) -> Flow[None]:
-    """Raise NotSupportedError for renaming a table that others refer to: the server would change them too."""
-    schema = yield from current_schema(session)
-    if schema is not None and (other := next(schema.referring_to(table.folded), None)):
-        raise NotSupportedError(
-            f"the server has no legacy_alter_table: renaming {table.text} would change {other} too. Drop "
-            f"{other} first, and create it again"
-        )
 
 
 def check_settings(

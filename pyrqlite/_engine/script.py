@@ -58,7 +58,12 @@ from pyrqlite._plan.effects.pragma_effects import (
     with_recursion,
 )
 from pyrqlite._plan.plan import ReadPlan, WritePlan, plan
-from pyrqlite._protocol.endpoints import FOREIGN_KEYS_OFF, NO_PRAGMAS, RECURSIVE_TRIGGERS
+from pyrqlite._protocol.endpoints import (
+    FOREIGN_KEYS_OFF,
+    LEGACY_ALTER,
+    NO_PRAGMAS,
+    RECURSIVE_TRIGGERS,
+)
 from pyrqlite._protocol.foreign_keys_off import check_keys, raise_violation
 from pyrqlite._protocol.messages import Item, item
 from pyrqlite._sql import tree
@@ -186,7 +191,7 @@ def _apply(
             continue  # nobody sees its answer
         refuse(statement)
         unread, _ = drop_returning(statement, [])
-        kept.append((yield from apply_settings(session, unread)))
+        kept.append(apply_settings(session, unread))
         settings.append(session.state.settings)
     if kept:
         yield from _send(session, kept, settings, options)
@@ -314,6 +319,8 @@ class _ScriptRequest:
         if checks_settings:
             refuse_other_effect(statement, schema, settings)
         schema = self._apply_recursion(statement, settings, schema)
+        if statement.is_legacy_alter:
+            self.options = self.options.with_pragma(LEGACY_ALTER)
         if statement.kind is StatementKind.DEFINITION:
             self._defined |= {name.folded for name in statement.tree.walk(tree.Name)}
             self._after_ddl = None

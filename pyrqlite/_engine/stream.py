@@ -250,7 +250,7 @@ def _pager(
     if transaction is not None and session.has_conflicted:
         return None
     if session.state.settings:
-        statement = yield from apply_settings(session, statement)
+        statement = apply_settings(session, statement)
     schema = yield from _schema(session, options)
     if schema is None or (pages := plan_pages(statement, values, schema)) is None:
         return None

@@ -1,7 +1,7 @@
 """Chains: transactions in a request without `?transaction`, each of which is applied completely or not at all.
 
 rqlite's own transaction is the whole request, and ends at the first error. That serves neither a group commit,
-whose writes must not fail each other, nor a write with foreign keys off or with recursive triggers, after which
+whose writes must not fail each other, nor a write that needs a PRAGMA such as `foreign_keys = OFF`, after which
 that setting has to be undone.
 
 Without `?transaction` the server tries every item (element of the request's list), even after an error, and would
@@ -24,6 +24,7 @@ from typing import Any, NamedTuple
 from pyrqlite._protocol import foreign_keys_off
 from pyrqlite._protocol.endpoints import (
     FOREIGN_KEYS_OFF,
+    LEGACY_ALTER,
     RECURSIVE_TRIGGERS,
     Endpoint,
 )
@@ -103,13 +104,33 @@ _RECURSIVE_KEYS_OFF = _RECURSIVE._replace(
     before=KEYS_OFF.before,
     after=(RECURSION_OFF, *KEYS_OFF.after),
 )
+_END_LEGACY_ALTER = "PRAGMA legacy_alter_table = OFF"
+LEGACY_ALTER_OFF = f"{foreign_keys_off.AS_WRITE}; {_END_LEGACY_ALTER}"
+# This mark is a setting that has no effect without a shared cache. Unlike a savepoint, it preserves row counts.
+_CLEAR_FLAG = "PRAGMA read_uncommitted = OFF"
+_FLAGGED = Chain(
+    f"; {_CLEAR_FLAG}; BEGIN IMMEDIATE",
+    "PRAGMA read_uncommitted = ON",
+    f"; {foreign_keys_off.FAIL} FROM pragma_read_uncommitted WHERE NOT read_uncommitted; {_CLEAR_FLAG}",
+)
+
+
+def as_legacy_alter(sql: str) -> str:
+    """Wrap an ALTER TABLE in `legacy_alter_table`. The request must have LEGACY_ALTER among its PRAGMAs."""
+    return f"PRAGMA {LEGACY_ALTER}; {sql}; {_END_LEGACY_ALTER}"
 
 
 def chain_of(endpoint: Endpoint) -> Chain | None:
     """Return the chain that gives a transaction the settings of an endpoint; None if it has none."""
-    if RECURSIVE_TRIGGERS in endpoint.pragmas:
-        return _RECURSIVE_KEYS_OFF if FOREIGN_KEYS_OFF in endpoint.pragmas else _RECURSIVE
-    return KEYS_OFF if FOREIGN_KEYS_OFF in endpoint.pragmas else None
+    if not (pragmas := endpoint.pragmas):
+        return None
+    if RECURSIVE_TRIGGERS in pragmas:
+        chain = _RECURSIVE_KEYS_OFF if FOREIGN_KEYS_OFF in pragmas else _RECURSIVE
+    else:
+        chain = KEYS_OFF if FOREIGN_KEYS_OFF in pragmas else _FLAGGED
+    if LEGACY_ALTER in pragmas:
+        return chain._replace(after=(LEGACY_ALTER_OFF, *chain.after))
+    return chain
 
 
 def until_error(results: list[Result]) -> list[Result]:

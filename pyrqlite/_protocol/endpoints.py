@@ -15,6 +15,8 @@ from typing import NamedTuple
 Pragmas = frozenset[str]
 NO_PRAGMAS: Pragmas = frozenset()
 FOREIGN_KEYS_OFF, RECURSIVE_TRIGGERS = "foreign_keys = OFF", "recursive_triggers = ON"
+# Each ALTER TABLE that needs this one sets it for itself. The request resets it in case that statement fails.
+LEGACY_ALTER = "legacy_alter_table = ON"
 
 
 class Endpoint(NamedTuple):

@@ -43,6 +43,8 @@ def run_ddl(
     On other tables it runs only if no row can make it fail, or if it `is_accepted` already: CREATE UNIQUE INDEX
     succeeds on a part of the rows.
     """
+    if statement.is_legacy_alter:
+        raise NeedsServer("it runs with PRAGMA legacy_alter_table")
     node, before = statement.tree, _tables(sqlite)
     try:
         is_accepted = is_accepted or _succeeds_for_any_rows(sqlite, node)

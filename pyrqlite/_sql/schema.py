@@ -508,13 +508,6 @@ class Schema:
         triggers = (trigger for of_table in self.triggers.values() for trigger in of_table)
         return frozenset[str]().union(*(trigger.inserts for trigger in triggers))
 
-    def referring_to(self, table: str) -> Iterator[str]:
-        """Yield the names of the other tables, their triggers, and the views that use this folded name."""
-        others: list[Table | View | Trigger] = [*self.views.values()]
-        others += (each for name, each in self.tables.items() if name != table)
-        others += (each for name, on in self.triggers.items() if name != table for each in on)
-        return (each.name for each in others if table in _names_in(each.definition))
-
     @cached_property
     def references(self) -> Mapping[str, Sequence[tuple[str, tree.ForeignKey]]]:
         """For each parent table, the foreign keys that refer to it, with their tables. Names are folded."""

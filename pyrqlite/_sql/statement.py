@@ -96,6 +96,7 @@ class Statement:
     is_dml: bool = False  # its kind is WRITE
     calls_state: bool = False  # it may call one of the STATE_FUNCTIONS
     may_write: bool = False  # a query that may call a function that is known to write
+    is_legacy_alter: bool = False  # an ALTER TABLE that runs with PRAGMA legacy_alter_table
 
     @cached_property
     def tree(self) -> Node:

@@ -16,9 +16,15 @@ from pyrqlite._database.system_tables.version_table import CLOCK, TAKE_LOCK, tim
 from pyrqlite._plan.binding.system_table_names import VERSIONS
 from pyrqlite._plan.packing.packed_returning import PREAMBLE
 from pyrqlite._protocol import foreign_keys_off
-from pyrqlite._protocol.chained_transactions import RECURSION_OFF, RECURSION_ON, until_error
+from pyrqlite._protocol.chained_transactions import (
+    LEGACY_ALTER_OFF,
+    RECURSION_OFF,
+    RECURSION_ON,
+    until_error,
+)
 from pyrqlite._protocol.endpoints import (
     FOREIGN_KEYS_OFF,
+    LEGACY_ALTER,
     NO_PRAGMAS,
     RECURSIVE_TRIGGERS,
     REQUEST,
@@ -106,6 +112,11 @@ def _send_with_own_begin(
     session: Session, items: Sequence[Item], endpoint: Endpoint
 ) -> Flow[list[Result]]:
     """Return the results of all statements, also of those after an error."""
+    if LEGACY_ALTER in endpoint.pragmas:
+        # A failed ALTER TABLE leaves the setting on, which must affect neither the next item nor other clients.
+        with_resets = [each for statement in items for each in (statement, LEGACY_ALTER_OFF)]
+        endpoint = endpoint._replace(pragmas=endpoint.pragmas - {LEGACY_ALTER})
+        return (yield from _send_with_own_begin(session, with_resets, endpoint))[::2]
     if FOREIGN_KEYS_OFF in endpoint.pragmas:
         sent = foreign_keys_off.dry_run_request(items)
     else:

@@ -32,7 +32,6 @@ from pyrqlite._protocol.chained_transactions import KEYS_OFF, PLAIN, Chain, chai
 from pyrqlite._protocol.endpoints import (
     EXECUTE,
     FOREIGN_KEYS_OFF,
-    RECURSIVE_TRIGGERS,
     Endpoint,
 )
 from pyrqlite._protocol.error_mapping import is_disk_error
@@ -149,7 +148,7 @@ class WriteRequest:
     def _may_join(self) -> bool:
         # A server in this process lets writes share a commit by itself.
         return self.form.joins and not (
-            RECURSIVE_TRIGGERS in self.endpoint.pragmas or self.session.options.is_embedded
+            self.endpoint.pragmas - {FOREIGN_KEYS_OFF} or self.session.options.is_embedded
         )
 
     def results_in(self, answer: Answer) -> list[Result]:

@@ -28,6 +28,7 @@ from pyrqlite._database.system_tables.capture_triggers import (
 from pyrqlite._fork_safety import cached_property
 from pyrqlite._plan.binding.system_table_names import CHANGES, VERSIONS, create
 from pyrqlite._plan.conflicts.schema_fingerprint import Fingerprint, fingerprint
+from pyrqlite._protocol.chained_transactions import as_legacy_alter
 from pyrqlite._protocol.messages import Item, Result
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold, quote_name, quote_text
@@ -126,7 +127,8 @@ def with_tracking(statement: Statement) -> str:
                 # These triggers would scan the table, and SQLite would refuse to drop a column that they name.
                 return "; ".join([*map(drop, lookup_names(index.name.text)), statement.text])
     reset = reset_before(statement)
-    return statement.text if reset is None else f"{reset}; {statement.text}"
+    text = as_legacy_alter(statement.text) if statement.is_legacy_alter else statement.text
+    return text if reset is None else f"{reset}; {text}"
 
 
 def reset_before(statement: Statement) -> str | None:

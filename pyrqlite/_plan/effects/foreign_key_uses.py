@@ -31,6 +31,8 @@ def ddl_uses_keys(definition: Statement) -> bool:
     match definition.tree:
         case tree.Drop("table") | tree.Unknown():
             return True
+        case tree.AlterTable(action="RENAME TO"):
+            return definition.is_legacy_alter  # references then follow only with foreign keys on
         case tree.AlterTable() as node:
             return node.has(tree.ForeignKey)
     return False

@@ -75,11 +75,19 @@ def needs_keys_off(
     keeps_children = session.is_migrating or (
         wanted is None and session.mode.rules.assumes_keys_off
     )
-    dropped = {*map(dropped_table, statements)} - {None} if keeps_children else set()
+    dropped = {*map(_replaced_table, statements)} - {None} if keeps_children else set()
     is_dump = wanted is None and bool(filled_before_parents(statements))
     if not (is_dump or dropped):
         return False
     return (yield from _would_meet_keys(session, transaction, statements, dropped, is_dump=is_dump))
+
+
+def _replaced_table(statement: Statement) -> str | None:
+    """Return the table that a rebuild drops, or renames without its references."""
+    match statement.tree:
+        case tree.AlterTable(name, "RENAME TO") if statement.is_legacy_alter:
+            return name.folded
+    return dropped_table(statement)
 
 
 def _would_meet_keys(

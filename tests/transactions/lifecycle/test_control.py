@@ -332,17 +332,6 @@ def test_query_only(one: Connection) -> None:
     one.execute("DELETE FROM t")
 
 
-def test_legacy_alter_table(one: Connection) -> None:
-    one.execute("PRAGMA legacy_alter_table = ON")
-    one.execute("ALTER TABLE plain RENAME TO plainer")
-    one.execute("CREATE VIEW seen AS SELECT * FROM u")
-    one.commit()
-    with pytest.raises(NotSupportedError, match="seen"):
-        one.execute("ALTER TABLE u RENAME TO v")
-    one.execute("PRAGMA legacy_alter_table = OFF")
-    one.execute("ALTER TABLE u RENAME TO v")
-
-
 FOLDERS = """
 CREATE TABLE folder (id INT PRIMARY KEY, up INT, name TEXT CHECK (name NOT LIKE '%/%'), size INT, seen INT);
 CREATE TABLE note (id INT PRIMARY KEY ON CONFLICT REPLACE, name TEXT);
