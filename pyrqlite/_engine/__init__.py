@@ -14,5 +14,6 @@ generators that yield requests, which the blocking or the asyncio runner sends.
 | script_counters      | `last_insert_rowid()` and `changes()` inside a script          |
 | stream               | large results, in batches                                      |
 | pragma_emulation     | PRAGMAs that SQLite keeps for each connection                  |
+| deferred_keys        | `defer_foreign_keys` that is set before a transaction begins   |
 | cluster_switch       | what ends when the DNS name moves to another cluster           |
 """

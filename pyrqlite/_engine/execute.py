@@ -41,6 +41,12 @@ from pyrqlite._database.writes.autocommit import (
     write,
 )
 from pyrqlite._database.writes.feature_gate import LOGGED_KINDS, admit_write
+from pyrqlite._engine.deferred_keys import (
+    DEFER_KEYS,
+    apply_deferral,
+    defer_keys_early,
+    expire_deferral,
+)
 from pyrqlite._engine.engine_session import EngineSession
 from pyrqlite._engine.implicit_transaction import as_first_statement, in_own_transaction
 from pyrqlite._engine.pragma_emulation import (
@@ -253,14 +259,19 @@ def _in_transaction(
     """Return the flow that runs a statement in its transaction; None if it has none."""
     if not session.mode.rules.begins_at_first_write:
         if (transaction := session.for_statement(writes=writes)) is None:
+            if session.state.settings:
+                expire_deferral(session, statement)
             return None
         return execute_in(session, transaction, statement, rows, options)
     was_open = session.transaction is not None and session.transaction.is_open
     # `sqlite3` begins a transaction only if the statement begins with the verb: WITH ... INSERT is applied at once.
     transaction = session.for_statement(writes=writes and not begins_with_common_tables(statement))
     if transaction is None:
+        expire_deferral(session, statement)
         return None
     flow = execute_in(session, transaction, statement, rows, options)
+    if DEFER_KEYS in session.state.settings:
+        flow = apply_deferral(session, options, flow)
     return flow if was_open else as_first_statement(session, transaction, flow)
 
 
@@ -287,7 +298,8 @@ def _by_kind(
     """Pass a statement to the module for its kind."""
     kind = statement.kind
     if kind is StatementKind.CONTROL:
-        return (yield from control(session, statement))
+        yield from control(session, statement)
+        return (yield from apply_deferral(session, options))
     if statement.may_write and _calls_writing_function(statement):
         raise writing_query_error()
     session.drop_refused()
@@ -344,6 +356,9 @@ def _execute_other(
         raise ProgrammingError(
             "only INSERT, REPLACE, UPDATE and DELETE can be queued: leave out `queue`"
         )
+    is_like_sqlite3 = session.conventions.keys_start_off or session.mode.rules.begins_at_first_write
+    if is_like_sqlite3 and pragma_name(statement) == DEFER_KEYS:
+        return defer_keys_early(session, statement)
     if kind is StatementKind.PRAGMA and pragma_kind(statement) is PragmaKind.TRANSACTION:
         raise ProgrammingError(
             f"PRAGMA {pragma_name(statement)} is for a transaction, and none is open: begin one first"

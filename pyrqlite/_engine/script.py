@@ -35,6 +35,7 @@ from pyrqlite._database.system_tables.tracked_tables import with_tracking
 from pyrqlite._database.writes.autocommit import change_database, send_with_versions
 from pyrqlite._database.writes.feature_gate import admit_write
 from pyrqlite._database.writes.key_reservation import with_next_key_in_text
+from pyrqlite._engine.deferred_keys import take_deferral
 from pyrqlite._engine.engine_session import EngineSession
 from pyrqlite._engine.execute import execute
 from pyrqlite._engine.implicit_transaction import in_own_transaction
@@ -174,7 +175,7 @@ def _apply(
     kept: list[Statement] = []
     settings: list[Set[str]] = []  # that hold for each of them
     in_transaction = False
-    for statement in statements:
+    for statement in (*take_deferral(session), *statements):
         if statement.verb in ("BEGIN", "COMMIT", "END"):
             in_transaction = statement.verb == "BEGIN"
             continue

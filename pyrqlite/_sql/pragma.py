@@ -131,10 +131,14 @@ def requested_setting(statement: Statement) -> str | None:
 
 def own_setting(statement: Statement) -> tuple[str, bool] | None:
     """Return the name and value that a PRAGMA sets, if the driver emulates that setting; else None."""
-    name, value = pragma_name(statement), _argument(statement)
-    if value is None or name not in _OWN:
-        return None
-    return name, _integer(_SHOWN.get(value, value)) > 0
+    name, value = pragma_name(statement), boolean_argument(statement)
+    return None if value is None or name not in _OWN else (name, value)
+
+
+def boolean_argument(statement: Statement) -> bool | None:
+    """Return the argument of a PRAGMA as a boolean; None if it has no argument."""
+    value = _argument(statement)
+    return None if value is None else _integer(_SHOWN.get(value, value)) > 0
 
 
 def reads_own_setting(statement: Statement) -> bool:
