@@ -360,6 +360,8 @@ class TransactionSandbox:
             function, arguments
         ):
             result = attempt.readings.setdefault((function, *arguments), result)
+            if any(function in each.table.pure_functions for each in attempt.plan.written):
+                self._refuse(f"{function}() may read the clock where SQLite does not allow it")
         if not supported_sql.is_supported_call(function, arguments, result):
             self._refuse(f"the server may have another result of {function}() for its values")
         return result

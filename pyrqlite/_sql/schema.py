@@ -391,6 +391,13 @@ class Table:
         return found
 
     @cached_property
+    def pure_functions(self) -> frozenset[str]:
+        """The functions in its CHECKs, generated columns and indexes, where SQLite does not allow 'now'."""
+        indexes = filter(None, (index.definition for index in self.indexes))
+        nodes = (*self.checks, *self.definition.walk(tree.Generated), *indexes)
+        return frozenset(call.function for node in nodes for call in node.walk(tree.Call))
+
+    @cached_property
     def unique_indexes(self) -> tuple[Index, ...]:
         """The indexes that allow no duplicates."""
         return tuple(index for index in self.indexes if index.unique)

@@ -241,8 +241,8 @@ class Write(Step):
             error.args = (f"{error} (in a pipeline: {self.statement})",)
             return error
         lost = SerializationError(
-            "another client has written something meanwhile that this write of the transaction conflicts with: "
-            f"run the transaction again. The statement: {self.statement}",
+            "another client has written something meanwhile that this write of the transaction conflicts with "
+            f"({error}): run the transaction again. The statement: {self.statement}",
             self.statement,
             self.rw_sets.write_set,
         )

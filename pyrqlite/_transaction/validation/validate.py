@@ -233,7 +233,7 @@ def _add(request: SqlRequest, step: Step | SavepointStep, spools: bool) -> slice
         return request.extend([step.sql])
     if isinstance(step, Write):
         return request.extend(step.dry_run_items)
-    if step.is_error and step.rw_sets.write_set:  # it may fail after some of its rows
+    if step.is_error and (step.rw_sets.write_set or step.follows_writes):  # it may fail halfway
         request.add(BEGIN_UNDONE)
         place = request.extend(step.items)
         request.extend(END_UNDONE)
