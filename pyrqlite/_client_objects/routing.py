@@ -76,7 +76,9 @@ def client_cause(
     ):
         return None
     if client.has_tables or statement.is_temporary:
-        name = (yield from place(session, client, statement)).cause
+        placement = yield from place(session, client, statement)
+        _refuse_broken_link(session, statement, placement)
+        name = placement.cause
         if name or statement.is_temporary:
             return f"see {name or 'TEMP'}, which only this connection has"
     if client.authorizer is not None:
@@ -87,6 +89,29 @@ def client_cause(
         is_defined = name in client.functions.names
         return f"call {name}, which {'this program has defined in Python' if is_defined else 'only the client has'}"
     return None
+
+
+def _refuse_broken_link(session: EngineSession, statement: Statement, placement: Placement) -> None:
+    """Raise NotSupportedError for DDL after which a TEMP object would not find its table in the cluster."""
+    match statement.tree:
+        case tree.AlterTable(action="RENAME TO") if "legacy_alter_table" in session.state.settings:
+            return  # SQLite does not update views either
+        case tree.AlterTable(table, "RENAME TO" | "RENAME COLUMN" | "DROP COLUMN", column) if (
+            placement.target is None
+        ):
+            changed = {table.folded, (column or table).folded}
+            for view in filter(None, placement.objects.temporary.values()):
+                if changed <= names_in(view.definition):
+                    raise NotSupportedError(
+                        f"the server cannot update the TEMP view {view.name}, which uses {table.name.text}: "
+                        "drop the view before ALTER TABLE, and create it again afterwards"
+                    )
+        case tree.CreateVirtualTable(module=module, names=[tree.Name(folded="main"), _, *_]):
+            if placement.target is not None and module.folded in ("fts5vocab", "fts4aux"):
+                raise NotSupportedError(
+                    f"a TEMP {module.folded} table cannot read a full-text index in the cluster: create it in "
+                    "the main database, without the first argument"
+                )
 
 
 def _used_function(

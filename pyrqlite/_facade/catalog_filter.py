@@ -98,6 +98,8 @@ def _is_of_user(source: tree.Source) -> str:
     """Return the condition for the rows of a list of objects; nothing for another source."""
     if not isinstance(table := source.relation, tree.Table):
         return ""
+    if table.name.schema is not None and table.name.schema.folded == "temp":
+        return ""  # the driver keeps no objects there
     alias = quote_name((source.alias or table.name.name).text)
     return " AND ".join(
         f"({alias}.{column} GLOB '{INTERNAL_PREFIX}*') IS NOT 1"

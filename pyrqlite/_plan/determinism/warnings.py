@@ -20,7 +20,7 @@ from pyrqlite._plan.determinism.tie_breaking import depends_on_order, find_ties,
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import ROWID_NAMES, Schema, Table, Trigger
-from pyrqlite._sql.statement import Statement
+from pyrqlite._sql.statement import STATE_FUNCTIONS, Statement
 from pyrqlite._sql.volatile_functions import EXTENSION_CLOCKS, Source, sources_of
 
 _VARIES = Source.CLOCK | Source.RANDOM | Source.ZONE
@@ -29,6 +29,9 @@ _MESSAGES = {
     "extension": "{}() reads the clock of each node, and the driver cannot replace it: " + _INSTEAD,
     "trigger": "trigger {} reads a clock, a random source or a time zone, perhaps through a DEFAULT, and so writes "
     "other values on every node, and others again when a node restarts: " + _INSTEAD,
+    "counter": "{} {} calls last_insert_rowid(), changes() or total_changes(). All clients share these counters "
+    "on the server, so the value may come from another write and differ between nodes: use the columns of NEW "
+    "or OLD, or bind the value",
     "view": "view {} reads a clock, a random source or a time zone: what is written from it differs between nodes; "
     "bind the value instead",
     "check": "a CHECK of {} reads a clock, a random source or a time zone, and so one node may refuse what another "
@@ -75,6 +78,8 @@ def write_causes(statement: Statement, schema: Schema) -> tuple[Cause, ...]:
             return (_cause("ties", root.name.name.text),)
         case tree.CreateTrigger() | tree.CreateView() if sources_of(root) & _VARIES:
             return (_cause(root.kind, root.name.name.text),)
+        case tree.CreateTrigger() if _reads_shared_counter(root, schema):
+            return (_cause("counter", "trigger", root.name.name.text),)
         case tree.Unknown():
             triggers = reach(statement, schema).triggers
             return (*_of_triggers(triggers, schema), *_of_views([root], schema))
@@ -134,9 +139,39 @@ def _of_triggers(triggers: Iterable[Trigger], schema: Schema) -> Iterator[Cause]
         uses_default = any(_uses_default(write, schema) for write in writes_of(trigger))
         if uses_default or trigger.sources & _VARIES:
             yield _cause("trigger", trigger.name)
+        if trigger.sources & Source.STATE and _reads_shared_counter(trigger.definition, schema):
+            yield _cause("counter", "trigger", trigger.name)
         if schema.keep(find_ties, trigger.definition, schema):
             yield _cause("stored ties", "trigger", trigger.name)
         yield from _of_views([trigger.definition], schema)
+
+
+def _reads_shared_counter(trigger: tree.CreateTrigger | tree.Unknown, schema: Schema) -> bool:
+    """Return whether a trigger reads a counter, other than the rowid of a row that was just inserted."""
+    if isinstance(trigger, tree.Unknown):
+        return bool(sources_of(trigger) & Source.STATE)
+    is_after_insert = (trigger.timing, trigger.event) == ("AFTER", "INSERT")
+    has_own_rowid = is_after_insert and _has_rowid(trigger.table.folded, schema)
+    for part in filter(None, (trigger.when, *trigger.body)):
+        counters = STATE_FUNCTIONS.intersection(call.function for call in part.walk(tree.Call))
+        if counters and not (has_own_rowid and counters == {"last_insert_rowid"}):
+            return True
+        if isinstance(part, tree.Insert) and _always_inserts(part, schema):
+            has_own_rowid |= _has_rowid(part.target.name.folded, schema)
+    return False
+
+
+def _has_rowid(name: str, schema: Schema) -> bool:
+    """An unknown table counts as having a rowid: a trigger is checked again when a write fires it."""
+    table = schema.table(name)
+    return name not in schema.views and not (table and table.without_rowid)
+
+
+def _always_inserts(insert: tree.Insert, schema: Schema) -> bool:
+    table = schema.table(insert.target.name.folded)
+    if table and (table.resolves_conflicts or any(each.ignores for each in table.triggers)):
+        return False
+    return not (insert.query or insert.upserts or insert.resolution == "IGNORE")
 
 
 def _uses_default(write: tree.Write, schema: Schema) -> bool:
@@ -153,6 +188,8 @@ def _of_views(nodes: Iterable[tree.Node], schema: Schema) -> Iterator[Cause]:
     for view in views_in(nodes, schema):
         if view.sources & _VARIES:
             yield _cause("view", view.name)
+        if view.sources & Source.STATE:
+            yield _cause("counter", "view", view.name)
         if schema.keep(find_ties, view.definition, schema):
             yield _cause("stored ties", "view", view.name)
 

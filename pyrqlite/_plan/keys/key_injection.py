@@ -28,7 +28,7 @@ from pyrqlite._plan.binding.used_tables import used_tables
 from pyrqlite._protocol.messages import Item, item
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold, quote_name, quote_text
-from pyrqlite._sql.schema import Schema, Table, written_table
+from pyrqlite._sql.schema import ROWID_NAMES, Schema, Table, written_table
 from pyrqlite._sql.statement import Statement, parse
 from pyrqlite._sql.text_edits import Edit, splice
 from pyrqlite.types import Value
@@ -91,7 +91,8 @@ def unkeyed_insert(statement: Statement, schema: Schema) -> UnkeyedInsert | None
     """Return how to pass keys for the rows of an INSERT or REPLACE; None if the driver cannot.
 
     That is so if the table has no INTEGER PRIMARY KEY, if the text gives a key other than NULL or a placeholder,
-    if the rows come from a query, or if an upsert or a trigger may choose keys in the same table.
+    if the rows come from a query, or if an upsert or a trigger may choose keys in the same table, or if a BEFORE
+    trigger reads the key.
     """
     insert, table = statement.tree, written_table(statement, schema)
     if not isinstance(insert, tree.Insert) or table is None or table.rowid_column is None:
@@ -101,7 +102,19 @@ def unkeyed_insert(statement: Statement, schema: Schema) -> UnkeyedInsert | None
         return None
     if (insert.upserts or table.triggers) and _may_take_other_keys(statement, table, schema):
         return None
+    if _trigger_reads_key(table, table.rowid_column.name):
+        return None
     return _with_key_placeholders(statement, insert, table, table.rowid_column.name)
+
+
+def _trigger_reads_key(table: Table, key: str) -> bool:
+    """Return whether a BEFORE INSERT trigger reads the new key. It must see -1 for an automatic key."""
+    return any(
+        each.table and each.table.folded == "new" and each.name.folded in (fold(key), *ROWID_NAMES)
+        for trigger in table.triggers
+        if trigger.fires_on("INSERT") and not trigger.fires_after
+        for each in trigger.definition.walk(tree.Reference)
+    )
 
 
 def _with_key_placeholders(
