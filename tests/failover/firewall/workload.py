@@ -50,10 +50,10 @@ class Call:
 def _read(call: Call, key: int) -> Steps:
     if key % 2:
         cursor = yield "SELECT element FROM item WHERE key = ? ORDER BY place", (key,)
-        seen = [element for (element,) in cursor.fetchall()]
+        seen = [element for (element,) in cursor]
     else:
         cursor = yield "SELECT elements FROM list WHERE key = ?", (key,)
-        seen = [*map(int, cursor.fetchone()[0].split())]
+        seen = [*map(int, next(cursor)[0].split())]
     call.reads.append((key, seen, [each for other, each in call.appends if other == key]))
 
 
@@ -61,7 +61,7 @@ def _append(call: Call, key: int) -> Steps:
     element = 10 * call.number + len(call.appends)
     call.appends.append((key, element))
     if key % 2:
-        (place,) = (yield "SELECT count(*) FROM item WHERE key = ?", (key,)).fetchone()
+        (place,) = next((yield "SELECT count(*) FROM item WHERE key = ?", (key,)))
         cursor = yield "INSERT INTO item VALUES (NULL, ?, ?, ?)", (key, place, element)
     else:
         sql = "UPDATE list SET elements = elements || ? WHERE key = ?"
@@ -76,15 +76,15 @@ def lists(call: Call) -> Steps:
 
 def transfer(call: Call) -> Steps:
     (payer, payee), amount = random.sample(range(ACCOUNTS), 2), random.randint(1, 9)
-    (left,) = (yield "SELECT balance FROM account WHERE id = ?", (payer,)).fetchone()
+    (left,) = next((yield "SELECT balance FROM account WHERE id = ?", (payer,)))
     yield "UPDATE account SET balance = ? WHERE id = ?", (left - amount, payer)
     yield "UPDATE account SET balance = balance + ? WHERE id = ?", (amount, payee)
     yield _BOOK, (call.number, payer, payee, amount)
 
 
 def total(call: Call) -> Steps:
-    (low,) = (yield "SELECT sum(balance) FROM account WHERE id < ?", (ACCOUNTS // 2,)).fetchone()
-    (high,) = (yield "SELECT sum(balance) FROM account WHERE id >= ?", (ACCOUNTS // 2,)).fetchone()
+    (low,) = next((yield "SELECT sum(balance) FROM account WHERE id < ?", (ACCOUNTS // 2,)))
+    (high,) = next((yield "SELECT sum(balance) FROM account WHERE id >= ?", (ACCOUNTS // 2,)))
     call.total = low + high
 
 
