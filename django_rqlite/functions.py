@@ -259,6 +259,15 @@ def is_available(name: str, functions: Container[str]) -> bool:
     return any(_has_all(functions, template) for template in TEMPLATES[name])
 
 
+def missing_extensions(functions: Container[str]) -> dict[str, list[str]]:
+    """Return the sqlean extensions that a server needs, each with the Django functions that fail without it."""
+    missing: dict[str, list[str]] = {}
+    for name in sorted({"REGEXP", *TEMPLATES} - {"SHA224"}):  # sqlean has no SHA-224
+        if not is_available(name, functions):
+            missing.setdefault(_EXTENSIONS.get(name, "math"), []).append(name)
+    return missing
+
+
 def _has_all(functions: Container[str], template: Template) -> bool:
     return all(need in functions for need in template.needs)
 

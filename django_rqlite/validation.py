@@ -7,6 +7,7 @@ from typing import Any
 from django.core import checks
 from django.db.backends.base.validation import BaseDatabaseValidation
 
+from django_rqlite.functions import missing_extensions
 from pyrqlite.admin import check
 from pyrqlite.errors import hides_locals
 
@@ -21,7 +22,7 @@ class DatabaseValidation(BaseDatabaseValidation):
 
     @hides_locals
     def check(self, **kwargs: Any) -> list[checks.CheckMessage]:
-        """Return the findings of `pyrqlite check`, and rqlite.W001 if foreign keys are not enforced.
+        """Return the findings of `pyrqlite check`, rqlite.W001 (foreign keys) and rqlite.W002 (extensions).
 
         All are warnings, since an error would stop `migrate`. Nothing is written.
         """
@@ -42,6 +43,17 @@ class DatabaseValidation(BaseDatabaseValidation):
                     "loaddata, in tests and after migrations. DB_CASCADE, DB_SET_NULL and DB_SET_DEFAULT "
                     "need the flag.",
                     id="rqlite.W001",
+                )
+            )
+        if is_usable and (missing := missing_extensions(self.connection.server.functions)):
+            listed = "; ".join(f"{name} ({', '.join(missing[name])})" for name in missing)
+            found.append(
+                checks.Warning(
+                    f"The server of the database {alias!r} lacks extensions: {listed}. Queries that use "
+                    "these functions pass on the default test database, but fail on this server.",
+                    hint="Start every rqlited with -extensions-path and these extensions, for example from "
+                    "sqlean. If you use none of the functions, add 'rqlite.W002' to SILENCED_SYSTEM_CHECKS.",
+                    id="rqlite.W002",
                 )
             )
         return found

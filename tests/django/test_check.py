@@ -11,6 +11,7 @@ from django.core.management import call_command
 from tests.admin.check.staged import post
 from tests.django.conftest import use
 from tests.support.rqlited import free_port
+from tests.support.servers import RunningServer
 
 
 def warnings() -> list[str]:
@@ -26,7 +27,10 @@ def test_errors_are_warnings_and_migrate_runs(shop: Any, url: str) -> None:
         return post(url, "/db/execute?raft_index&noparse", sent)["raft_index"]
 
     before = write()
-    assert warnings() == ["rqlite.trigger", "rqlite.voters"]
+    assert [each for each in warnings() if each != "rqlite.W002"] == [
+        "rqlite.trigger",
+        "rqlite.voters",
+    ]
     assert write() == before + 1
     shown = StringIO()
     call_command("migrate", "sessions", skip_checks=False, stdout=StringIO(), stderr=shown)
@@ -42,3 +46,11 @@ def test_cluster_that_is_down(shop: Any) -> None:
 def test_server_in_the_process_has_no_warning(shop: Any) -> None:
     use("default", ":memory:")
     assert warnings() == []
+
+
+def test_missing_extensions_are_named(shop: Any, server: RunningServer) -> None:
+    found = use("default", server.url).validation.check()
+    [message] = [each.msg for each in found if each.id == "rqlite.W002"]
+    for part in ("regexp (REGEXP)", "math (ACOS", "POWER", "crypto (MD5"):
+        assert part in message
+    assert "SQRT" not in message  # the backend computes it without an extension

@@ -115,3 +115,9 @@ def test_functions_with_another_meaning_are_not_used() -> None:
     assert found.get() == (10**5, 1, -1, 0)
     with pytest.raises(NotSupportedError, match="another meaning"):
         Customer.objects.values_list(Log(2, 8)).get()
+
+
+def test_check_names_only_unusable_functions(extended: Any) -> None:
+    [message] = [each.msg for each in extended.validation.check() if each.id == "rqlite.W002"]
+    assert "LOG" in message
+    assert "REGEXP" not in message

@@ -298,7 +298,7 @@ def test_a_view_outlives_the_rebuild_of_a_table_with_a_quote_in_its_name(tables:
 def test_check_warns_of_foreign_keys(tables: Any) -> None:
     found = checks.run_checks(databases=["default"], tags=[checks.Tags.database])
     enforced = tables.features.supports_foreign_keys
-    found = [warning for warning in found if warning.id != "rqlite.voters"]
+    found = [warning for warning in found if warning.id not in ("rqlite.voters", "rqlite.W002")]
     assert [warning.id for warning in found] == ([] if enforced else ["rqlite.W001"])
     assert all("-fk" in warning.hint for warning in found)
 
