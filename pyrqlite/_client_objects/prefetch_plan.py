@@ -25,6 +25,7 @@ from pyrqlite._plan.sandboxing.scans import Link, Scan, Scans
 from pyrqlite._plan.sandboxing.supported_sql import check_supported
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold, quote_name
+from pyrqlite._sql.operator_chains import join_terms
 from pyrqlite._sql.schema import Schema, Table
 from pyrqlite._sql.statement import Statement
 from pyrqlite._sql.volatile_functions import DATE_FUNCTIONS
@@ -67,7 +68,7 @@ def query_predicates(
             f"{quote_name(name)} IN ({each})" for name, each in lists.items() if each is not None
         ]
         head = "WHERE " if conditions else ""
-        return Predicate(scan.layout.name, condition=head + " AND ".join(conditions))
+        return Predicate(scan.layout.name, condition=head + join_terms(" AND ", conditions))
 
     predicates = {predicate(scan): scan.layout for scan in scans}
     return {
@@ -242,7 +243,7 @@ class _QueryScans(Scans):
             None, (self._in_private(part, source, scope) for part in tree.conjuncts(where))
         )
         if parts and (scan := self._scan_of.get(source)) is not None:
-            scan.condition = f"AS {quote_name(source.alias)} WHERE {' AND '.join(parts)}"
+            scan.condition = f"AS {quote_name(source.alias)} WHERE {join_terms(' AND ', parts)}"
 
     def _is_for_server(self, condition: tree.Expression, scope: Scope) -> bool:
         try:

@@ -30,6 +30,7 @@ from pyrqlite._plan.packing.packed_query import WrongForm, unpack_columns
 from pyrqlite._protocol.messages import Item, Result, Rows
 from pyrqlite._sql.identifiers import fold, quote_name, quote_text
 from pyrqlite._sql.minify import one_line
+from pyrqlite._sql.operator_chains import join_terms
 from pyrqlite._transport.sans_io import Flow
 from pyrqlite.errors import PositionLostError
 
@@ -359,18 +360,18 @@ def rows_in(result: Result) -> Rows:
 
 def size_of(values: Sequence[str]) -> str:
     """Return SQL for about the bytes of some columns. SQLite does not read long values for that."""
-    if len(values) == 1:
-        return f"ifnull(octet_length({values[0]}), 4)"
-    half = len(values) // 2  # SQLite limits the depth of an expression
-    return f"({size_of(values[:half])} + {size_of(values[half:])})"
+    return join_terms(" + ", (f"ifnull(octet_length({value}), 4)" for value in values))
 
 
 def has_key(table: LoggedTable) -> str:
     """Return the condition that the row `t` of a table has the key in the `key_columns` of `c`."""
     columns = zip(table.key, table.collations, key_columns(len(table.key)), strict=True)
-    return " AND ".join(
-        f"t.{quote_name(name)} COLLATE {quote_name(collation)} IS c.{key}"
-        for name, collation, key in columns
+    return join_terms(
+        " AND ",
+        (
+            f"t.{quote_name(name)} COLLATE {quote_name(collation)} IS c.{key}"
+            for name, collation, key in columns
+        ),
     )
 
 

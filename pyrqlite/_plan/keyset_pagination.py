@@ -28,6 +28,7 @@ from pyrqlite._plan.determinism.functional_dependencies import is_aggregate
 from pyrqlite._protocol.messages import Item, Result, first_error, item
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import quote_name
+from pyrqlite._sql.operator_chains import join_terms
 from pyrqlite._sql.parameters import apply_templates, bind_stored
 from pyrqlite._sql.schema import Column, Schema, Table
 from pyrqlite._sql.statement import Query, Statement, parse
@@ -209,7 +210,7 @@ def _pages(
         whole,
         head=f"SELECT {', '.join([*added, entries])}",
         condition=statement.text_of(select.where) if select.where else "1",
-        later_condition=" AND ".join(later) or "1",
+        later_condition=join_terms(" AND ", later) or "1",
         key=names,
         places=range(len(key)) if added else [shown.index(column) for column in key],
         hidden=len(added),

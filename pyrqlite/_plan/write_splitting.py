@@ -38,6 +38,7 @@ from pyrqlite._plan.packing.bulk_insert import NotPackable, to_json
 from pyrqlite._plan.sandboxing.supported_sql import FUNCTIONS
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold, quote_name, words
+from pyrqlite._sql.operator_chains import join_terms
 from pyrqlite._sql.schema import ROWID_NAMES, Schema, Table, View
 from pyrqlite._sql.statement import Statement, parse, parse_once
 from pyrqlite._sql.text_edits import Edit, splice
@@ -286,7 +287,7 @@ class Split:
     def size_query(self, width: int, most_rows: int) -> str:
         """Return a query for the number of rows of `query` and their bytes. It stops after `most_rows + 1` rows."""
         names = [f"column{number}" for number in range(1, width + 1)]
-        size = "+".join(f"total(octet_length({name}))" for name in names)
+        size = join_terms("+", (f"total(octet_length({name}))" for name in names))
         return (
             f"WITH {CONSTANT_ROWS}({', '.join(names)}) AS ({self.query.text}) "
             f"SELECT count(*), {size} FROM (SELECT * FROM {CONSTANT_ROWS} LIMIT {most_rows + 1})"
@@ -379,11 +380,11 @@ class Split:
             bound += given[place : place + 1] if is_single else ()
             place += 1
         if is_single:
-            clauses = "WHERE " + " AND ".join(f"{key} = ?" for key in keys)
+            clauses = "WHERE " + join_terms(" AND ", (f"{key} = ?" for key in keys))
         elif width > len(keys) or self._sets_unique:
             # This form changes rows in the order of the table.
             terms = (f"{key} = {cell}" for key, cell in zip(keys, cells, strict=False))
-            clauses = f"FROM {rows.source} WHERE {' AND '.join(terms)}"
+            clauses = f"FROM {rows.source} WHERE {join_terms(' AND ', terms)}"
         elif width == 1 and not rows.is_packed:
             clauses = f"WHERE {keys[0]} IN ({', '.join('?' * rows.length)})"
         else:

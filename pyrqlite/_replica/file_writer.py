@@ -32,6 +32,7 @@ from pyrqlite._replica.lock_file import make_private, open_private
 from pyrqlite._replica.offline_metadata import Answers
 from pyrqlite._replica.path_check import APPLICATION_ID, is_free
 from pyrqlite._sql.identifiers import quote_name
+from pyrqlite._sql.operator_chains import join_terms
 from pyrqlite._sql.schema import INTERNAL_PREFIX
 from pyrqlite._sql.schema_queries import SCHEMA_QUERIES, schema_from_rows
 
@@ -198,9 +199,12 @@ class Copy:
 
 def _delete(table: LoggedTable, marks: Sequence[str]) -> str:
     terms = zip(table.key, table.collations, marks, strict=False)
-    has_key = " AND ".join(
-        f"{quote_name(name)} COLLATE {quote_name(collation)} IS {mark}"
-        for name, collation, mark in terms
+    has_key = join_terms(
+        " AND ",
+        (
+            f"{quote_name(name)} COLLATE {quote_name(collation)} IS {mark}"
+            for name, collation, mark in terms
+        ),
     )
     return f"DELETE FROM {quote_name(table.name)} WHERE {has_key}"
 

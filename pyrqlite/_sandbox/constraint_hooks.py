@@ -26,6 +26,7 @@ from pyrqlite._plan.sandboxing.supported_writes import (
 )
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold, quote_name, quote_text
+from pyrqlite._sql.operator_chains import join_terms
 from pyrqlite._sql.schema import INTERNAL_PREFIX, ForeignKey, Index, Schema, Table, Trigger
 from pyrqlite._sql.text_edits import Edit, splice
 from pyrqlite._sql.volatile_functions import Source, sources_of
@@ -38,6 +39,7 @@ NEW_ROWID = f"{INTERNAL_PREFIX}new_rowid"  # (table, rowid)
 MAY_REPLACE = f"{INTERNAL_PREFIX}may_replace"  # ()
 # An implicit rowid from here on is of a new row. So it comes last, and no fetched row has it.
 FIRST_NEW_ROWID = 1 << 62
+_MAX_HOOK_ARGUMENTS = 127  # the limit for a function call before SQLite 3.48
 
 
 class Hook(NamedTuple):
@@ -81,8 +83,11 @@ class Hooks:
         return statements
 
     def _call(self, hook: Hook, arguments: Iterable[str]) -> str:
+        values = [str(len(self.all)), *arguments]
+        if len(values) > _MAX_HOOK_ARGUMENTS:
+            return _refusal("a constraint or trigger uses too many columns")
         self.all.append(hook)
-        return f"{NEED}({', '.join([str(len(self.all) - 1), *arguments])})"
+        return f"{NEED}({', '.join(values)})"
 
     # Constraints
 
@@ -112,8 +117,9 @@ class Hooks:
             body = self._for_replaced_rows(layout, related, has_only_keys=has_only_keys)
             yield "BEFORE INSERT", body
             # A row does not replace itself, so its own children are not needed.
-            same = " AND ".join(
-                f"{n} = old.{n} COLLATE BINARY" for n in map(quote_name, layout.identity_columns)
+            same = join_terms(
+                " AND ",
+                (f"{n} = old.{n} COLLATE BINARY" for n in map(quote_name, layout.identity_columns)),
             )
             yield "BEFORE UPDATE", f"{body} AND NOT ({same})" if has_only_keys else body
 
@@ -128,10 +134,10 @@ class Hooks:
             return f"{_refusal('it replaces rows that have foreign keys')} WHERE {MAY_REPLACE}()"
         calls = (self._call(hook, map(quote_name, columns)) for hook, columns, _ in related)
         keys = (
-            " AND ".join(f"{name} = new.{name}" for name in map(quote_name, key))
+            join_terms(" AND ", (f"{name} = new.{name}" for name in map(quote_name, key)))
             for key in layout.keys
         )
-        in_the_way = f"{quote_name(layout.name)} AS replaced WHERE ({' OR '.join(keys)})"
+        in_the_way = f"{quote_name(layout.name)} AS replaced WHERE ({join_terms(' OR ', keys)})"
         return f"{', '.join(calls)} FROM {in_the_way} AND {MAY_REPLACE}()"
 
     def duplicates(self, layout: Layout) -> Iterator[_Lookup]:
@@ -302,7 +308,7 @@ def _index_lookup(layout: Layout, index: Index) -> _Lookup:
     # SQLite counts the values by the highest number.
     conditions += [f"{number} IS {number}" for number in [*numbers.values()][-1:]]
     arguments = [Operand(number) for number in range(1, len(columns) + 1)]
-    scan = Scan(layout, {}, f"WHERE {' AND '.join(conditions) or 1}", arguments)
+    scan = Scan(layout, {}, f"WHERE {join_terms(' AND ', conditions) or 1}", arguments)
     return _Lookup(Hook([scan], is_check=False), columns)
 
 

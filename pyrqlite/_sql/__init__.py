@@ -37,5 +37,6 @@ The other modules:
     script_file         check a file of SQL before it is loaded
     identifiers         compare and quote names. A "folded" name, in all packages, is the result of `fold`
     literals            write floats and texts as exact SQL
+    operator_chains     join many terms within SQLite's expression depth limit
     minify              shorten the driver's own SQL
 """

@@ -33,6 +33,7 @@ T = TypeVar("T")
 
 _WORD = re.compile("[a-z0-9_]*")
 _ACTIONS = ("cascade", "set")
+_MAX_SEARCHED_PARENTS = 20
 
 
 class ActionSearch:
@@ -44,6 +45,9 @@ class ActionSearch:
     def __init__(self, parents: Iterable[str]) -> None:
         # This part of a name is the same in all quotes.
         words = sorted({max(_WORD.findall(name), key=len) for name in parents})
+        if len(words) > _MAX_SEARCHED_PARENTS:
+            # Match any parent: each pattern deepens the expression, and is tried on every table.
+            words = [""]
         # The patterns for GLOB, of which one matches such a text in lower case.
         self.globs = [f"*references*{word}*{action}*" for word in words for action in _ACTIONS]
         self._pattern = re.compile(

@@ -15,11 +15,13 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 from weakref import WeakKeyDictionary
 
+from pyrqlite._plan.binding.result_columns import MAX_ARGUMENTS
 from pyrqlite._plan.binding.system_table_names import CHANGES, VERSIONS
 from pyrqlite._plan.conflicts.regions import ANYTHING, Partition, Region
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold, quote_name, quote_text
 from pyrqlite._sql.minify import one_line
+from pyrqlite._sql.operator_chains import join_terms
 from pyrqlite._sql.schema import INTERNAL_PREFIX, ROWID_NAMES, Index, Schema, Table
 from pyrqlite.errors import NotSupportedError
 
@@ -245,11 +247,13 @@ class _TriggerWriter:
         if fold(self._table.name) in ("new", "old"):
             source += " AS found"
         select = f"{self._append} SELECT {self._head}, {', '.join(self._key)} FROM {source}"
-        lookups = [f"{select} WHERE {' AND '.join(self._collisions(each))}" for each in indexes]
+        lookups = [
+            f"{select} WHERE {join_terms(' AND ', self._collisions(each))}" for each in indexes
+        ]
         columns = sorted({name for index in indexes for name in self._table.depends_on(index)})
         if doubt := self._doubt_of_generated(columns):
             lookups.append(f"{select} WHERE {doubt}")
-        is_own = " AND ".join(f"{each} COLLATE BINARY IS old.{each}" for each in self._key)
+        is_own = join_terms(" AND ", (f"{each} COLLATE BINARY IS old.{each}" for each in self._key))
         of_indexes = _update_of([*columns, *self._rowid_names])
         return [
             self._trigger("BEFORE INSERT", *lookups),
@@ -268,7 +272,11 @@ class _TriggerWriter:
             return None
         values = {name: f"new.{quote_name(name)}" for name in names}
         nulls = [f"{new} IS NULL" for name, new in values.items() if self._new(name) != new]
-        return f"coalesce({' OR '.join(nulls) or 0}, {', '.join(values.values())})"
+        # The first argument is never NULL. Unlike a function call, an IN list can have any length.
+        named = ", ".join(values.values())
+        if len(values) > MAX_ARGUMENTS:
+            named = f"0 IN ({named})"
+        return f"coalesce({join_terms(' OR ', nulls) or 0}, {named})"
 
     def _collisions(self, index: Index) -> Iterator[str]:
         """Yield the conditions for a row that has the new row's entry in an index. SQLite searches that index."""

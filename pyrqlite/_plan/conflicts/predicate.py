@@ -22,6 +22,7 @@ from pyrqlite._plan.conflicts.regions import Partition, key_partition, lookup_pa
 from pyrqlite._plan.fallback import NeedsServer
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold, quote_name
+from pyrqlite._sql.operator_chains import join_terms
 from pyrqlite._sql.schema import Index, Schema, Table
 from pyrqlite.types import Value
 
@@ -257,8 +258,7 @@ class Layout:
         """SQL for the bytes of a row, without the columns for numbers."""
         wide = (each for each in self.table.insertable if each.affinity not in ("INTEGER", "REAL"))
         sizes = [f"ifnull(octet_length({_strict(each.name)}),0)" for each in wide]
-        # In one sum, more than 1,000 terms would be too deep for SQLite.
-        return "+".join(f"({'+'.join(group)})" for group in _groups(sizes)) or "0"
+        return join_terms("+", sizes) or "0"
 
 
 class Layouts(dict[str, Layout]):
@@ -294,7 +294,7 @@ def _json_array(values: Sequence[str]) -> str:
 @lru_cache(512)
 def _source(table: str, columns: tuple[str, ...]) -> str:
     terms = (f"{quote_name(name)} = ?{n}" for n, name in enumerate(columns, 1))
-    return f"{quote_name(table)} {'WHERE ' if columns else ''}{' AND '.join(terms)}"
+    return f"{quote_name(table)} {'WHERE ' if columns else ''}{join_terms(' AND ', terms)}"
 
 
 def _strict(name: str) -> str:

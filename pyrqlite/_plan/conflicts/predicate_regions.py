@@ -29,6 +29,7 @@ from pyrqlite._plan.binding.where_terms import (
 from pyrqlite._plan.conflicts.predicate import Layout, Predicate, Row, picker_of
 from pyrqlite._plan.conflicts.regions import BUCKET_MASK, Partition, Region, bucket_sql, has_buckets
 from pyrqlite._sql.identifiers import fold, quote_name
+from pyrqlite._sql.operator_chains import join_terms
 from pyrqlite._sql.schema import Table
 
 # If a statement or a predicate has more rows, it gets the whole table.
@@ -142,7 +143,7 @@ def key_query(
     )
     text = (
         f"SELECT {', '.join(shown)} FROM {' '.join(clauses)} "
-        f"WHERE {' AND '.join(conditions)} LIMIT {MOST_KEYS + 1}"
+        f"WHERE {join_terms(' AND ', conditions)} LIMIT {MOST_KEYS + 1}"
     )
     return text, tuple(each.partition for each in columns)
 
@@ -168,7 +169,7 @@ def _join(
     if (partition := next(layout.partitions(partners), None)) is None:
         return None
     joined = _KeyColumns(partition, [partners[name] for name in partition.names])
-    condition = " AND ".join(conditions[name] for name in partition.names)
+    condition = join_terms(" AND ", (conditions[name] for name in partition.names))
     clause = f"LEFT JOIN {_sql_of_entry(entry, layout)} ON {condition}"
     return clause, [joined, *_missing_key(entry, layout, partition)]
 

@@ -26,13 +26,13 @@ from pyrqlite._plan.binding.system_table_names import IDEMPOTENCY_KEYS
 from pyrqlite._plan.packing.packed_returning import PackedReturning, pack_returning
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import quote_name
+from pyrqlite._sql.operator_chains import join_terms
 from pyrqlite._sql.schema import INTERNAL_PREFIX, Schema, written_table
 from pyrqlite._sql.statement import Statement
 
 MOST_BYTES = 256 * 1024
 TOO_LARGE = "pyrqlite: the rows of RETURNING are too large to keep"
 _BYTES_OF_VALUE = 8  # besides those of a text or blob
-_MOST_COLUMNS = 900  # their sizes are one sum, and SQLite limits the depth of an expression to 1000
 
 _ROWS = f"FROM {IDEMPOTENCY_KEYS} WHERE slot < 0"
 # SQL for all captured rows as one text. JSON has neither a raw tab nor a raw line break.
@@ -57,9 +57,12 @@ class Capture(NamedTuple):
     def begin(self, packing: str) -> str:
         """Return the statements that make the triggers, with a packing of `_plan/binding/result_columns.py`."""
         values = self.packed.values
-        size = str(_BYTES_OF_VALUE * len(values)) + "".join(
-            f"+iif(typeof({each}) IN ('text','blob'),length(CAST({each} AS BLOB)),0)"
-            for each in values
+        size = f"{_BYTES_OF_VALUE * len(values)}+" + join_terms(
+            "+",
+            (
+                f"iif(typeof({each}) IN ('text','blob'),length(CAST({each} AS BLOB)),0)"
+                for each in values
+            ),
         )
         row = "||char(10)||".join(self.packed.arrays(packing))
         # Beside min(), `sequence` is that of the same row: the last one that was captured.
@@ -88,7 +91,7 @@ def plan_capture(statement: Statement, schema: Schema | None) -> Capture | None:
         return None
     packed, name = pack_returning(statement, schema), quote_name(table.name)
     is_plain = all(each.startswith(f"{name}.") for each in packed.values)
-    if not is_plain or len(packed.values) > _MOST_COLUMNS or _may_be_nested(write, schema):
+    if not is_plain or _may_be_nested(write, schema):
         return None
     row = "OLD" if isinstance(write, tree.Delete) else "NEW"
     values = tuple(row + each.removeprefix(name) for each in packed.values)

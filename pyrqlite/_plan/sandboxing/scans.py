@@ -45,6 +45,7 @@ from pyrqlite._plan.sandboxing.first_rows import FirstRows, excerpt, first_rows,
 from pyrqlite._plan.sandboxing.supported_sql import check_supported
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold, quote_name
+from pyrqlite._sql.operator_chains import join_terms
 from pyrqlite._sql.schema import ROWID_NAMES, Schema, Table
 from pyrqlite._sql.volatile_functions import JSON_TABLES, sources_of
 
@@ -411,7 +412,7 @@ class Scans:
             own = [each for each in own if not sources_of(each)]
         if len(own) > len(scan.terms) and (beside_terms or not scan.terms):
             arguments: list[Operand] = []
-            text = " AND ".join(excerpt(each, self._text, arguments) for each in own)
+            text = join_terms(" AND ", (excerpt(each, self._text, arguments) for each in own))
             scan.condition, scan.arguments = (
                 f"AS {quote_name(source.alias)} WHERE {text}",
                 arguments,

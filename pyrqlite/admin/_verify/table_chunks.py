@@ -9,6 +9,7 @@ from typing import Any, NamedTuple
 
 from pyrqlite._plan.binding.system_table_names import IDEMPOTENCY_KEYS
 from pyrqlite._sql.identifiers import fold, quote_name
+from pyrqlite._sql.operator_chains import join_terms
 from pyrqlite._sql.parameters import bind_stored
 from pyrqlite._sql.schema import INTERNAL_PREFIX, ROWID_NAMES
 from pyrqlite.connection import Connection
@@ -56,7 +57,9 @@ class ComparedTable:
 
     def sizes(self, after: Key | None, end: Key | None) -> Sql:
         """Return a query for the order and the approximate size of the next rows."""
-        size = " + ".join(f"ifnull(length({_quoted(column)}), 0)" for column in self.columns)
+        size = join_terms(
+            " + ", (f"ifnull(length({_quoted(column)}), 0)" for column in self.columns)
+        )
         sql = self._select(f"{_list(self.order)}, {size}", after, end)
         return Sql(f"{sql.text} LIMIT {_MOST_ROWS}", sql.values)
 
