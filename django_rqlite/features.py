@@ -26,6 +26,8 @@ class DatabaseFeatures(SQLiteFeatures):
     can_alter_table_drop_column = True
     can_return_columns_from_insert = True
     can_return_rows_from_bulk_insert = True
+    # SQLite has no DEFAULT keyword in VALUES. With this flag, bulk_create() resolves a db_default itself.
+    supports_default_keyword_in_bulk_insert = False
     supports_json_field = True
     can_introspect_json_field = True
     has_json_object_function = True

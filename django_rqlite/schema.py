@@ -9,13 +9,14 @@ from types import TracebackType
 from typing import Any
 
 from django.db import transaction
-from django.db.backends.base.schema import BaseDatabaseSchemaEditor
+from django.db.backends.base.schema import BaseDatabaseSchemaEditor, _related_non_m2m_objects
 from django.db.backends.ddl_references import Statement
 from django.db.backends.sqlite3.schema import DatabaseSchemaEditor as SQLiteSchemaEditor
 from django.db.backends.utils import strip_quotes
 from django.db.models import Value
 from django.db.models.sql import Query
 
+from django_rqlite.field_conversion import conversion_update
 from pyrqlite import INTERNAL_PREFIX, DeterminismWarning, quote_name
 
 
@@ -108,6 +109,25 @@ class DatabaseSchemaEditor(SQLiteSchemaEditor):
         """Delete a table. The commit raises IntegrityError if rows of other tables still refer to it."""
         with transaction.atomic(self.connection.alias, savepoint=False), self._migration():
             super().delete_model(model, handle_autom2m)
+
+    def _alter_field(
+        self, model: Any, old_field: Any, new_field: Any, *args: Any, **kwargs: Any
+    ) -> None:
+        """Alter a column, and convert its values and the foreign keys that refer to it."""
+        update = conversion_update(strip_quotes(model._meta.db_table), old_field, new_field)
+        if update is None:
+            super()._alter_field(model, old_field, new_field, *args, **kwargs)
+            return
+        updates = [update]
+        for old, new in _related_non_m2m_objects(old_field, new_field) if new_field.unique else ():
+            table = strip_quotes(new.related_model._meta.db_table)
+            if update := conversion_update(table, old.field, new.field):
+                updates.append(update)
+        with nullcontext() if self.collect_sql else transaction.atomic(self.connection.alias):
+            super()._alter_field(model, old_field, new_field, *args, **kwargs)
+            with self._migration():
+                for update in updates:
+                    self.execute(update, None)
 
     def _remake_table(self, model: Any, *args: Any, **kwargs: Any) -> None:
         was_rebuilding, self._is_rebuilding = self._is_rebuilding, True

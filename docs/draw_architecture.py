@@ -40,7 +40,7 @@ LEAVES = {
     "admin": "admin aio/admin",
     "_facade": "_facade sqlite3",
     "version_2": "dbapi2 connections cursors constants exceptions extensions",
-    "contrib": "contrib",
+    "contrib": "contrib migrations",
     "test_tools": "local_cluster pytest_plugin",
     "_cli": "_cli __main__",
 }

@@ -23,7 +23,8 @@ from sqlalchemy.sql.util import surface_selectables_only
 import pyrqlite
 from pyrqlite.errors import hides_locals
 from pyrqlite.options import allow_foreign_keys
-from sqlalchemy_rqlite.batch_mode import is_step, mark_migration, step
+from sqlalchemy_rqlite.batch_copy import with_conversions
+from sqlalchemy_rqlite.batch_mode import is_copy, is_step, mark_migration, step
 from sqlalchemy_rqlite.reflection import Reflection
 from sqlalchemy_rqlite.snapshots import keep_snapshot_if_begun, watch_sessions
 from sqlalchemy_rqlite.urls import MEMORY, connect_arguments
@@ -73,6 +74,13 @@ class RqliteCompiler(SQLiteCompiler):
         state: Any = self.compile_state
         if lock is not None and state is not None and state.statement._for_update_arg is None:
             return f"{text} FOR UPDATE{_wait_policy(lock)}"
+        return text
+
+    def visit_insert(self, insert_stmt: Any, *args: Any, **kw: Any) -> str:
+        """Compile an INSERT. When Alembic copies a table, convert the columns whose types change."""
+        if is_copy(insert_stmt):
+            insert_stmt = with_conversions(insert_stmt, self)
+        text: str = super().visit_insert(insert_stmt, *args, **kw)
         return text
 
     def for_update_clause(self, select: Any, **kw: Any) -> str:

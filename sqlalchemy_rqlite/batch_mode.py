@@ -16,6 +16,9 @@ from typing import TYPE_CHECKING, Any
 from sqlalchemy import Insert
 from sqlalchemy.schema import CreateTable, DropTable
 
+from pyrqlite.migrations import parse_clauses
+from sqlalchemy_rqlite.batch_reflection import running_batch, warn_of_losses
+
 if TYPE_CHECKING:
     from sqlalchemy import Connection
 
@@ -24,6 +27,19 @@ _LONGEST_NAME = 50  # Alembic cuts the name of the new table there
 # In `Connection.info`, while the new table has its temporary name: that name, and whether the last step commits.
 _REBUILD = "rqlite_rebuild"
 _ALWAYS_OPEN = ("SERIALIZABLE", "READ COMMITTED")
+# Without this, AUTOINCREMENT would reuse the keys of the newest deleted rows.
+_COPY_SEQUENCE = (
+    "INSERT INTO sqlite_sequence SELECT ?, seq FROM sqlite_sequence WHERE name = ? COLLATE NOCASE"
+)
+
+
+def is_copy(insert: Insert) -> bool:
+    """Return whether the statement copies the rows of a rebuild."""
+    return (
+        insert.select is not None
+        and _table_of(insert).startswith(_PREFIX)
+        and bool(running_batch())
+    )
 
 
 def is_step(connection: Connection, statement: object) -> bool:
@@ -86,15 +102,22 @@ def step(connection: Connection, statement: object) -> Iterator[None]:
     """Return the block in which a step of a rebuild runs."""
     dbapi: Any = connection.connection
     driver = dbapi.driver_connection
+    sequence_of = None
     if isinstance(statement, CreateTable):
         begins = not driver.in_transaction
+        if (batch := running_batch()) and batch.schema in (None, "main"):
+            warn_of_losses(connection, batch, statement.element.columns)
+            if parse_clauses(str(statement.compile(connection))).autoincrement:
+                sequence_of = batch.table_name
         connection.info[_REBUILD] = _table_of(statement), begins and _commits_ddl(connection)
-        if begins:
+        if not driver.in_transaction:
             dbapi.cursor().execute("BEGIN")
     name, commits = connection.info[_REBUILD]
     try:
         with driver.migration():
             yield
+            if sequence_of:
+                dbapi.cursor().execute(_COPY_SEQUENCE, (name, sequence_of))
     except BaseException:
         if isinstance(statement, CreateTable):  # after any other step Alembic drops the new table
             del connection.info[_REBUILD]

@@ -11,6 +11,7 @@ from sqlalchemy.dialects.sqlite.base import SQLiteDialect
 from sqlalchemy.engine import ObjectKind, ObjectScope, reflection
 
 from pyrqlite import INTERNAL_PREFIX
+from sqlalchemy_rqlite.batch_reflection import complete, running_batch
 
 if TYPE_CHECKING:
     from sqlalchemy import Connection
@@ -110,7 +111,11 @@ def _use_cache(method: Callable[..., Any]) -> Callable[..., Any]:
     ) -> Any:
         if _is_of_cluster(connection, schema) and not isinstance(connection, TableCache):
             connection = TableCache(connection)
-        return method(self, connection, table_name, schema=schema, **kw)
+        reflected = method(self, connection, table_name, schema=schema, **kw)
+        if (batch := running_batch()) and batch.table_name == table_name:
+            ddl = self._get_table_sql(connection, table_name, schema=schema, **kw)
+            return complete(method.__name__, reflected, ddl)
+        return reflected
 
     return call
 

@@ -49,6 +49,9 @@ ALEMBIC = {
         ("test_fk_points_to_me_sqlite_refinteg", "test_selfref_fk_sqlite_refinteg"),
         "PRAGMA foreign_keys is refused: whether they are enforced is for rqlited's flag -fk to say",
     ),
+    "(BatchRoundTripTest and test_change_type and not boolean)": (
+        "it expects the string 'd1' to become the integer 0; here the migration fails, as on PostgreSQL"
+    ),
     "test_run_compare": "it wants the 60 or 95 statements of SQLite's dialect: here there are 2 or 36",
 }
 

@@ -1,0 +1,58 @@
+"""Convert stored values when a field changes its type. Django's SQLite backend copies them unchanged."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from pyrqlite import quote_name
+from pyrqlite.migrations import conversion_sql
+
+# By the end of the internal type, so "IntegerField" includes "PositiveBigIntegerField". The first match counts.
+_FAMILIES = {
+    ("CharField", "TextField", "SlugField", "FileField", "PathField", "IPAddressField"): "text",
+    ("IntegerField", "AutoField"): "integer",
+    ("FloatField", "DecimalField"): "number",
+    ("BinaryField",): "binary",
+    ("BooleanField",): "boolean",
+    ("DateField",): "date",
+    ("DateTimeField",): "datetime",
+    ("TimeField",): "time",
+    ("DurationField",): "duration",
+    ("UUIDField",): "uuid",
+    ("JSONField",): "json",
+}
+
+
+def conversion_update(table: str, old_field: Any, new_field: Any) -> str | None:
+    """Return the UPDATE that converts a rebuilt table's column, or None if its values stay readable."""
+    (source, old_digits), (target, digits) = _storage(old_field), _storage(new_field)
+    is_narrower = digits is not None and (
+        old_digits is None or digits[0] < old_digits[0] or digits[1] < old_digits[1]
+    )
+    if target is None or (source == target and not is_narrower):
+        return None
+    if target == "text" and source != "binary":  # the column's affinity has converted the values
+        return None
+    column = quote_name(new_field.column)
+    value = conversion_sql(
+        column,
+        source,
+        target,
+        label=f"{table}.{new_field.column}",
+        # Django cannot read a decimal with more than max_digits.
+        condition=f"abs(round({column}, {digits[1]})) < 1e{digits[0]}" if digits else None,
+        zero_fraction=False,
+    )
+    return f"UPDATE {quote_name(table)} SET {column} = {value}"
+
+
+def _storage(field: Any) -> tuple[str | None, tuple[int, int] | None]:
+    """Return a field's type family and, for a decimal, its digits before and after the point."""
+    while field.is_relation:
+        field = field.target_field
+    kind = field.get_internal_type()
+    if field.generated:
+        return None, None
+    if kind == "DecimalField" and field.max_digits is not None:
+        return "number", (field.max_digits - field.decimal_places, field.decimal_places)
+    return next((name for ends, name in _FAMILIES.items() if kind.endswith(ends)), None), None

@@ -1,0 +1,58 @@
+"""The clauses of a CREATE TABLE statement that SQLAlchemy's reflection overlooks."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+
+from pyrqlite._sql import tree
+from pyrqlite._sql.grammar.parser import parse_definition
+
+
+@dataclass
+class TableClauses:
+    """Clauses of one table. Column names are spelled as in their column definitions.
+
+    Attributes:
+        autoincrement: Whether the primary key has AUTOINCREMENT.
+        collations: The collation of each column that declares one.
+        unique: The columns of each UNIQUE constraint.
+        foreign_keys: Each foreign key, by its columns and its lowercase parent table.
+        others: The SQL of constraints that have their own ON CONFLICT or COLLATE.
+    """
+
+    autoincrement: bool = False
+    collations: dict[str, str] = field(default_factory=dict)
+    unique: list[list[str]] = field(default_factory=list)
+    foreign_keys: dict[tuple[tuple[str, ...], str], tree.ForeignKey] = field(default_factory=dict)
+    others: list[str] = field(default_factory=list)
+
+
+def parse_clauses(sql: str) -> TableClauses:
+    """Return the clauses of a table's DDL. A view or virtual table has none."""
+    found, table = TableClauses(), parse_definition(sql, tree.CreateTable)
+    if isinstance(table, tree.Unknown):
+        return found
+    names = {column.name.folded: column.name.text for column in table.columns}
+    inline = [([column.name.text], each) for column in table.columns for each in column.constraints]
+    for owner, clause in inline + [([], each) for each in table.constraints]:
+        if isinstance(clause, tree.Collation):
+            found.collations[owner[0]] = clause.name.text
+        elif isinstance(clause, tree.PrimaryKey):
+            found.autoincrement = clause.is_autoincrement
+        elif isinstance(clause, tree.Unique):
+            listed = [names[each.folded] for each in clause.walk(tree.Name) if each.folded in names]
+            found.unique.append(owner or listed)
+        elif isinstance(clause, tree.ForeignKey):
+            columns = owner or [names[each.folded] for each in clause.columns]
+            found.foreign_keys[tuple(columns), clause.parent.text.lower()] = clause
+        if isinstance(clause, tree.PrimaryKey | tree.Unique | tree.NotNull) and (
+            clause.resolution not in ("", "ABORT") or clause.has(tree.Collate)
+        ):
+            found.others.append(" ".join([*owner, sql[clause.start : clause.stop]]))
+    return found
+
+
+def has_collation(sql: str) -> bool:
+    """Return whether a key column in a CREATE INDEX statement has a COLLATE clause."""
+    terms = parse_definition(sql, tree.CreateIndex).walk(tree.OrderingTerm)
+    return any(term.has(tree.Collate) for term in terms)

@@ -1,0 +1,62 @@
+"""Replace the CASTs with which Alembic's batch mode copies rows. In SQLite they turn a date into its year."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from sqlalchemy import Cast, literal_column, types
+
+from pyrqlite.migrations import conversion_sql
+
+_FAMILIES = (
+    (types.Enum, "enum"),
+    (types.String, "text"),
+    (types._Binary, "binary"),
+    (types.Integer, "integer"),
+    (types.Numeric, "number"),
+    (types.Float, "number"),
+    (types.Boolean, "boolean"),
+    (types.Date, "date"),
+    (types.DateTime, "datetime"),
+    (types.Time, "time"),
+    (types.Uuid, "uuid"),
+    (types.JSON, "json"),
+)
+
+
+def with_conversions(insert: Any, compiler: Any) -> Any:
+    """Return Alembic's INSERT ... SELECT with a checked conversion for each column whose type changes."""
+    names, select = insert._select_names, insert.select
+    values = [
+        _convert(value, insert.table.c[name].type, compiler)
+        for name, value in zip(names, select.selected_columns, strict=True)
+    ]
+    converted = select.with_only_columns(*values, maintain_column_froms=True)
+    return insert.table.insert().inline().from_select(names, converted)
+
+
+def _convert(value: Any, new_type: Any, compiler: Any) -> Any:
+    column = value
+    while isinstance(column, Cast):
+        column = column.clause
+    old, new = (_stored_type(each, compiler.dialect) for each in (column.type, new_type))
+    source, target = _family(old), _family(new)
+    if target is None or source == target:
+        return column  # the new column's affinity converts only where nothing is lost
+    name, condition = compiler.preparer.format_column(column, use_table=True), None
+    if target == "enum":
+        members = (compiler.render_literal_value(each, types.String()) for each in new.enums)
+        target, condition = "text", f"{name} IN ({', '.join(members)})"
+    label = f"{column.table.name}.{column.name}"
+    return literal_column(conversion_sql(name, source, target, label=label, condition=condition))
+
+
+def _stored_type(declared: Any, dialect: Any) -> Any:
+    stored = declared.dialect_impl(dialect)
+    while isinstance(stored, types.TypeDecorator):
+        stored = stored.impl_instance
+    return stored
+
+
+def _family(stored: Any) -> str | None:
+    return next((family for base, family in _FAMILIES if isinstance(stored, base)), None)

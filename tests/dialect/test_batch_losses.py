@@ -1,0 +1,134 @@
+"""Alembic's batch mode keeps values and clauses, warns, or fails with nothing changed."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+import sqlalchemy as sa
+from alembic.migration import MigrationContext
+from alembic.operations import Operations
+
+from tests.support.busy_writer import busy_writer
+from tests.support.type_changes import CHANGES, FAILS
+
+TYPES: dict[str, Any] = {
+    "text": sa.String(60),
+    "integer": sa.BigInteger(),
+    "float": sa.Float(),
+    "decimal": sa.Numeric(8, 2),
+    "boolean": sa.Boolean(),
+    "date": sa.Date(),
+    "datetime": sa.DateTime(),
+    "time": sa.Time(),
+    "uuid": sa.Uuid(),
+    "json": sa.JSON(none_as_null=True),
+    "binary": sa.LargeBinary(),
+    "enum": sa.Enum("open", "paid"),
+}
+ENUMS = [("text", "paid", "enum", "paid"), ("text", "lost", "enum", FAILS)]
+
+
+def batch(connection: sa.Connection, **options: Any) -> Any:
+    return Operations(MigrationContext.configure(connection)).batch_alter_table("bill", **options)
+
+
+def bill(kind: str) -> sa.Table:
+    key = sa.Column("id", sa.Integer, primary_key=True)
+    return sa.Table("bill", sa.MetaData(), key, sa.Column("value", TYPES[kind]))
+
+
+@pytest.mark.parametrize(("old", "value", "new", "expected"), CHANGES + ENUMS)
+def test_type_change(engine: sa.Engine, old: str, value: Any, new: str, expected: Any) -> None:
+    def migrate() -> None:
+        with engine.begin() as connection, batch(connection) as operations:
+            operations.alter_column("value", type_=TYPES[new])
+
+    table = bill(old)
+    with engine.begin() as connection:
+        table.create(connection)
+        connection.execute(table.insert(), [{"value": value}, {"value": None}])
+    if expected is FAILS:
+        with pytest.raises(sa.exc.DBAPIError) as caught:
+            migrate()
+        assert "cannot convert bill.value" in str(caught.value.orig)
+        expected = value
+    else:
+        migrate()
+        table = bill(new)
+    with engine.connect() as connection:
+        assert sa.inspect(connection).get_table_names() == ["bill"]
+        assert connection.execute(table.select()).all() == [(1, expected), (2, None)]
+        assert connection.scalar(sa.select(table.c.id).where(table.c.value == expected)) == 1
+
+
+@pytest.mark.parametrize("level", ["SERIALIZABLE", "AUTOCOMMIT"])
+def test_clauses_survive(enforcing: str, level: str) -> None:
+    url = enforcing.replace("http", "rqlite", 1)
+    with sa.create_engine(
+        url, poolclass=sa.NullPool, isolation_level=level
+    ).connect() as connection:
+        run = connection.exec_driver_sql
+        run("CREATE TABLE customer (id INTEGER PRIMARY KEY)")
+        run("""CREATE TABLE bill (id INTEGER PRIMARY KEY AUTOINCREMENT, old INT,
+            code VARCHAR(9) COLLATE NOCASE UNIQUE, prefs JSON DEFAULT '{"mail":true}',
+            customer INT DEFAULT 1 REFERENCES customer ON DELETE CASCADE DEFERRABLE INITIALLY DEFERRED,
+            CONSTRAINT valid CHECK (code <> ':x'))""")
+        run("CREATE INDEX usual ON bill (customer) WHERE code <> ':y'")
+        run("INSERT INTO customer VALUES (1)")
+        run("INSERT INTO bill (id, code) VALUES (1, 'a'), (5000, 'b')")
+        run("DELETE FROM bill WHERE id = 5000")
+        connection.commit()
+        with batch(connection) as operations:
+            operations.drop_column("old")
+        with batch(connection) as operations:
+            operations.alter_column("code", new_column_name="code", nullable=False)
+        connection.commit()
+        added = run("INSERT INTO bill (code) VALUES ('c') RETURNING id > 5000, prefs").one()
+        assert tuple(added) == (1, '{"mail":true}')
+        for code in ("A", ":x"):
+            with pytest.raises(sa.exc.IntegrityError):
+                run("INSERT INTO bill (code) VALUES (?)", (code,))
+        ddl = run("SELECT group_concat(sql) FROM sqlite_schema").scalar_one()
+        assert "':y'" in ddl
+        assert "INITIALLY DEFERRED" in ddl
+        run("DELETE FROM customer")
+        assert run("SELECT count(*) FROM bill").scalar() == 0
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize(
+    ("column", "ddl", "loss"),
+    [
+        ("TEXT UNIQUE ON CONFLICT IGNORE", "SELECT 1", "code UNIQUE ON CONFLICT IGNORE"),
+        ("JSON COLLATE NOCASE", "SELECT 1", "code COLLATE NOCASE"),
+        ("TEXT", "CREATE UNIQUE INDEX codes ON bill (code COLLATE NOCASE)", "index codes"),
+        ("TEXT", "CREATE TRIGGER audit AFTER DELETE ON bill BEGIN SELECT 1; END", "trigger audit"),
+    ],
+)
+def test_other_losses_are_named(engine: sa.Engine, column: str, ddl: str, loss: str) -> None:
+    with engine.begin() as connection:
+        connection.exec_driver_sql(f"CREATE TABLE bill (old INT, code {column})")
+        connection.exec_driver_sql(ddl)
+        with pytest.warns(UserWarning, match=f"{loss}.*copy_from"), batch(connection) as operations:
+            operations.drop_column("old")
+
+
+def test_concurrent_inserts_are_converted(enforcing: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    url = enforcing.replace("http", "rqlite", 1)
+    engine = sa.create_engine(url, poolclass=sa.NullPool, isolation_level="AUTOCOMMIT")
+    insert = "INSERT INTO bill (due, note) VALUES ('2024-05-06', ?)"
+    with engine.connect() as connection:
+        run = connection.exec_driver_sql
+        run("CREATE TABLE bill (id INTEGER PRIMARY KEY AUTOINCREMENT, due DATE, note TEXT)")
+        with (
+            busy_writer(monkeypatch, enforcing, insert, True) as traffic,
+            batch(connection) as operations,
+        ):
+            operations.alter_column("due", type_=sa.DateTime)
+        assert not traffic.locks
+        with pytest.raises(sa.exc.DBAPIError, match="type: row 0"), batch(connection) as operations:
+            operations.alter_column("note", type_=sa.Integer)
+        assert sa.inspect(connection).get_table_names() == ["bill"]
+        stored = run("SELECT due FROM bill").scalars().all()
+        assert stored == ["2024-05-06 00:00:00.000000"] * traffic.inserts

@@ -1,0 +1,125 @@
+"""A migration to another field type keeps the values readable, or fails with nothing changed."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from datetime import date, datetime, timedelta
+from decimal import Decimal
+from typing import Any
+
+import pytest
+from django.db import DatabaseError, connection, migrations, models
+from django.db.migrations.state import ProjectState
+from django.db.models.functions import Now
+from django.test import override_settings
+
+from tests.django.conftest import use
+from tests.support.busy_writer import busy_writer
+from tests.support.type_changes import CHANGES, FAILS, KEY
+
+FIELDS = {
+    "text": models.CharField(max_length=60, null=True),
+    "integer": models.BigIntegerField(null=True),
+    "float": models.FloatField(null=True),
+    "decimal": models.DecimalField(max_digits=8, decimal_places=2, null=True),
+    "price": models.DecimalField(max_digits=4, decimal_places=2, null=True),
+    "boolean": models.BooleanField(null=True),
+    "date": models.DateField(null=True),
+    "datetime": models.DateTimeField(null=True),
+    "time": models.TimeField(null=True),
+    "duration": models.DurationField(null=True),
+    "uuid": models.UUIDField(null=True),
+    "json": models.JSONField(null=True),
+    "binary": models.BinaryField(null=True),
+}
+ONLY_DJANGO = [
+    ("decimal", Decimal(100), "price", FAILS),
+    ("integer", 100, "price", FAILS),
+    ("text", "1 day", "duration", FAILS),
+    ("duration", timedelta(hours=1), "time", FAILS),
+]
+
+
+@pytest.fixture(autouse=True)
+def _database(url: str) -> Iterator[None]:
+    with override_settings(USE_TZ=False):
+        use("default", url)
+        yield
+        use("default", ":memory:")
+
+
+def apply(state: Any, *operations: Any, atomic: bool = True) -> Any:
+    migration = migrations.Migration("change", "billing")
+    migration.operations, migration.atomic = operations, atomic
+    with connection.schema_editor(atomic=atomic) as editor:
+        return migration.apply(state.clone(), editor)
+
+
+def create_bill(field: Any) -> Any:
+    return apply(ProjectState(), migrations.CreateModel("Bill", [("value", field)]))
+
+
+def objects(state: Any, model: str = "Bill") -> Any:
+    return state.apps.get_model("billing", model).objects
+
+
+@pytest.mark.parametrize(("old", "value", "new", "expected"), CHANGES + ONLY_DJANGO)
+def test_type_change(old: str, value: Any, new: str, expected: Any) -> None:
+    state = create_bill(FIELDS[old])
+    objects(state).create(value=value)
+    objects(state).create(value=None)
+    change = migrations.AlterField("Bill", "value", FIELDS[new])
+    if expected is FAILS:
+        with pytest.raises(DatabaseError, match=r"cannot convert billing_bill\.value|JSON_VALID"):
+            apply(state, change)
+        expected = value
+    else:
+        state = apply(state, change)
+    assert [bill.value for bill in objects(state).order_by("id")] == [expected, None]
+    assert objects(state).filter(value=expected).count() == 1
+
+
+def test_failure_changes_nothing_without_atomic() -> None:
+    state = create_bill(FIELDS["text"])
+    objects(state).create(value="007")
+    with pytest.raises(DatabaseError, match="cannot convert"):
+        apply(state, migrations.AlterField("Bill", "value", FIELDS["date"]), atomic=False)
+    assert objects(state).get().value == "007"
+
+
+def test_foreign_keys_follow_a_converted_key() -> None:
+    fields = [
+        ("bill", models.ForeignKey("billing.Bill", models.CASCADE, related_name="+")),
+        ("copies", models.ManyToManyField("billing.Bill")),
+    ]
+    state = create_bill(models.CharField(max_length=36, primary_key=True))
+    state = apply(state, migrations.CreateModel("Line", fields))
+    bill = objects(state).create(value=str(KEY))
+    objects(state, "Line").create(bill=bill).copies.add(bill)
+    state = apply(state, migrations.AlterField("Bill", "value", models.UUIDField(primary_key=True)))
+    line = objects(state, "Line").get(bill=KEY)
+    assert line.bill.pk == line.copies.get().pk == KEY
+
+
+def test_sqlmigrate_shows_the_conversion() -> None:
+    state = create_bill(FIELDS["datetime"])
+    migration = migrations.Migration("change", "billing")
+    migration.operations = [migrations.AlterField("Bill", "value", FIELDS["date"])]
+    with connection.schema_editor(collect_sql=True) as editor:
+        migration.apply(state, editor, collect_sql=True)
+    assert editor.collected_sql[-1].startswith('UPDATE "billing_bill" SET "value" = ')
+
+
+def test_mixed_bulk_create_computes_a_default() -> None:
+    bills = objects(create_bill(models.DateTimeField(db_default=Now() + timedelta(days=9))))
+    bills.bulk_create([bills.model(), bills.model(value=datetime(2001, 1, 1))])
+    bills.create()
+    assert [bill.value > datetime.now() for bill in bills.order_by("id")] == [True, False, True]
+
+
+def test_concurrent_inserts_are_converted(url: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    state = create_bill(FIELDS["datetime"])
+    insert = "INSERT INTO billing_bill (value) VALUES (coalesce('2024-05-06 10:30:00', ?))"
+    with busy_writer(monkeypatch, url, insert, True) as traffic:
+        state = apply(state, migrations.AlterField("Bill", "value", FIELDS["date"]))
+    assert objects(state).filter(value=date(2024, 5, 6)).count() == traffic.inserts
