@@ -13,6 +13,7 @@ from sqlalchemy.dialects.sqlite.base import (
     DATE,
     DATETIME,
     SQLiteCompiler,
+    SQLiteDDLCompiler,
     SQLiteDialect,
     SQLiteExecutionContext,
 )
@@ -59,6 +60,15 @@ def _wait_policy(lock: Any) -> str:
     if lock.read:  # a reader must not miss a row, or fail, because another reader has it
         return ""
     return " NOWAIT" * bool(lock.nowait) + " SKIP LOCKED" * bool(lock.skip_locked)
+
+
+class RqliteDDLCompiler(SQLiteDDLCompiler):
+    """SQLite's DDL compiler, which also lets a migration widen an AUTOINCREMENT key to BigInteger."""
+
+    def get_column_specification(self, column: Any, **kwargs: Any) -> str:
+        """Return a column definition. AUTOINCREMENT requires the type name INTEGER, which also has 64 bits."""
+        text: str = super().get_column_specification(column, **kwargs)
+        return text.replace(" BIGINT ", " INTEGER ", 1) if text.endswith(" AUTOINCREMENT") else text
 
 
 class RqliteCompiler(SQLiteCompiler):
@@ -231,6 +241,7 @@ class RqliteDialect(Reflection):
 
     supports_statement_cache = True
     statement_compiler = RqliteCompiler
+    ddl_compiler = RqliteDDLCompiler
     execution_ctx_cls = RqliteExecutionContext
     returns_native_bytes = True
     supports_server_side_cursors = True

@@ -47,6 +47,10 @@ def _convert(value: Any, new_type: Any, compiler: Any) -> Any:
     if target == "enum":
         members = (compiler.render_literal_value(each, types.String()) for each in new.enums)
         target, condition = "text", f"{name} IN ({', '.join(members)})"
+    elif isinstance(new, types.UUID):
+        # Unlike Uuid, which is CHAR(32), this type has numeric affinity: it would store 00...01 as 1.
+        digits = f"replace(trim({name}, '{{}}'), '-', '')"
+        condition = f"CAST({digits} AS NUMERIC) <> {digits}"
     label = f"{column.table.name}.{column.name}"
     return literal_column(conversion_sql(name, source, target, label=label, condition=condition))
 

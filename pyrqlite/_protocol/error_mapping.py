@@ -113,6 +113,8 @@ _RULES = (
 
 
 _REFUSAL = re.compile(r"JSON path[^']*'pyrqlite refuses: ([^']*)'")
+# Raised by the SQL of `migrations/type_changes.py`.
+_FAILED_CONVERSION = re.compile(r"JSON path[^']*'(cannot convert .*)'", re.DOTALL)
 
 
 def refuse_with(message: str) -> str:
@@ -124,6 +126,8 @@ def statement_error(text: str, *, is_of_server: bool = True) -> errors.DatabaseE
     """Return the error of one statement: OperationalError if no rule matches, as in `sqlite3`."""
     if refusal := _REFUSAL.search(text):
         return errors.NotSupportedError(refusal[1])
+    if conversion := _FAILED_CONVERSION.search(text):
+        return errors.DataError(conversion[1].replace("''", "'"))
     for rule in _RULES:
         if re.search(rule.pattern, text):
             error = rule.error(f"{text} ({rule.advice})" if rule.advice and is_of_server else text)

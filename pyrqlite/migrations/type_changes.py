@@ -99,7 +99,7 @@ def conversion_sql(
         value = f"replace({value}, '.000000', '')"
     if condition:
         value = f"CASE WHEN {condition} THEN {value} END"
-    # RAISE() works only in triggers. An invalid JSON path raises an error that quotes the path.
+    # RAISE() works only in triggers. An invalid JSON path raises an error that the driver maps to DataError.
     message = quote_text(f"cannot convert {label} to its new type: ")
-    error = f"json_extract('{{}}', {message} || substr(trim(quote({column}), ''''), 1, 60))"
+    error = f"json_extract('{{}}', {message} || substr(quote({column}), 1, 60))"
     return f"CASE WHEN {column} IS NOT NULL THEN coalesce({value}, {error}) END"

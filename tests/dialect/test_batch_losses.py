@@ -10,7 +10,7 @@ from alembic.migration import MigrationContext
 from alembic.operations import Operations
 
 from tests.support.busy_writer import busy_writer
-from tests.support.type_changes import CHANGES, FAILS
+from tests.support.type_changes import CHANGES, FAILS, KEY
 
 TYPES: dict[str, Any] = {
     "text": sa.String(60),
@@ -22,11 +22,17 @@ TYPES: dict[str, Any] = {
     "datetime": sa.DateTime(),
     "time": sa.Time(),
     "uuid": sa.Uuid(),
+    "native_uuid": sa.UUID(),
     "json": sa.JSON(none_as_null=True),
     "binary": sa.LargeBinary(),
     "enum": sa.Enum("open", "paid"),
 }
-ENUMS = [("text", "paid", "enum", "paid"), ("text", "lost", "enum", FAILS)]
+ONLY_ALEMBIC = [
+    ("text", "paid", "enum", "paid"),
+    ("text", "lost", "enum", FAILS),
+    ("text", str(KEY), "native_uuid", KEY),
+    ("text", "00000000-0000-0000-0000-000000000001", "native_uuid", FAILS),
+]
 
 
 def batch(connection: sa.Connection, **options: Any) -> Any:
@@ -38,7 +44,7 @@ def bill(kind: str) -> sa.Table:
     return sa.Table("bill", sa.MetaData(), key, sa.Column("value", TYPES[kind]))
 
 
-@pytest.mark.parametrize(("old", "value", "new", "expected"), CHANGES + ENUMS)
+@pytest.mark.parametrize(("old", "value", "new", "expected"), CHANGES + ONLY_ALEMBIC)
 def test_type_change(engine: sa.Engine, old: str, value: Any, new: str, expected: Any) -> None:
     def migrate() -> None:
         with engine.begin() as connection, batch(connection) as operations:
@@ -49,9 +55,9 @@ def test_type_change(engine: sa.Engine, old: str, value: Any, new: str, expected
         table.create(connection)
         connection.execute(table.insert(), [{"value": value}, {"value": None}])
     if expected is FAILS:
-        with pytest.raises(sa.exc.DBAPIError) as caught:
+        with pytest.raises(sa.exc.DataError) as caught:
             migrate()
-        assert "cannot convert bill.value" in str(caught.value.orig)
+        assert str(caught.value.orig).startswith("cannot convert bill.value")
         expected = value
     else:
         migrate()
@@ -83,6 +89,7 @@ def test_clauses_survive(enforcing: str, level: str) -> None:
             operations.drop_column("old")
         with batch(connection) as operations:
             operations.alter_column("code", new_column_name="code", nullable=False)
+            operations.alter_column("id", type_=sa.BigInteger)
         connection.commit()
         added = run("INSERT INTO bill (code) VALUES ('c') RETURNING id > 5000, prefs").one()
         assert tuple(added) == (1, '{"mail":true}')
@@ -127,7 +134,10 @@ def test_concurrent_inserts_are_converted(enforcing: str, monkeypatch: pytest.Mo
         ):
             operations.alter_column("due", type_=sa.DateTime)
         assert not traffic.locks
-        with pytest.raises(sa.exc.DBAPIError, match="type: row 0"), batch(connection) as operations:
+        with (
+            pytest.raises(sa.exc.DataError, match="type: 'row 0'"),
+            batch(connection) as operations,
+        ):
             operations.alter_column("note", type_=sa.Integer)
         assert sa.inspect(connection).get_table_names() == ["bill"]
         stored = run("SELECT due FROM bill").scalars().all()

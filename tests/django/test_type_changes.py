@@ -8,7 +8,7 @@ from decimal import Decimal
 from typing import Any
 
 import pytest
-from django.db import DatabaseError, connection, migrations, models
+from django.db import DatabaseError, DataError, connection, migrations, models
 from django.db.migrations.state import ProjectState
 from django.db.models.functions import Now
 from django.test import override_settings
@@ -82,7 +82,7 @@ def test_type_change(old: str, value: Any, new: str, expected: Any) -> None:
 def test_failure_changes_nothing_without_atomic() -> None:
     state = create_bill(FIELDS["text"])
     objects(state).create(value="007")
-    with pytest.raises(DatabaseError, match="cannot convert"):
+    with pytest.raises(DataError, match=r"^cannot convert .* new type: 7$"):
         apply(state, migrations.AlterField("Bill", "value", FIELDS["date"]), atomic=False)
     assert objects(state).get().value == "007"
 

@@ -121,6 +121,7 @@ def test_ddl_that_would_break_a_temp_object_is_refused(connection: sqlite3.Conne
     for sql in (
         "ALTER TABLE owner RENAME TO person",
         "ALTER TABLE main.owner RENAME name TO title",
+        "ALTER TABLE owner DROP COLUMN name",
         "CREATE VIRTUAL TABLE temp.word USING fts5vocab('main', search, row)",
     ):
         for run in (connection.execute, connection.executescript):
@@ -150,3 +151,9 @@ def test_counter_in_a_trigger_is_right_or_warns(
     assert any(each.category is pyrqlite.DeterminismWarning for each in caught) == (stored is None)
     if stored is not None:
         assert outcome(connection, "SELECT * FROM history") == [(stored,)]
+
+
+def test_write_from_a_view_with_a_counter_warns(connection: sqlite3.Connection) -> None:
+    connection.execute("CREATE VIEW newest AS SELECT last_insert_rowid() AS id")
+    with pytest.warns(pyrqlite.DeterminismWarning, match="view newest calls last_insert_rowid"):
+        connection.execute("UPDATE owner SET born = (SELECT max(id) FROM newest)")

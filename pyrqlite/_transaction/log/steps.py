@@ -54,7 +54,7 @@ from pyrqlite._sql.identifiers import quote_name
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement
 from pyrqlite._transaction.log.digest import Digest, ResultRows
-from pyrqlite.errors import DatabaseError, SerializationError
+from pyrqlite.errors import DatabaseError, DataError, SerializationError
 from pyrqlite.types import Value
 
 # These errors say that the node is in trouble, not that another client has changed something.
@@ -236,6 +236,8 @@ class Write(Step):
         if error.sqlite_errorname in NODE_ERRORS:
             return error
         if not self.has_result or self.has_missed_rows:
+            if isinstance(error, DataError) and not error.sqlite_errorname:
+                return error  # a failed conversion names its column, and its SQL is very long
             if raised_resolutions(text, trigger_definitions(self.schema)):
                 error = trigger_error(text)
             error.args = (f"{error} (in a pipeline: {self.statement})",)
