@@ -30,6 +30,7 @@ from pyrqlite.errors import hides_locals
 from sqlalchemy_rqlite.base import RqliteDialect, Sqlite3Levels
 from sqlalchemy_rqlite.pool import AnyLoopPool
 from sqlalchemy_rqlite.retry import conflict_policy, new_attempts, recording_commit
+from sqlalchemy_rqlite.urls import IGNORED_SQLITE3_OPTIONS
 
 if TYPE_CHECKING:
     from sqlalchemy import URL
@@ -199,7 +200,7 @@ class RqliteDialect_aiosqlite3(Sqlite3Levels, RqliteDialect_aiopyrqlite):
     @hides_locals
     def connect(self, *arguments: Any, **options: Any) -> DBAPIConnection:
         """Open a connection with the defaults of `pyrqlite.sqlite3.connect`, and with its `timeout`."""
-        for without_effect in ("check_same_thread", "cached_statements"):
+        for without_effect in IGNORED_SQLITE3_OPTIONS:
             options.pop(without_effect, None)
         timeout = options.pop("timeout", 5.0)
         defaults = {"isolation_level": "", "lock_timeout": timeout}

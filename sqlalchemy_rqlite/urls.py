@@ -15,6 +15,8 @@ if TYPE_CHECKING:
     from sqlalchemy import URL
 
 MEMORY = ":memory:"
+# Common in URLs that were written for SQLite. They have no effect in `pyrqlite.sqlite3` either.
+IGNORED_SQLITE3_OPTIONS = ("check_same_thread", "cached_statements")
 
 
 def connect_arguments(url: URL) -> tuple[str | None, dict[str, Any]]:
@@ -60,7 +62,7 @@ def _from_query(url: URL) -> Iterator[tuple[str, Any]]:
             raise exc.ArgumentError(f"the option {key} is given twice in the URL: leave one out")
         elif key == "scheme":
             yield key, value
-        else:
+        elif key not in IGNORED_SQLITE3_OPTIONS:
             try:
                 yield key, option_from_text(key, value)
             except InterfaceError as error:

@@ -195,3 +195,11 @@ def test_it_has_the_functions_of_sqlite(engine: Engine) -> None:
 
     with engine.connect() as connection:
         assert run(connection) == asyncio.run(in_asyncio()) == [9]
+
+
+def test_url_may_keep_the_options_of_sqlite3(engine: Engine) -> None:
+    url = engine.url.update_query_string("check_same_thread=false&cached_statements=10")
+    other = create_engine(url)
+    with other.connect() as connection:
+        assert connection.scalar(select(Counter.value)) == 0
+    other.dispose()
