@@ -62,6 +62,26 @@ def check_supported(node: tree.Node) -> None:
                 raise NeedsServer(f"it calls {function}()")
             case tree.Like(operator="MATCH" | "REGEXP" as operator):
                 raise NeedsServer(f"it uses {operator}")
+            case tree.Unary("+", tree.Call()):  # an index on the call may lose its JSON subtype
+                raise NeedsServer("versions of SQLite differ in a unary plus before a function")
+            case tree.Binary(tree.Subquery(), _, tree.Parentheses([_, _, *_])):
+                raise NeedsServer("versions of SQLite differ in the collation of a row value")
+            # Elsewhere, as in a plain WHERE, it does not matter whether IN returns 0 or NULL.
+            case (
+                tree.In(is_negated=True)
+                | tree.Unary("NOT")
+                | tree.ResultColumn()
+                | tree.Assignment()
+            ):
+                if any(map(_is_row_in_table, each.walk(tree.In))):
+                    raise NeedsServer(
+                        "versions of SQLite differ in a row value with NULL before IN"
+                    )
+
+
+def _is_row_in_table(node: tree.In) -> bool:
+    is_row = isinstance(node.operand, tree.Parentheses) and len(node.operand.items) > 1
+    return is_row and node.among.has(tree.Table)
 
 
 def check_parent_keys(write: tree.Write, schema: Schema) -> None:

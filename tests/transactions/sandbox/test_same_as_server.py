@@ -36,7 +36,16 @@ DIFFERENT = [
     f"{BY_NAME} x = 1 WHERE excluded.name = 'a'",
     f"{BY_NAME} x = nullif((excluded.name), 'a')",
 ]
+ALWAYS_ON_SERVER = [
+    "UPDATE part SET x = datetime('2024-01-05', lower('LOCALTIME'))",
+    "UPDATE part SET x = json_array(+json_extract('[[1]]', '$[0]')) WHERE id = 1",
+    "UPDATE part SET x = (SELECT +name, 1) > ('B', 1) WHERE id = 1",
+    "UPDATE part SET x = ('A', NULL) IN (SELECT name, n FROM part) WHERE id = 1",
+    "DELETE FROM part WHERE ('A', NULL) NOT IN (SELECT name, n FROM part)",
+    "DELETE FROM part WHERE NOT (('A', NULL) IN (SELECT name, n FROM part))",
+]
 ORDINARY = [
+    "DELETE FROM part WHERE (id, n) IN (SELECT n, id FROM part)",
     f"{BY_ID} n = n + excluded.n, name = coalesce(excluded.name, name), price = excluded.price",
     f"{BY_ID} n = excluded.n WHERE excluded.n > part.n",
     f"{BY_NAME} n = max(n, excluded.n) WHERE excluded.n > 0 AND excluded.name = name",
@@ -62,7 +71,7 @@ def part(other: Connection) -> None:
 
 def test_what_differs_comes_from_the_server(one: Connection, other: Connection) -> None:
     wrong = []
-    for sql in DIFFERENT + ORDINARY:
+    for sql in DIFFERENT + ALWAYS_ON_SERVER + ORDINARY:
         told = result(one, sql)
         one.rollback()
         if told != result(other, sql):
@@ -86,7 +95,7 @@ def test_dry_runs_only_where_needed(one: Connection, is_old: bool) -> None:
     with mock.patch.object(capabilities, "has_exact_json_reals", not is_old):
         assert [sql for sql in ORDINARY if is_dry(sql)] == []
         assert all(map(is_dry, DIFFERENT)) == is_old
-        assert is_dry("UPDATE part SET x = datetime('2024-01-05', lower('LOCALTIME'))")
+        assert [sql for sql in ALWAYS_ON_SERVER if not is_dry(sql)] == []
 
 
 def test_read_committed_refreshes(connect: Any, other: Connection) -> None:
