@@ -1,0 +1,94 @@
+"""Replay SQLite's own tests through the driver on a real rqlited, and compare the results with SQLite's."""
+
+from __future__ import annotations
+
+import argparse
+import json
+import logging
+import shutil
+import sys
+import tomllib
+from collections.abc import Generator
+from contextlib import closing
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from pyrqlite.local_cluster import find_rqlited
+from tests.conformance.sqlite_replay.record import Event, find_files, fixed_half, other_half, record
+from tests.conformance.sqlite_replay.replay import MODES, Replay
+from tests.conformance.sqlite_replay.report import check
+from tests.model.search import _load_apsw
+from tests.support.isolation import isolated
+from tests.support.rqlited import NodeOptions, RqlitedNode, running_node
+
+_FILES_PER_NODE = 40  # each loaded database stays in the node's Raft log
+
+
+def _arguments() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(description=__doc__)
+    add = parser.add_argument
+    add("source", type=Path, help="SQLite's source folder")
+    add("files", nargs="*", help="test files to replay, such as upsert1 (default: all)")
+    add("--oracle", type=Path, required=True, help="a folder with the apsw for the server's SQLite")
+    add("--mode", choices=MODES, action="append", help="default: all")
+    add("--other-half", action="store_true", help="replay the rest, and print every difference")
+    add("--resume", action="store_true", help="reuse the results of files that have been replayed")
+    return parser.parse_args()
+
+
+def _nodes(binary: Path) -> Generator[RqlitedNode]:
+    """Yield the node for each next file."""
+    while True:
+        with (
+            TemporaryDirectory() as folder,
+            running_node(binary, Path(folder), NodeOptions(foreign_keys=True)) as node,
+        ):
+            yield from [node] * _FILES_PER_NODE
+
+
+def _save(path: Path, content: object) -> None:
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.write_text(json.dumps(content))
+
+
+def _events(path: Path, cache: Path) -> list[Event]:
+    saved = cache / "events" / f"{path.stem}.json"
+    if not saved.exists():
+        _save(saved, record(path))
+    return [Event(*each) for each in json.loads(saved.read_text())]
+
+
+def main() -> int:
+    args, binary = _arguments(), find_rqlited()
+    if binary is None or shutil.which("tclsh") is None:
+        sys.exit("This suite needs rqlited and tclsh on PATH.")
+    paths = {path.stem: path for path in find_files(args.source)}
+    if not paths or args.files - paths.keys():
+        sys.exit(f"No such test files in {args.source}.")
+    logging.disable()
+    apsw, has_failed = _load_apsw(args.oracle), False
+    cache = Path(".cache/sqlite-replay", (args.source / "VERSION").read_text().strip())
+    known = tomllib.loads(Path(__file__).with_name("known.toml").read_text()).get("difference", [])
+    half = other_half if args.other_half else fixed_half
+    with closing(_nodes(binary)) as nodes:
+        for mode in args.mode or MODES:
+            results = {}
+            for name in args.files or paths:
+                if not (events := half(_events(paths[name], cache))):
+                    continue
+                saved = cache / half.__name__ / mode / f"{name}.json"
+                if not (args.resume and saved.exists()):
+                    print(mode, name, file=sys.stderr)
+                    with isolated(), TemporaryDirectory() as folder:
+                        replay = Replay(mode, next(nodes), apsw, Path(folder))
+                        replay.run(events)
+                    _save(saved, [replay.statements, replay.differences])
+                results[name] = json.loads(saved.read_text())
+            totals, problems = check(mode, results, [] if args.other_half else known)
+            print(*problems, f"{mode}: {dict(totals)}", sep="\n", flush=True)
+            has_failed |= bool(problems)
+    return int(has_failed)
+
+
+if __name__ == "__main__":
+    sys.exit(main())
