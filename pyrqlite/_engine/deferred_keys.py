@@ -19,10 +19,8 @@ DEFER_KEYS = "defer_foreign_keys"
 
 
 def defer_keys_early(session: EngineSession, pragma: Statement) -> Outcome:
-    """Set or read the PRAGMA outside a transaction."""
+    """Set the PRAGMA outside a transaction."""
     state, is_on = session.state, boolean_argument(pragma)
-    if is_on is None:
-        return Outcome([(DEFER_KEYS, "")], [(int(DEFER_KEYS in state.settings),)])
     state.settings = state.settings | {DEFER_KEYS} if is_on else state.settings - {DEFER_KEYS}
     return Outcome()
 

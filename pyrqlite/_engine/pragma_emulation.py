@@ -21,6 +21,7 @@ from pyrqlite import _monotonic
 from pyrqlite._database.reads.query import read_plain, send_read
 from pyrqlite._database.schema_loader import current_schema, schema_at_node
 from pyrqlite._database.state.session import CallOptions, Outcome, lock_timeout
+from pyrqlite._engine.deferred_keys import DEFER_KEYS
 from pyrqlite._engine.engine_session import EngineSession
 from pyrqlite._plan.effects.pragma_effects import (
     depends_on_settings,
@@ -64,6 +65,9 @@ def accept_setting(
         session.state.settings -= {name}
         session.state.settings |= {name} if is_on else frozenset()
         return True
+    if _reads_deferral(statement):
+        # The server's read connections may show a value that another transaction has set.
+        return session.transaction is None or not session.transaction.log.writes
     if pragma_kind(statement) is PragmaKind.TUNING or reads_own_setting(statement):
         return True
     value = requested_setting(statement)
@@ -72,6 +76,10 @@ def accept_setting(
     if pragma_name(statement) == "foreign_keys":
         return (yield from _set_foreign_keys(session, statement, options))
     return (yield from _holds(session, statement, options))
+
+
+def _reads_deferral(statement: Statement) -> bool:
+    return pragma_name(statement) == DEFER_KEYS and pragma_kind(statement) is PragmaKind.READ
 
 
 def _holds(session: EngineSession, statement: Statement, options: CallOptions) -> Flow[bool]:
@@ -127,7 +135,9 @@ def answer_setting(
     if pragma_name(statement) == "wal_checkpoint":
         # The nodes do that themselves. This is SQLite's answer if it has no log to copy.
         return Outcome([("busy", ""), ("log", ""), ("checkpointed", "")], [(0, -1, -1)])
-    if reads_own_setting(statement):
+    if pragma_name(statement) == "case_sensitive_like":  # SQLite has no way to read it
+        return Outcome()
+    if reads_own_setting(statement) or _reads_deferral(statement):
         name = pragma_name(statement)
         return Outcome([(name, "")], [(int(name in session.state.settings),)])
     if pragma_name(statement) == "foreign_keys" and requested_setting(statement) is None:
