@@ -35,6 +35,11 @@ FUNCTIONS = words(
 
 def is_supported_definition(node: tree.Node) -> bool:
     """Return whether the two SQLites do the same for the text of DDL, given the same rows."""
+    # The sandbox's date functions accept 'now' in an index or a generated column; SQLite's do not.
+    if isinstance(node, tree.CreateIndex | tree.AlterTable) and any(
+        call.function in DATE_FUNCTIONS for call in node.walk(tree.Call)
+    ):
+        return False
     match node:
         case tree.AlterTable(action=action):  # only the latest versions know the other forms
             return action in ("RENAME TO", "RENAME COLUMN", "ADD COLUMN", "DROP COLUMN")

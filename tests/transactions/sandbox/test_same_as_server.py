@@ -127,3 +127,11 @@ def test_reals_in_new_tables(one: Connection, other: Connection) -> None:
     one.execute("CREATE TABLE label AS SELECT x || '' AS x FROM third")
     told = one.execute("SELECT x FROM label").fetchall()
     assert told == other.execute("SELECT (1 / 3.0) || ''").fetchall()
+
+
+def test_an_index_that_reads_the_clock_fails_at_once(one: Connection) -> None:
+    one.execute("CREATE TABLE coupon (code TEXT PRIMARY KEY, expires DATE)")
+    one.execute("INSERT INTO coupon VALUES ('spring', '2024-05-31')")
+    with pytest.raises(DatabaseError, match="non-deterministic use of date"):
+        one.execute("CREATE INDEX valid ON coupon (code) WHERE expires > date('now')")
+    one.commit()
