@@ -31,9 +31,9 @@ def _arguments() -> argparse.Namespace:
     add("files", nargs="*", help="test files to replay, such as upsert1 (default: all)")
     add("--oracle", type=Path, required=True, help="a folder with the apsw for the server's SQLite")
     add("--mode", choices=MODES, action="append", help="default: all")
-    add("--other-half", action="store_true", help="replay the rest, and print every difference")
+    add("--other-half", action="store_true", help="replay the rest, without known.toml")
     add("--resume", action="store_true", help="reuse the results of files that have been replayed")
-    return parser.parse_args()
+    return parser.parse_intermixed_args()
 
 
 def _nodes(binary: Path) -> Generator[RqlitedNode]:

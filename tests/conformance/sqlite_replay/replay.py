@@ -45,6 +45,7 @@ _SETTING = re.compile(r"(?i)^\s*pragma\s+(foreign_keys|recursive_t|legacy|case_s
 _COUNTS_SYSTEM_TABLES = re.compile(
     r"(?is)(^INSERT.*|(oid|rowid|count\(\*)\)? from )sqlite_(master|schema)"
 )
+_COUNTER_WARNING = re.compile(r"DeterminismWarning.*(changes|last_insert_rowid)\(\)")
 _INDEX_TABLE = re.compile("_(data|idx|segdir|segments|stat|node|parent|rowid)$")
 _OBJECTS = "SELECT type, name, sql FROM {}.sqlite_master WHERE name NOT LIKE 'sqlite%' ORDER BY type != 'table'"
 
@@ -68,6 +69,10 @@ class Replay:
         self._settings: dict[str, str] = {}
         self._previous, self._is_warned = Event("reset"), False
         self._forget_transaction()
+
+    def _forget_transaction(self) -> None:
+        self._owns_transaction = self._has_written = self._is_volatile = False
+        self._age, self._touched = 0, set[str]()
 
     def run(self, events: list[Event]) -> None:
         is_filling = False
@@ -121,7 +126,9 @@ class Replay:
 
     def _check(self, sql: str, values: Any = (), verb: str = "", reads: bool = False) -> None:
         """Run a statement on both sides, and record any difference. The runner's own have no `verb`."""
-        before = self._oracle.serialize("main") if verb and not reads else None
+        # Reading the oracle's file around a PRAGMA or BEGIN would reset defer_foreign_keys.
+        writes = not reads and verb not in ("PRAGMA", "BEGIN")
+        before = self._oracle.serialize("main") if verb and writes else None
         was_open, rowid = self._oracle.in_transaction, self._oracle.last_insert_rowid()
         expected = self._on_oracle(sql, values)
         if expected.error and not values:  # it did not compile, so no variables were recorded
@@ -133,7 +140,7 @@ class Replay:
         self._is_volatile |= not reads and bool(_VOLATILE.search(sql))
         if kind == "same" and diverged:
             kind = "silent: transaction state"
-        elif kind == "same" and not reads and not self._oracle.in_transaction:
+        elif kind == "same" and writes and not self._oracle.in_transaction:
             kind, stored = self._compare_files()
         if kind != "same":
             detail = f"{sql:.900}\nSQLite: {expected!r:.600}\ndriver: {actual!r:.600}\n{stored}"
@@ -194,7 +201,7 @@ class Replay:
                     rowid = cursor.lastrowid if has_rowid else None
             except Exception as error:
                 return Result(error)
-        self._is_warned |= any(each.category is pyrqlite.DeterminismWarning for each in caught)
+        self._is_warned |= any(_COUNTER_WARNING.search(repr(each.message)) for each in caught)
         if re.search("(?i)sqlite_(master|schema)", sql):
             rows = [row for row in rows if "_pyrqlite" not in str(row)]
         names = [each[0] for each in cursor.description or ()]
@@ -270,10 +277,6 @@ class Replay:
         for sql in ("COMMIT", "ROLLBACK"):  # a failed COMMIT leaves the transaction open
             if self._owns_transaction:
                 self._check(sql)
-
-    def _forget_transaction(self) -> None:
-        self._owns_transaction = self._has_written = self._is_volatile = False
-        self._age, self._touched = 0, set[str]()
 
     def _file(self, image: bytes | None) -> str:
         path = next(self._paths)
