@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import lru_cache, partial
 from itertools import chain
+from operator import itemgetter
 from typing import Any
 from weakref import WeakKeyDictionary
 
@@ -75,7 +76,8 @@ class Cursor(pyrqlite.Cursor):
             super().execute(query)
         else:
             super().execute(_with_question_marks(query, params), params)
-        self.row_factory = _row_factory(self.description)
+        # Names stay out of the cache key: an unnamed column has its whole expression as its name.
+        self.row_factory = _row_factory(tuple(map(_DECLARED_TYPE, self.description or ())))
         return self
 
     def executemany(  # type: ignore[override]
@@ -102,12 +104,13 @@ class Cursor(pyrqlite.Cursor):
         return [] if self.description is None else super().fetchall()
 
 
+_DECLARED_TYPE = itemgetter(1)
+
+
 @lru_cache(maxsize=256)
-def _row_factory(
-    description: tuple[tuple[Any, ...], ...] | None,
-) -> RowFactory[Any] | None:
+def _row_factory(types: tuple[object, ...]) -> RowFactory[Any] | None:
     """Return what converts the values of rows as Django's SQLite backend does; None if nothing is converted."""
-    found = [_converter(str(column[1] or "")) for column in description or ()]
+    found = [_converter(str(declared or "")) for declared in types]
 
     def convert_row(cursor: object, row: tuple[Any, ...]) -> tuple[Any, ...]:
         return tuple(

@@ -59,12 +59,12 @@ def inline(sql: str, params: Sequence[Any], place: Place) -> tuple[str, Sequence
 
     In a schema, raises NotSupportedError if a random value would be repeated, or if the SQL gets too long.
     """
-    text, numbers = _inline_text(sql, place)
+    rewrite = next((cache for length, cache in _CACHES if len(sql) <= length), _inline_text)
+    text, numbers = rewrite(sql, place)
     found = [params[number] for number in numbers]
     return text, found if isinstance(params, list) else tuple(found)
 
 
-@lru_cache(maxsize=256)
 def _inline_text(sql: str, place: Place) -> tuple[str, tuple[int, ...]]:
     """Return the new SQL, and for each of its placeholders the number of the old one."""
     counter = itertools.count()
@@ -73,6 +73,10 @@ def _inline_text(sql: str, place: Place) -> tuple[str, tuple[int, ...]]:
     text = "".join(_binding(t, tokens, place) if t.startswith(_HEAD) else t for t in tokens)
     parts = text.split("\0")
     return "%s".join(parts[::2]), tuple(map(int, parts[1::2]))
+
+
+# The maximum length of the SQL in each cache. Long expressions get fewer entries, to bound the memory.
+_CACHES = ((2000, lru_cache(256)(_inline_text)), (30_000, lru_cache(16)(_inline_text)))
 
 
 def _items(tokens: Iterator[str], place: Place) -> list[str]:

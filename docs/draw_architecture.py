@@ -20,7 +20,7 @@ PICTURE = re.compile(r"```mermaid\n.*?```", re.DOTALL)
 
 # Each layer with its files and folders, lowest first. A module may import its own layer and those before it.
 CORE = {
-    "basics": "_fork_safety _monotonic _logging errors types row node selectors events options",
+    "basics": "_cache _fork_safety _monotonic _logging errors types row node selectors events options",
     "_sql": "_sql",
     "_protocol": "_protocol",
     "_plan": "_plan",

@@ -11,10 +11,10 @@ import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from copy import copy
-from functools import lru_cache
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Generic, overload
 
+from pyrqlite._cache import sized_cache
 from pyrqlite._database.state.outcome import ConnectionState, PendingRowid
 from pyrqlite._database.state.session import CallOptions, Outcome, pending_writes
 from pyrqlite._database.state.session import StatementOptions as StatementOptions
@@ -428,7 +428,7 @@ def _with_factory(factory: RowFactory[R], cursor: BaseCursor[R], rows: list[Any]
     return [factory(cursor, row) for row in rows]
 
 
-@lru_cache(maxsize=256)  # ORMs ask after each statement
+@sized_cache  # ORMs ask after each statement
 def _describe(
     columns: tuple[tuple[str, str], ...], detect_types: int, has_types: bool
 ) -> Description:

@@ -8,8 +8,9 @@ from __future__ import annotations
 
 from collections import namedtuple
 from collections.abc import Callable
-from functools import lru_cache
 from typing import TYPE_CHECKING, Any, SupportsIndex
+
+from pyrqlite._cache import sized_cache
 
 if TYPE_CHECKING:
     from typing import Protocol, Self
@@ -117,7 +118,7 @@ def namedtuple_row(cursor: HasNames, values: tuple[Any, ...], /) -> Any:
     return _namedtuple(cursor.column_names)._make(values)
 
 
-@lru_cache(512)
+@sized_cache
 def _namedtuple(names: tuple[str, ...]) -> Any:
     return namedtuple("Row", names, rename=True)
 

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from functools import lru_cache
 
+from pyrqlite._cache import sized_cache
 from pyrqlite._client_objects.stable_column_names import rewrite
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import quote_name, quote_text
@@ -54,7 +54,7 @@ def _rewrite(
     return rewrite(statement, edits).text + statement.locking.text if edits else None
 
 
-_cached = lru_cache(1024)(_rewrite)
+_cached = sized_cache(_rewrite)
 
 
 def _databases(path: str, has_private: bool) -> str:

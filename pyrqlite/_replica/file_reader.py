@@ -49,7 +49,9 @@ _MOST_SECONDS, _MOST_SECONDS_IN_LOOP = 0.05, 0.005
 _PAUSE_SECONDS = 0.05
 # For so long the nodes answer a query that took too long, or had values that only they can compute with.
 _SLOW_SECONDS = 10.0
-_MOST_PLANS = 2048
+_MAX_PLAN_BYTES = 10_000_000  # most of these statements are also in the driver's shared cache
+# SQLite compiles a larger statement (about 500 tokens) for each run, since apsw's cache only counts entries.
+_MAX_COMPILED_BYTES = 150_000
 # apsw compiles a statement again if so many others have run since, even the same one again and again.
 _KEPT_STATEMENTS = 512
 # How many instructions of SQLite's virtual machine run between two checks of the deadline.
@@ -82,6 +84,7 @@ class FileQuery:
     columns: Columns
     plan: ReadPlan | None = None  # of the program's query, by the schema of the file
     counts_table: bool = False
+    can_cache: bool = True  # whether apsw may keep the compiled statement
     paused_until: float = 0.0  # by monotonic()
     # A transaction may defer logging it, since its read set needs no keys from the same snapshot.
     may_wait: bool = False
@@ -114,6 +117,7 @@ class ReplicaReader:
         self.generation = self.answers = 0
         # By their texts; None for those that it cannot answer. It changes under the lock, and is read without it.
         self.queries: dict[str, FileQuery | None] = {}
+        self._plan_bytes = 0
         self._connection: apsw.Connection | None = None
         self._schema = Schema(0, False, {}, {}, {})
         self._has_compiled = False
@@ -230,7 +234,9 @@ class ReplicaReader:
         if query.counts_table:
             self._is_late()
         try:
-            rows: Rows = connection.execute(query.text, values).fetchall()
+            rows: Rows = connection.execute(
+                query.text, values, can_cache=query.can_cache
+            ).fetchall()
         except Exception as error:
             if isinstance(error, NeedsServer) or self._is_late():
                 query.paused_until = monotonic() + _SLOW_SECONDS
@@ -252,8 +258,10 @@ class ReplicaReader:
     def _find_query(self, connection: apsw.Connection, statement: Statement) -> FileQuery | None:
         self._check_schema(connection)  # a table that was missing may be there now
         if statement.text not in self.queries:
-            if len(self.queries) >= _MOST_PLANS:
-                self.queries = {}
+            size = statement.estimated_bytes + 4000  # with its plan
+            if not self.queries or self._plan_bytes + size > _MAX_PLAN_BYTES:
+                self.queries, self._plan_bytes = {}, 0
+            self._plan_bytes += size
             self.queries[statement.text] = None  # unless the next line succeeds
             self.queries[statement.text] = FileQuery(
                 text_for_file(statement, self._schema),
@@ -261,6 +269,7 @@ class ReplicaReader:
                 _columns_of(connection, statement),
                 ReadPlan(statement, self._schema),
                 counts_table(statement),
+                can_cache=statement.estimated_bytes <= _MAX_COMPILED_BYTES,
             )
         return self.queries[statement.text]
 

@@ -43,6 +43,8 @@ from pyrqlite._sql.statement import Statement
 _MOST_TICKS, _INSTRUCTIONS_PER_TICK = 50, 100_000
 _NO_ROWID = -(2**63)
 _EXISTENCE = Shows.EXISTENCE
+# A longer statement is usually a list of values, and takes up to a megabyte when compiled.
+_MAX_CACHED_LENGTH = 2000
 _numbers = itertools.count()
 
 
@@ -92,6 +94,8 @@ class TransactionSandbox:
         self._lost = ""  # why it does not have the schema of the transaction
         self._incomplete: Stale = {}  # the tables of which this SQLite cannot read a definition
         self._savepoints: list[_SandboxSavepoint] = []
+        self.cached_bytes = 0  # the memory of its compiled statements at the last `reset`
+        self._cache_misses = 0
         self._define_functions()
         self.reset()
 
@@ -139,6 +143,10 @@ class TransactionSandbox:
         self._predicates = LoadedPredicates(self._sandbox, self._committed.schema, self._incomplete)
         self.enforce_foreign_keys(self._committed.schema.enforces_foreign_keys)
         self._cursor.execute("BEGIN")
+        # Measuring walks through all statements, so it is skipped unless one is new.
+        if (misses := self._sqlite.cache_stats()["misses"]) != self._cache_misses:
+            self._cache_misses = misses
+            self.cached_bytes = self._sqlite.status(apsw.SQLITE_DBSTATUS_STMT_USED)[0]
 
     def enforce_foreign_keys(self, is_on: bool) -> None:
         """Turn foreign keys on or off until the next `reset`."""
@@ -294,6 +302,7 @@ class TransactionSandbox:
     def _execute(self, attempt: Attempt, rows: Sequence[Row]) -> None:
         plan = attempt.plan
         text = self._definitions.prefix + plan.text
+        can_cache = len(text) <= _MAX_CACHED_LENGTH or len(rows) > 1
         self._attempt = attempt
         try:
             for values in rows:
@@ -303,7 +312,9 @@ class TransactionSandbox:
                 try:
                     if not plan.described:
                         plan.described.append(self._sandbox.describe(text, len(values)))
-                    attempt.rows += self._cursor.execute(text, values).fetchall()
+                    attempt.rows += self._cursor.execute(
+                        text, values, can_cache=can_cache
+                    ).fetchall()
                 except apsw.ConstraintError as error:
                     # For the hooks, STRICT is checked early: also in a row that the server would skip.
                     if getattr(error, "extendedresult", 0) == apsw.SQLITE_CONSTRAINT_DATATYPE:

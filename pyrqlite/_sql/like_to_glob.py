@@ -9,8 +9,8 @@ wildcards. The pattern may be computed, so SQL translates it:
 from __future__ import annotations
 
 import re
-from functools import lru_cache
 
+from pyrqlite._cache import sized_cache
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import quote_text
 from pyrqlite._sql.statement import Statement, StatementKind, parse
@@ -46,7 +46,7 @@ def _rewrite(statement: Statement) -> Statement:
     return parse(splice(statement.text, edits)) if edits else statement
 
 
-_rewrite_cached = lru_cache(maxsize=1024)(_rewrite)
+_rewrite_cached = sized_cache(_rewrite)
 
 
 def _edits(node: tree.Node) -> list[Edit]:

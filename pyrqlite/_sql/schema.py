@@ -13,11 +13,11 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from functools import lru_cache
 from itertools import pairwise
 from operator import call
 from typing import Any, TypeVar
 
+from pyrqlite._cache import sized_cache
 from pyrqlite._fork_safety import cached_property
 from pyrqlite._sql import tree
 from pyrqlite._sql.grammar.parser import parse_default, parse_definition
@@ -33,7 +33,6 @@ INTERNAL_PREFIX = "_pyrqlite_"
 # The application_id of the file that stands at a redirected path, and has no data.
 PLACEHOLDER_ID = int.from_bytes(b"pyrq")
 ROWID_NAMES = ("rowid", "_rowid_", "oid")
-_MOST_PLANS = 2048
 _AFFINITIES = (
     (("INT",), "INTEGER"),
     (("CHAR", "CLOB", "TEXT"), "TEXT"),
@@ -464,7 +463,7 @@ class Schema:
     @cached_property
     def keep(self) -> Callable[..., Any]:
         """`keep(function, *arguments)` calls a pure function through a cache that dies with this schema."""
-        return lru_cache(_MOST_PLANS)(call)
+        return sized_cache(call)
 
     def drop_plans(self) -> None:
         """Free the cache of `keep` now. Its cycle with the schema would wait for the garbage collector."""

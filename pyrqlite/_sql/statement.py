@@ -12,9 +12,10 @@ import enum
 import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from functools import lru_cache
 from itertools import pairwise
+from weakref import WeakValueDictionary
 
+from pyrqlite._cache import MAX_BYTES, Shared, sized_cache
 from pyrqlite._fork_safety import cached_property
 from pyrqlite._sql import tree
 from pyrqlite._sql.feature_versions import Feature, newest_feature
@@ -75,12 +76,14 @@ STATE_FUNCTIONS = frozenset({"last_insert_rowid", "changes", "total_changes"})
 _BEFORE_TRIGGER = ("EXPLAIN", "QUERY", "PLAN", "CREATE", "TEMP", "TEMPORARY")
 _TEMPORARY = {("create", "temp"), ("create", "temporary"), ("temp", ".")}
 _STATISTICS = frozenset({"sqlite_stat1", "sqlite_stat2", "sqlite_stat3", "sqlite_stat4"})
-# Longer texts (a VALUES of thousands of rows) are parsed anew: they seldom come back, and would fill the cache.
+# A larger statement is not cached: with its rewritten forms, it would displace all others.
+_MAX_CACHED_BYTES = MAX_BYTES // 2
+# A text up to this length is always below that limit.
 _CACHED_LENGTH = 16_384
 
 
 @dataclass(frozen=True, eq=False)  # compared by identity: parse() gives one object for one text
-class Statement:
+class Statement(Shared):
     """One SQL statement, without the blanks, comments and semicolons around it."""
 
     text: str
@@ -97,6 +100,7 @@ class Statement:
     calls_state: bool = False  # it may call one of the STATE_FUNCTIONS
     may_write: bool = False  # a query that may call a function that is known to write
     is_legacy_alter: bool = False  # an ALTER TABLE that runs with PRAGMA legacy_alter_table
+    estimated_bytes: int = 0  # with its tree and the rewritten texts of its plan
 
     @cached_property
     def tree(self) -> Node:
@@ -179,7 +183,10 @@ def parse(sql: str) -> Statement:
     """
     if len(sql) <= _CACHED_LENGTH:
         return _parse_cached(sql)
-    return parse_once(sql)
+    statement = _long_statements.get(sql) or _long_statements.setdefault(sql, _parse(sql))
+    if statement.recurs:
+        _keep_alive(sql, statement)
+    return statement
 
 
 def split(script: str) -> list[str]:
@@ -238,6 +245,8 @@ def _parse(sql: str, recurs: bool = True) -> Statement:
     placeholders = Placeholders(
         ((token.start, token.text) for token in tokens if token.kind is parameter), text
     )
+    # The factors were measured with tracemalloc.
+    size = 1000 + 240 * len(tokens) + 100 * len(placeholders.all) + 4 * text.__sizeof__()
     return Statement(
         text,
         tokens,
@@ -248,14 +257,22 @@ def _parse(sql: str, recurs: bool = True) -> Statement:
         locks,
         locking,
         is_stateless=kind is StatementKind.READ and not (locks or calls_state or may_write),
-        recurs=recurs,
+        recurs=recurs and size <= _MAX_CACHED_BYTES,
+        estimated_bytes=size,
         is_dml=kind is StatementKind.WRITE,
         calls_state=calls_state,
         may_write=may_write,
     )
 
 
-_parse_cached = lru_cache(maxsize=1024)(_parse)
+_parse_cached = sized_cache(_parse)
+# Even a statement that is too large to cache is parsed only once while it runs.
+_long_statements: WeakValueDictionary[str, Statement] = WeakValueDictionary()
+
+
+@sized_cache
+def _keep_alive(sql: str, statement: Statement) -> None:
+    """Keep a long statement and its text in the cache, as the key of this call."""
 
 
 def _called(tokens: Sequence[Token]) -> Iterator[str]:

@@ -6,9 +6,9 @@ It is a safety boundary: no value ever becomes part of the text, and a name only
 from __future__ import annotations
 
 from collections.abc import Iterator
-from functools import lru_cache
 from typing import Any, Protocol
 
+from pyrqlite._cache import sized_cache
 from pyrqlite._sql.tokenizer import TokenKind, significant
 from pyrqlite.errors import ProgrammingError
 
@@ -96,7 +96,7 @@ def _pieces(template: Template) -> Iterator[tuple[str, str | None, list[object]]
         yield text, None, []
 
 
-@lru_cache(256)
+@sized_cache
 def _first_misplaced(sql: str, inserted: tuple[tuple[int, str], ...]) -> int | None:
     """Return the index of the first text that is not a token of its own; None if all are.
 

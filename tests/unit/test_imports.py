@@ -257,6 +257,7 @@ def test_pytest_belongs_to_the_plugin_alone() -> None:
 
 # Modules that all packages may import, and what else each private package may. Whoever is not here may import all.
 SHARED = {
+    "_cache",
     "errors",
     "events",
     "options",

@@ -15,6 +15,7 @@ from functools import lru_cache, partial
 from operator import itemgetter
 from typing import NamedTuple
 
+from pyrqlite._cache import sized_cache
 from pyrqlite._fork_safety import cached_property
 from pyrqlite._plan.binding.column_values import Operand
 from pyrqlite._plan.binding.result_columns import MAX_ARGUMENTS, PLAIN, STORED, with_long_reals
@@ -142,7 +143,7 @@ class Layout:
         self.by_existence = Partition.by_existence(self.name)
         self.any_deleted = self.by_existence.unspecified
         self.shape: Callable[[tuple[str, ...]], Shape] = lru_cache(128)(partial(Shape, self))
-        self.fetch_query = lru_cache(128)(self._fetch_query)
+        self.fetch_query = sized_cache(self._fetch_query)
         self.row_query = lru_cache(16)(self._row_query)
 
     def picker(self, names: Iterable[str]) -> Picker:

@@ -65,8 +65,12 @@ def with_recursion(schema: Schema | None) -> Schema | None:
     """Return the schema by which to plan writes that run with recursive triggers."""
     if schema is None or schema.has_recursion:
         return schema
-    kept: Schema = schema.keep(replace, schema, has_recursion=True)
+    kept: Schema = schema.keep(_recursive_copy, schema)
     return kept
+
+
+def _recursive_copy(schema: Schema) -> Schema:
+    return replace(schema, has_recursion=True)
 
 
 def may_recurse(statement: Statement, schema: Schema | None) -> bool:

@@ -16,9 +16,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from functools import lru_cache
 from typing import NamedTuple
 
+from pyrqlite._cache import sized_cache
 from pyrqlite._plan.binding.result_columns import MAX_ARGUMENTS
 from pyrqlite._plan.binding.system_table_names import VERSIONS
 from pyrqlite._plan.packing.packed_query import unpack_rows
@@ -65,7 +65,7 @@ class PackedReturning:
         return [row[:-1] for row in rows], rows[-1][-1] if rows else None
 
 
-@lru_cache(256)
+@sized_cache
 def _arrays(values: tuple[str, ...], shown: int, packing: str) -> Sequence[str]:
     packed = [*map(packing.format, values[:shown]), *values[shown:]]
     return [

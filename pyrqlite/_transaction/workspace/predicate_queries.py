@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import lru_cache
 from itertools import chain, zip_longest
 
+from pyrqlite._cache import sized_cache
 from pyrqlite._database.state.session import CallOptions, Session, send_statements
 from pyrqlite._database.system_tables import version_table
 from pyrqlite._plan.conflicts.predicate import Layout, Layouts, Limits, Predicate, Row
@@ -132,7 +133,7 @@ def _for_each(queries: Iterable[str], predicates: Sequence[Predicate]) -> Item:
     return item(f"SELECT {columns} FROM (VALUES ({rows})) AS {_KEYS}", bound.values)
 
 
-@lru_cache(64)
+@sized_cache
 def _correlated(query: str) -> str:
     """Return a query that takes its values from a row of VALUES.
 

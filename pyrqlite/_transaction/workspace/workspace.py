@@ -68,6 +68,7 @@ if TYPE_CHECKING:
     from pyrqlite._sandbox.transaction_sandbox import TransactionSandbox
 
 _MOST_IDLE = 16
+_MAX_IDLE_BYTES = 5_000_000  # for the compiled statements of a pool
 
 
 def _new_pool(encoding: str) -> deque[TransactionSandbox]:
@@ -93,7 +94,11 @@ def give_back(schema: Schema, encoding: str, sandbox: TransactionSandbox) -> Non
     """Keep a sandbox for another transaction of any connection, as long as the schema holds."""
     with fork_barrier():  # a rollback is not a flow
         sandbox.reset()
-    schema.keep(_new_pool, encoding).append(sandbox)
+    idle, size = schema.keep(_new_pool, encoding), sandbox.cached_bytes
+    if idle:
+        size += sum(each.cached_bytes for each in idle.copy())
+    if size <= _MAX_IDLE_BYTES:  # apsw cannot empty a statement cache
+        idle.append(sandbox)
 
 
 if TYPE_CHECKING:

@@ -1,0 +1,112 @@
+"""Function caches that share one memory budget for the whole process.
+
+A limit on entries does not bound memory, since a parsed statement takes from a kilobyte to megabytes. So every
+cache whose keys grow with the application's SQL uses `sized_cache`.
+
+A hit costs only a `functools.lru_cache` lookup. Behind that front, each entry has an estimated size and a time of
+last use. After every `_SWEEP_BYTES` of new entries, a sweep evicts the least recently used entries of all caches.
+It also empties the fronts, so that the next hit on each surviving entry is recorded.
+
+There is no lock, so forks and signal handlers are safe. A race at worst computes a value twice or delays a sweep.
+"""
+
+from __future__ import annotations
+
+import weakref
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import lru_cache
+from itertools import count
+from typing import Any, TypeVar, cast
+
+F = TypeVar("F", bound=Callable[..., Any])
+
+MAX_BYTES = 18_000_000  # after a sweep
+_SWEEP_BYTES = 2_000_000
+_ENTRY_BYTES = 2000
+
+
+class Shared:
+    """A large object that several entries may refer to. The budget counts it once."""
+
+    estimated_bytes: int
+
+
+@dataclass(slots=True)
+class _Entry:
+    value: Any
+    size: int  # bytes, without `shared`
+    shared: list[Shared]
+    last_use: int
+
+
+_Entries = dict[tuple[Any, ...], _Entry]
+# The references are weak, and only a front refers to its entries, so a schema's cache dies with the schema.
+_fronts: set[weakref.ref[Any]] = set()
+_clock = count()
+_new_bytes = 0
+
+
+def sized_cache(function: F) -> F:
+    """Cache a pure function of hashable, positional arguments within the shared budget."""
+    entries: _Entries = {}
+
+    def look_up(*arguments: Any) -> Any:
+        if (entry := entries.get(arguments)) is not None:
+            entry.last_use = next(_clock)
+            return entry.value
+        return _add(entries, arguments, function(*arguments))
+
+    front: Any = lru_cache(None)(look_up)
+    front.entries = entries
+    _fronts.add(weakref.ref(front, _fronts.discard))
+    return cast("F", front)
+
+
+def _add(entries: _Entries, key: tuple[Any, ...], value: Any) -> Any:
+    global _new_bytes
+    shared: list[Shared] = []
+    size = _ENTRY_BYTES + _estimate((*key, value), shared)
+    _new_bytes += size + sum(each.estimated_bytes for each in shared)
+    if size < MAX_BYTES // 2:  # a larger entry would displace most others
+        entries[key] = _Entry(value, size, shared, next(_clock))
+    if _new_bytes > _SWEEP_BYTES:
+        _new_bytes = 0
+        _sweep()
+    return value
+
+
+def _estimate(values: Any, shared: list[Shared]) -> int:
+    """Return the approximate bytes of nested values, and append the `Shared` objects among them to `shared`."""
+    size = 64 * len(values)
+    for value in values:
+        if isinstance(value, str):
+            size += value.__sizeof__()
+        elif isinstance(value, (tuple, list, frozenset)):
+            size += _estimate(value, shared)
+        elif isinstance(value, Shared):
+            shared.append(value)
+            size += (
+                value.estimated_bytes // 8
+            )  # for what this entry derives from it, such as a plan
+        elif isinstance(value, type) and issubclass(value, tuple):  # a namedtuple class
+            size += 4000 + 300 * len(vars(value))
+    return size
+
+
+def _sweep() -> None:
+    found = []
+    for reference in _fronts.copy():
+        if (front := reference()) is not None:
+            front.cache_clear()
+            found += [(entry, key, front.entries) for key, entry in front.entries.copy().items()]
+    found.sort(key=lambda each: each[0].last_use, reverse=True)
+    total, counted = 0, set()
+    for entry, key, entries in found:
+        total += entry.size
+        for each in entry.shared:
+            if each not in counted:
+                counted.add(each)
+                total += each.estimated_bytes
+        if total > MAX_BYTES:
+            entries.pop(key, None)

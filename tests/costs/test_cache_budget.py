@@ -1,0 +1,118 @@
+"""All caches together stay under the documented 30 MB, and keep the statements that recur."""
+
+from __future__ import annotations
+
+import gc
+import subprocess
+import sys
+import weakref
+from collections.abc import Callable
+from pathlib import Path
+
+import apsw
+import pytest
+
+import pyrqlite
+import pyrqlite.sqlite3
+from pyrqlite._plan.plan import plan
+from pyrqlite._sql.schema import Schema
+from pyrqlite._sql.statement import parse
+
+
+def repeat(text: str, times: int) -> str:
+    return ", ".join([text] * times)
+
+
+# The number of distinct statements, and the text of each.
+WORKLOADS: dict[str, tuple[int, Callable[[int], str]]] = {
+    "lists": (90, lambda n: f"SELECT id, {n} FROM book WHERE id IN ({repeat('?', 800 + n)})"),
+    "batches": (
+        70,
+        lambda n: (
+            f"INSERT INTO book (title, pages) VALUES {repeat('(?, ?)', 300 + n)} RETURNING id"
+        ),
+    ),
+    "cases": (
+        80,
+        lambda n: (
+            f"UPDATE book SET pages = CASE {'WHEN id = ? THEN ? ' * (250 + n)} END WHERE id = 1"
+        ),
+    ),
+    "literals": (700, lambda n: f"SELECT '{n}{'x' * 12_000}' FROM book WHERE id = 1"),
+    "short": (2000, lambda n: f"UPDATE book SET pages = {n} WHERE id = 1"),
+}
+
+
+def live_bytes() -> int:
+    """The memory of Python's objects and of SQLite. Tracing allocations would take several times as long."""
+    gc.collect()
+    pending, sizes = gc.get_objects(), {}
+    while pending:
+        if id(each := pending.pop()) not in sizes:
+            sizes[id(each)] = sys.getsizeof(each)
+            pending += gc.get_referents(each)
+    return sum(sizes.values()) + apsw.memory_used()
+
+
+def growth(interface: str, workload: str, target: str = ":memory:") -> int:
+    connection = sys.modules[interface].connect(target)
+    connection.executescript("""
+        CREATE TABLE book (id INTEGER PRIMARY KEY, title TEXT, pages INTEGER CHECK (pages >= 0));
+        INSERT INTO book VALUES (1, 'Emma', 474)
+    """)
+    count, text = WORKLOADS[workload]
+
+    def run(number: int) -> None:
+        sql = text(number)
+        cursor = connection.execute(sql, [*range(sql.count("?"))])
+        assert cursor.fetchall() if cursor.description else cursor.rowcount == 1
+        connection.commit()
+
+    run(0)  # lazy imports
+    before = live_bytes()
+    for number in range(1, count):
+        run(number)
+    grown = live_bytes() - before
+    connection.close()
+    return grown
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("workload", WORKLOADS)
+@pytest.mark.parametrize("interface", [pyrqlite.__name__, pyrqlite.sqlite3.__name__])
+def test_the_driver_and_the_embedded_server_stay_under_30_mb(interface: str, workload: str) -> None:
+    # A new process starts with empty caches.
+    command = [sys.executable, "-m", "tests.costs.test_cache_budget", interface, workload]
+    grown = int(subprocess.check_output(command, cwd=Path(__file__).parents[2], timeout=600))
+    assert grown < 30_000_000
+
+
+@pytest.mark.parametrize("terms", [1, 2000])
+def test_a_recurring_statement_outlives_others(terms: int) -> None:
+    sql = f"UPDATE book SET pages = CASE {'WHEN id = ? THEN ? ' * terms} END"
+    recurring = weakref.ref(plan(parse(sql), None))
+    unused = weakref.ref(plan(parse(f"{sql} WHERE id = 1"), None).statement)
+    for number in range(400):
+        plan(parse(f"SELECT '{number}{'x' * 15_000}'"), None)
+        assert plan(parse(sql), None) is recurring()
+    assert unused() is None
+
+
+def test_a_huge_statement_is_kept_only_while_it_is_used() -> None:
+    sql = f"SELECT '{'x' * 3_000_000}'"
+    statement = parse(sql)
+    assert parse(sql) is statement
+    reference = weakref.ref(plan(statement, None).statement)
+    del statement
+    assert reference() is None
+
+
+def test_the_budget_does_not_keep_an_old_schema_alive() -> None:
+    schema = Schema(1, False, {}, {}, {})
+    reference = weakref.ref(plan(parse("SELECT 1"), schema))
+    schema.drop_plans()
+    assert reference() is None
+
+
+if __name__ == "__main__":
+    sys.stdout.write(f"{growth(*sys.argv[1:])}\n")
