@@ -37,6 +37,7 @@ from pyrqlite._client_objects.stable_column_names import add_value, arranged, re
 from pyrqlite._database.prepare import Rows
 from pyrqlite._database.schema_loader import current_schema
 from pyrqlite._database.state.session import CallOptions, Outcome
+from pyrqlite._database.writes.multi_row_insert import as_written
 from pyrqlite._engine.engine_session import EngineSession, Server
 from pyrqlite._engine.implicit_transaction import in_own_transaction
 from pyrqlite._plan.binding.statement_shape import begins_with_common_tables
@@ -96,6 +97,8 @@ def execute_anywhere(
                 cause = yield from client_cause(session, statement, options)
             if cause is None:
                 return (yield from server(session, statement, rows, options))
+            if options.multi_row_sql:
+                statement, rows, options = as_written(rows, options)
             return (yield from _ClientRun(session, options, server).execute(statement, rows, cause))
         except InvalidStatementError as error:
             # Only the server knows whether an extension has given it the functions that `sqlite3` has.

@@ -19,6 +19,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from functools import partial
+from typing import Any
 
 from pyrqlite import _monotonic
 from pyrqlite._database.delivery import database_name
@@ -41,6 +42,7 @@ from pyrqlite._database.writes.autocommit import (
     write,
 )
 from pyrqlite._database.writes.feature_gate import LOGGED_KINDS, admit_write
+from pyrqlite._database.writes.multi_row_insert import as_written
 from pyrqlite._engine.deferred_keys import (
     DEFER_KEYS,
     apply_deferral,
@@ -64,6 +66,7 @@ from pyrqlite._protocol.endpoints import FOREIGN_KEYS_OFF, LEGACY_ALTER
 from pyrqlite._sql import tree
 from pyrqlite._sql.parameters import Parameters
 from pyrqlite._sql.pragma import PragmaKind, is_maintenance, pragma_kind, pragma_name, refuse
+from pyrqlite._sql.repeated_rows import MIN_SQL_LENGTH, first_row
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Query, Statement, StatementKind, parse
 from pyrqlite._sql.writing_functions import is_writing_function
@@ -74,6 +77,7 @@ from pyrqlite._transaction.statements.transaction_write import find_rowid
 from pyrqlite._transport.sans_io import Flow
 from pyrqlite.errors import (
     DatabaseError,
+    IntegrityError,
     NotSupportedError,
     ProgrammingError,
 )
@@ -86,6 +90,12 @@ def execute(
     """Run one statement."""
     if session.options.name is not None and database_name.needs_check(session):
         return _execute_after_check(session, sql, parameters, options)
+    if (
+        len(sql) >= MIN_SQL_LENGTH
+        and (row := first_row(sql, parameters))
+        and not (options.queue or session.pipelines)
+    ):
+        return _insert_rows(session, row, parameters, options.replace(multi_row_sql=sql))
     statement = parse(sql)
     if not statement.is_stateless or session.state.settings or options.queue or session.client:
         return execute_with_state(session, statement, [adapt_row(statement, parameters)], options)
@@ -95,6 +105,20 @@ def execute(
         )
     query = statement.bind(statement.placeholders.arrange(parameters))
     return read(session, query, options)
+
+
+def _insert_rows(
+    session: EngineSession, row: Statement, values: Any, options: CallOptions
+) -> Flow[Outcome]:
+    """Run a multi-row INSERT as its first `row`, with a parameter set for each row."""
+    rows = adapt_rows(row, [*zip(*[iter(values)] * row.placeholders.count, strict=True)])
+    try:
+        return (yield from execute_with_state(session, row, rows, options))
+    except IntegrityError as error:
+        if error.sqlite_errorname != "SQLITE_CONSTRAINT_FOREIGNKEY":
+            raise
+    # Nothing was applied. SQLite checks foreign keys last, so it may report another error in a later row.
+    return (yield from execute_with_state(session, *as_written(rows, options)))
 
 
 def _execute_after_check(
@@ -180,10 +204,14 @@ def _write_rows(
         flow = _in_transaction(session, statement, rows, options, not options.queue)
         outcome = yield from flow or _write_in_autocommit(session, statement, rows, options)
     except BaseException as error:
+        if options.multi_row_sql:
+            given, rows, options = as_written(rows, options)
         if rows:
             counts = WritePlan.of(given, _known_schema(session)).counts
             state.record_failure(error, counts, len(rows))
         raise
+    if options.multi_row_sql:
+        outcome.changes = outcome.rowcount if outcome.rowcount >= 0 else None
     if rows:
         state.record(outcome)
     return outcome

@@ -24,7 +24,7 @@ def adapted(placeholders: Placeholders, parameters: Any) -> Any:
         parameters = tuple(parameters)  # programs pass "5" for ("5",)
     names = placeholders.names
     if not placeholders.has_names or None in names:
-        return _adapt(placeholders.arrange(parameters))
+        return adapt_values(placeholders.arrange(parameters))
     # `:a` and `@a` may get two values, which no mapping can hold.
     is_sequence = isinstance(parameters, (tuple, list)) and len(parameters) == len({*names}) == len(
         names
@@ -32,10 +32,11 @@ def adapted(placeholders: Placeholders, parameters: Any) -> Any:
     is_numeric = str(names[0]).isdecimal()
     if not (is_sequence and _TAKES_SEQUENCE_FOR_NAMES) or is_numeric:
         parameters = placeholders.arrange(parameters)
-    return dict(zip(names, _adapt(parameters), strict=True))
+    return dict(zip(names, adapt_values(parameters), strict=True))
 
 
-def _adapt(values: Sequence[Any]) -> tuple[Any, ...]:
+def adapt_values(values: Sequence[Any]) -> tuple[Any, ...]:
+    """Apply the adapters of `sqlite3` to positional values, and replace NaN with None."""
     found = []
     for value in values:
         if adapter := adapters.get((type(value), PrepareProtocol)):

@@ -14,7 +14,7 @@ from pyrqlite._client_objects.client_state import state_of
 from pyrqlite._database.leases import release_locks
 from pyrqlite._database.state.session import CallOptions, Outcome
 from pyrqlite._engine.transaction_control import commit_open, rollback
-from pyrqlite._facade.adapters import adapted, converted, converters_of
+from pyrqlite._facade.adapters import adapt_values, adapted, converted, converters_of
 from pyrqlite._facade.authorizer import Checks
 from pyrqlite._facade.c_base_classes import OfDriver, StandardConnection, StandardCursor
 from pyrqlite._facade.catalog_filter import as_in_file
@@ -22,6 +22,7 @@ from pyrqlite._facade.interrupts import Interrupts, Progress
 from pyrqlite._facade.total_changes import TotalChanges
 from pyrqlite._fork_safety import with_lock
 from pyrqlite._sql.identifiers import quote_name
+from pyrqlite._sql.repeated_rows import first_row
 from pyrqlite._sql.statement import Statement, StatementKind, parse, split
 from pyrqlite._sql.template import Template, bind_template
 from pyrqlite._transport.sans_io import Flow
@@ -113,10 +114,13 @@ class Cursor(pyrqlite.Cursor, StandardCursor, OfDriver):  # type: ignore[misc]  
         if not isinstance(operation, str):
             operation, parameters = bind_template(operation, parameters)
         self._begin(operation, options)
-        statement = parse(operation)
+        row = None if self._connection._checks.has_any else first_row(operation, parameters)
+        statement = row or parse(operation)
         self._connection._call_trace(operation)
-        parameters = adapted(statement.placeholders, parameters)
-        yield from self._watched(statement, self._run(operation, parameters, options))
+        parameters = (
+            adapt_values(parameters) if row else adapted(statement.placeholders, parameters)
+        )
+        yield from self._watched(statement, self._run(statement, operation, parameters, options))
         return self
 
     def _executemany(
@@ -151,8 +155,10 @@ class Cursor(pyrqlite.Cursor, StandardCursor, OfDriver):  # type: ignore[misc]  
         finally:
             client.must_stop = outer
 
-    def _run(self, text: str, parameters: Any, options: Mapping[str, Any]) -> Flow[None]:
-        connection, statement = self._connection, parse(text)
+    def _run(
+        self, statement: Statement, text: str, parameters: Any, options: Mapping[str, Any]
+    ) -> Flow[None]:
+        connection = self._connection
         session, client = connection.session, state_of(connection.session)
         authorizer = connection._checks.ask if (yield from self._check(statement)) else None
         has_keys = bool(session.state.foreign_keys)

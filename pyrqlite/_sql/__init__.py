@@ -26,6 +26,7 @@ would need a rewrite.
 The other modules:
 
     parameters          number the placeholders, and check the values for them
+    repeated_rows       reduce an INSERT of many rows of placeholders to its first row
     template            t-strings as SQL with placeholders
     schema              the model of tables, indexes, views and triggers
     schema_queries      the queries from whose results that model is built

@@ -95,6 +95,8 @@ class CallOptions:
     pragmas: Pragmas = NO_PRAGMAS
     # This read has waited for the replica. It need not see what was written during that wait.
     has_polled: bool = False
+    # The application's multi-row INSERT, if the statement is its first row, with a parameter set for each row.
+    multi_row_sql: str = ""
     read_endpoint: Endpoint = field(default=QUERY, init=False)
     read_kind: RequestKind = field(default=RequestKind.READ, init=False)
     # Whether the replica may answer.

@@ -48,6 +48,7 @@ from pyrqlite._database.writes.key_reservation import (
     check_key_taken,
     with_next_key,
 )
+from pyrqlite._database.writes.multi_row_insert import as_written, can_run_by_row
 from pyrqlite._database.writes.returning import capture_texts, finds_no_row
 from pyrqlite._database.writes.write_batch import Batch, make_batch
 from pyrqlite._plan.binding.system_table_names import ROW_KEYS, VERSIONS
@@ -131,6 +132,9 @@ def write(
                 options = options.with_pragma(FOREIGN_KEYS_OFF)
             attempt = _attempt_returning if statement.has_returning else _attempt
             plan = WritePlan.of(statement, planned)
+            if options.multi_row_sql and not can_run_by_row(session, plan, rows):
+                statement, rows, options = as_written(rows, options)
+                plan = WritePlan.of(statement, planned)
             return (yield from attempt(session, plan, schema, rows, options))
         except KeyTakenError as taken:
             database.row_keys.clear()
@@ -165,7 +169,7 @@ def _attempt_returning(
     session: Session, plan: WritePlan, schema: Schema | None, rows: Rows, options: CallOptions
 ) -> Flow[Outcome]:
     """Apply a write with RETURNING once. If that only asks for the new rowid, send the write without it."""
-    plain = plan.without_returning
+    plain = None if options.multi_row_sql else plan.without_returning
     if plain is not None or options.queue:
         outcome = yield from _attempt(session, plain or plan, schema, rows, options)
         if not options.queue:

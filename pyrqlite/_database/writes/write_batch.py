@@ -6,8 +6,9 @@ The rows of `executemany` are packed into a few statements if that means the sam
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from pyrqlite._database.prepare import Prepared, Rows
 from pyrqlite._database.state.session import CallOptions, Outcome, Session
@@ -19,7 +20,7 @@ from pyrqlite._plan.packing.packed_returning import PackedReturning
 from pyrqlite._plan.plan import WritePlan
 from pyrqlite._protocol.messages import Item, Result, item
 from pyrqlite._sql.parameters import apply_templates, bind_stored
-from pyrqlite._sql.statement import Statement
+from pyrqlite._sql.statement import Statement, parse_once
 from pyrqlite._transport.sans_io import Flow
 
 
@@ -68,15 +69,23 @@ def make_batch(
     """
     completed = prepared.completed
     assert isinstance(completed, WritePlan)
-    if len(prepared.rows) != 1:
+    if options.multi_row_sql and prepared.frozen.has_returning:
+        [[text, rows]] = bulk_insert.pack(
+            prepared.frozen, prepared.rows, limit=sys.maxsize, unkeyed=unkeyed
+        )
+        prepared, unkeyed = replace(prepared, statement=parse_once(text), values=[rows]), None
+    elif len(prepared.rows) != 1:
+        # The limit is for `executemany` only.
+        limit = sys.maxsize if options.multi_row_sql else session.options.max_request_bytes
         plan = completed.variant(prepared.frozen)
         items = (
             None
             if options.queue or not plan.is_packable
-            else _packed_items(session, prepared, unkeyed)
+            else _packed_items(session, prepared, unkeyed, limit)
         )
         return Batch(
-            items or _listed_items(session, _with_next_key(plan, unkeyed).statement, prepared.rows)
+            items or _listed_items(_with_next_key(plan, unkeyed).statement, prepared.rows, limit),
+            makes_rowid=bool(options.multi_row_sql) and completed.makes_rowid,
         )
     plan = completed
     if unkeyed is not None or prepared.statement is not plan.statement:
@@ -97,14 +106,14 @@ def _with_next_key(plan: WritePlan, unkeyed: UnkeyedInsert | None) -> WritePlan:
 
 
 def _packed_items(
-    session: Session, prepared: Prepared, unkeyed: UnkeyedInsert | None
+    session: Session, prepared: Prepared, unkeyed: UnkeyedInsert | None, limit: int
 ) -> list[Item] | None:
     """Return a few statements for many rows; None if they would not mean the same."""
     try:
         packed = bulk_insert.pack(
             prepared.frozen,
             prepared.rows,
-            limit=session.options.max_request_bytes,
+            limit=limit,
             unkeyed=unkeyed,
             packs_reals=session.database.capabilities.has_exact_json_reals,
         )
@@ -113,10 +122,10 @@ def _packed_items(
     return [*packed]
 
 
-def _listed_items(session: Session, statement: Statement, rows: Rows) -> list[Item]:
+def _listed_items(statement: Statement, rows: Rows, limit: int) -> list[Item]:
     """Return one statement for each row."""
     items: list[Item] = []
-    size, limit = 0, session.options.max_request_bytes
+    size = 0
     for bound in map(bind_stored, rows):
         text = apply_templates(statement.text, statement.placeholders, bound.templates)
         items.append(item(text, bound.values))

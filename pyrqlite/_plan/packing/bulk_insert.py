@@ -157,7 +157,7 @@ def pack(
     unkeyed: UnkeyedInsert | None = None,
     packs_reals: bool = True,
 ) -> list[list[Any]]:
-    """Return the statements that insert `rows`, each with its one parameter.
+    """Return the statements that insert `rows`, each with its one parameter. With RETURNING there is only one.
 
     If the INSERT is `unkeyed`, its keys count up from the next one that is not reserved. `packs_reals` says whether
     the server reads a REAL in JSON exactly.
@@ -171,8 +171,9 @@ def pack(
         later = first if unkeyed.may_skip_rows else statement
     statements: list[list[Any]] = []
     size = 0
-    for start in range(0, len(rows), _CHUNK_ROWS):
-        text, cells = to_json(rows[start : start + _CHUNK_ROWS], packs_reals)
+    chunk = len(rows) if statement.has_returning else _CHUNK_ROWS
+    for start in range(0, len(rows), chunk):
+        text, cells = to_json(rows[start : start + chunk], packs_reals)
         size += len(text)
         if size > limit:
             raise too_large(limit)

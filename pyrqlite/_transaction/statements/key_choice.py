@@ -70,14 +70,16 @@ def choose_keys(
     return KeyedRows(plan, rows) if first is None else with_keys(plan, rows, first)
 
 
-def assume_free(session: Session, transaction: Transaction, plan: WritePlan, keys: range) -> None:
+def assume_free(
+    session: Session, transaction: Transaction, plan: WritePlan, keys: range, sql: str
+) -> None:
     """Let an INSERT rest on the keys that the driver has chosen. A writer without the lock may take them."""
     assert plan.keys is not None
     log = transaction.log
     predicate, regions = predicate_of_keys(plan.keys.table, keys)
     # Later keys are counted up without a new request.
     time = log.keys.first_read_time(predicate.table, session.database.clock.latest)
-    step = Step(plan.statement.text, EMPTY_RW_SETS, time=time)
+    step = Step(sql, EMPTY_RW_SETS, time=time)
     if predicate.table in log.keys.taken:
         step.items = [item(f"SELECT 1 FROM {predicate.source} LIMIT 1", predicate.values)]
         step.read, step.observed = _rows_in, ()

@@ -66,6 +66,8 @@ def write_in(
             keyed = yield from choose_keys(session, transaction, plan, rows)
         prepared = prepare(session, keyed.plan, keyed.rows, options, constant=True)
         write = _new_write(session, log, plan, keyed, prepared)
+        if options.multi_row_sql:
+            write.statement = options.multi_row_sql
         try:
             outcome = yield from write_locally(
                 session, transaction, write, prepared, options, keyed
@@ -84,7 +86,7 @@ def write_in(
             yield from transaction.check_consistent()
             raise
     if keyed.keys:
-        assume_free(session, transaction, plan, keyed.keys)
+        assume_free(session, transaction, plan, keyed.keys, write.statement)
     _record(log, write, plan, len(rows), outcome)
     if 0 <= outcome.rowcount < len(rows):
         yield from transaction.check_consistent()
@@ -184,8 +186,9 @@ def _run_write(
         # If SQLite makes the key at the commit, it may be another one than in the dry run.
         return outcome if has_primary_key and not is_copied else replace(outcome, lastrowid=None)
 
-    # Of many rows no key is shown, so it does not matter who makes them.
-    is_certain = keyed.plan.is_certain(has_own_keys=bool(keyed.keys) or not prepared.is_single)
+    # `executemany` shows no key, so it does not matter who makes them.
+    shows_keys = prepared.is_single or bool(options.multi_row_sql)
+    is_certain = keyed.plan.is_certain(has_own_keys=bool(keyed.keys) or not shows_keys)
     outcome = yield from _run(session, transaction, write, read_result, keyed, is_certain)
     transaction.add(write)
     return outcome

@@ -1,0 +1,37 @@
+"""Decide whether a multi-row INSERT can run on the plan of its first row (see `_sql/repeated_rows.py`).
+
+The decision depends on the schema, so it is made again whenever the write is planned. After a concurrent schema
+change, the retry can therefore go back to the statement that the application wrote.
+"""
+
+from __future__ import annotations
+
+import math
+from itertools import chain
+
+from pyrqlite._database.prepare import Rows
+from pyrqlite._database.state.session import CallOptions, Session
+from pyrqlite._plan.plan import Plan, WritePlan
+from pyrqlite._sql.schema import written_table
+from pyrqlite._sql.statement import Statement, parse
+
+
+def can_run_by_row(session: Session, plan: Plan, rows: Rows) -> bool:
+    """Return whether the rows are independent of each other, and can be sent as JSON."""
+    statement, table = plan.statement, written_table(plan.statement, plan.schema)
+    if table is None or table.kind != "table" or table.triggers or table.resolves_conflicts:
+        return False
+    if statement.has_returning and not plan.is_constant:
+        return False  # RETURNING needs a single statement, and a frozen DEFAULT may prevent packing
+    if not WritePlan.of(statement.variant(statement.without_returning), plan.schema).is_packable:
+        return False
+    reals = [value for value in chain.from_iterable(rows) if type(value) is float]
+    return not reals or (
+        session.database.capabilities.has_exact_json_reals and all(map(math.isfinite, reals))
+    )
+
+
+def as_written(rows: Rows, options: CallOptions) -> tuple[Statement, Rows, CallOptions]:
+    """Return the statement, parameters and options that run `options.multi_row_sql` unchanged."""
+    values = [*chain.from_iterable(rows)]
+    return parse(options.multi_row_sql), [values], options.replace(multi_row_sql="")

@@ -1,0 +1,49 @@
+"""Recognize `INSERT ... VALUES (?, ?), (?, ?), ...` without parsing every row.
+
+ORMs produce a new statement for each batch size. Parsing and planning it costs far more than running it, so the
+driver plans the first row only, and runs that plan like `executemany`.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Any
+
+from pyrqlite._sql import tree
+from pyrqlite._sql.statement import Statement, parse
+
+_MIN_VALUES = 64  # smaller statements are cheap to plan and to cache
+MIN_SQL_LENGTH = 2 * _MIN_VALUES  # a hot path can skip `first_row` for shorter statements
+_MAX_VALUES = 32_766  # beyond its limit, SQLite has to report "too many SQL variables"
+_ROWS = re.compile(
+    r"(?P<head>[^?;]*)(?P<row>\(\s*\?(?:\s*,\s*\?)*+\s*\))(?:\s*,\s*(?P=row)){15,}+(?P<tail>[^?]*)",
+    re.ASCII,
+)
+
+
+def first_row(sql: str, parameters: Any) -> Statement | None:
+    """Return an INSERT of at least 16 rows of placeholders, reduced to one row; None for other statements.
+
+    The INSERT must have no conflict clause, and may return only plain columns.
+
+    >>> rows = ", ".join(["(?, ?)"] * 50)
+    >>> first_row(f"INSERT INTO t(a, b) VALUES {rows} RETURNING id", [0] * 100).text
+    'INSERT INTO t(a, b) VALUES (?, ?) RETURNING id'
+    """
+    if type(parameters) not in (tuple, list) or not _MIN_VALUES <= len(parameters) <= _MAX_VALUES:
+        return None
+    if len(parameters) != sql.count("?") or not (found := _ROWS.fullmatch(sql)):
+        return None
+    statement = parse(found["head"] + found["row"] + found["tail"])
+    # Only the tree proves that the pattern has matched a row, and not a comment or a string.
+    match statement.tree:
+        case tree.Insert(with_=None, rows=[row], upserts=[], returning=returning) as insert:
+            if insert.resolution or statement.text_of(row) != found["row"]:
+                return None
+            if returning is None or all(map(_is_plain_column, returning.columns)):
+                return statement
+    return None
+
+
+def _is_plain_column(entry: tree.Node) -> bool:
+    return not isinstance(entry, tree.ResultColumn) or isinstance(entry.value, tree.Reference)
