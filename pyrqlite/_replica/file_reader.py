@@ -52,6 +52,7 @@ _SLOW_SECONDS = 10.0
 _MAX_PLAN_BYTES = 10_000_000  # most of these statements are also in the driver's shared cache
 # SQLite compiles a larger statement (about 500 tokens) for each run, since apsw's cache only counts entries.
 _MAX_COMPILED_BYTES = 150_000
+_MAX_COMPILED_VALUES = 250  # the same limit for the driver's own queries, which are not parsed
 # apsw compiles a statement again if so many others have run since, even the same one again and again.
 _KEPT_STATEMENTS = 512
 # How many instructions of SQLite's virtual machine run between two checks of the deadline.
@@ -156,7 +157,9 @@ class ReplicaReader:
 
     def read_of(self, text: str, values: Sequence[Value]) -> FileRead:
         """Return a query of the driver for `read_together`."""
-        return FileQuery(text, self.generation, []), values
+        return FileQuery(
+            text, self.generation, [], can_cache=len(values) <= _MAX_COMPILED_VALUES
+        ), values
 
     def read(
         self, query: FileQuery, values: Sequence[Value], database: int, time: int
