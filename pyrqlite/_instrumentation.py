@@ -13,7 +13,7 @@ from typing import Any, TypeVar
 from pyrqlite._cluster.node_pool import NodePool
 from pyrqlite._logging import in_listener, logger
 from pyrqlite._protocol.spool import Spool
-from pyrqlite._sql.statement import parse
+from pyrqlite._sql.in_lists import parse_padded
 from pyrqlite._transport.sans_io import Flow, Response, Send, SendAll, SendResult, Sleep
 from pyrqlite.errors import Error, SerializationError
 from pyrqlite.events import Call, SentRequest, listeners, running_call
@@ -87,7 +87,7 @@ def _operation(call: Call) -> str:
     if call.statement is None:
         return "COMMIT" if call.commits else ""
     try:
-        return parse(call.statement).verb
+        return parse_padded(call.statement).verb
     except (Error, UnicodeError):  # a script, or not a statement
         return ""
 

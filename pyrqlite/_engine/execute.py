@@ -64,6 +64,7 @@ from pyrqlite._plan.effects.change_counters import reads_rowid, writes_internall
 from pyrqlite._plan.plan import WritePlan, plan
 from pyrqlite._protocol.endpoints import FOREIGN_KEYS_OFF, LEGACY_ALTER
 from pyrqlite._sql import tree
+from pyrqlite._sql.in_lists import MIN_PADDED_LENGTH, pad_lists
 from pyrqlite._sql.parameters import Parameters
 from pyrqlite._sql.pragma import PragmaKind, is_maintenance, pragma_kind, pragma_name, refuse
 from pyrqlite._sql.repeated_rows import MIN_SQL_LENGTH, first_row
@@ -96,7 +97,15 @@ def execute(
         and not (options.queue or session.pipelines)
     ):
         return _insert_rows(session, row, parameters, options.replace(multi_row_sql=sql))
-    statement = parse(sql)
+    if (
+        isinstance(parameters, (tuple, list))
+        and len(parameters) >= MIN_PADDED_LENGTH
+        and (padded := pad_lists(sql, parameters))
+    ):
+        statement, parameters = padded
+        options = options.replace(unpadded_sql=sql)
+    else:
+        statement = parse(sql)
     if not statement.is_stateless or session.state.settings or options.queue or session.client:
         return execute_with_state(session, statement, [adapt_row(statement, parameters)], options)
     if (transaction := session.for_statement(writes=False)) is not None:

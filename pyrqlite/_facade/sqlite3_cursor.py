@@ -22,6 +22,7 @@ from pyrqlite._facade.interrupts import Interrupts, Progress
 from pyrqlite._facade.total_changes import TotalChanges
 from pyrqlite._fork_safety import with_lock
 from pyrqlite._sql.identifiers import quote_name
+from pyrqlite._sql.in_lists import pad_lists
 from pyrqlite._sql.repeated_rows import first_row
 from pyrqlite._sql.statement import Statement, StatementKind, parse, split
 from pyrqlite._sql.template import Template, bind_template
@@ -114,11 +115,15 @@ class Cursor(pyrqlite.Cursor, StandardCursor, OfDriver):  # type: ignore[misc]  
         if not isinstance(operation, str):
             operation, parameters = bind_template(operation, parameters)
         self._begin(operation, options)
-        row = None if self._connection._checks.has_any else first_row(operation, parameters)
-        statement = row or parse(operation)
+        shared = None  # an equivalent statement that is cached for many lengths
+        if not self._connection._checks.has_any:
+            shared = first_row(operation, parameters)
+            if shared is None and (padded := pad_lists(operation, parameters)):
+                shared = padded[0]
+        statement = shared or parse(operation)
         self._connection._call_trace(operation)
         parameters = (
-            adapt_values(parameters) if row else adapted(statement.placeholders, parameters)
+            adapt_values(parameters) if shared else adapted(statement.placeholders, parameters)
         )
         yield from self._watched(statement, self._run(statement, operation, parameters, options))
         return self
@@ -162,8 +167,11 @@ class Cursor(pyrqlite.Cursor, StandardCursor, OfDriver):  # type: ignore[misc]  
         session, client = connection.session, state_of(connection.session)
         authorizer = connection._checks.ask if (yield from self._check(statement)) else None
         has_keys = bool(session.state.foreign_keys)
-        if authorizer is None:
-            text = as_in_file(statement, connection._path, has_keys, client.has_tables) or text
+        if authorizer is None and as_in_file(
+            statement, connection._path, has_keys, client.has_tables
+        ):
+            # `statement` may be padded, and the parameters are not.
+            text = as_in_file(parse(text), connection._path, has_keys, client.has_tables) or text
         run = partial(super()._execute, text, parameters, options)
         outer, client.authorizer = client.authorizer, authorizer  # a function may run a statement
         try:

@@ -27,6 +27,7 @@ The other modules:
 
     parameters          number the placeholders, and check the values for them
     repeated_rows       reduce an INSERT of many rows of placeholders to its first row
+    in_lists            pad IN lists, so that similar lengths share a plan
     template            t-strings as SQL with placeholders
     schema              the model of tables, indexes, views and triggers
     schema_queries      the queries from whose results that model is built

@@ -130,6 +130,20 @@ class Statement(Shared):
         """Whether every node can compile it if one can."""
         return not (self.feature or self.statistics or isinstance(self.tree, tree.Unknown))
 
+    @cached_property
+    def paddable_lists(self) -> frozenset[int]:
+        """The number of the last placeholder of each IN list that `in_lists` may extend."""
+        if self.placeholders.has_names or not isinstance(self.tree, tree.Query | tree.Write):
+            return frozenset()
+        if any(not each.alias and each.has(tree.In) for each in self.tree.walk(tree.ResultColumn)):
+            return frozenset()
+        numbers = set()
+        for each in self.tree.walk(tree.In):
+            match each.among:
+                case tree.Parentheses([*_, tree.Parameter(number)]):
+                    numbers.add(number)
+        return frozenset(numbers)
+
     def variant(self, text: str) -> Statement:
         """Parse a rewritten form of this statement. It is cached only if this statement `recurs`."""
         return parse(text) if self.recurs else parse_once(text)
@@ -221,9 +235,11 @@ def _parse(sql: str, recurs: bool = True) -> Statement:
     if not statements:
         return Statement("", (), "", StatementKind.EMPTY, Placeholders(()), "")
     tokens = tuple(statements[0])
+    text = _text_of(sql, tokens)
+    if recurs and text != sql:  # a tracing comment differs each time, but the plan does not
+        return parse(text)
     if offset := tokens[0].start:
         tokens = tuple(Token(token.kind, token.text, token.start - offset) for token in tokens)
-    text = _text_of(sql, statements[0])
     verb = _verb(tokens)
     kind = _KINDS.get(verb, StatementKind.UNKNOWN)
     lower = text.lower()  # quicker than the tokens of a long VALUES

@@ -97,6 +97,8 @@ class CallOptions:
     has_polled: bool = False
     # The application's multi-row INSERT, if the statement is its first row, with a parameter set for each row.
     multi_row_sql: str = ""
+    # The application's SQL, if the statement runs with padded IN lists.
+    unpadded_sql: str = ""
     read_endpoint: Endpoint = field(default=QUERY, init=False)
     read_kind: RequestKind = field(default=RequestKind.READ, init=False)
     # Whether the replica may answer.

@@ -241,6 +241,12 @@ class Log:
             self.read_set.add(Step("", EMPTY_RW_SETS, time=time), regions, SHOWN)
         self._merge()
 
+    def label_steps(self, start: int, sql: str) -> None:
+        """Set the SQL that error messages show for the steps from index `start` on."""
+        for step in self.steps[start:]:
+            if isinstance(step, Step):
+                step.statement = sql
+
     def add_error(self, step: Step, error: DatabaseError) -> None:
         """Append a statement that has failed on the server, unless the error is the node's own.
 

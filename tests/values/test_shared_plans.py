@@ -1,0 +1,100 @@
+"""Statements share a plan across IN list lengths and comments, and still give SQLite's results."""
+
+from __future__ import annotations
+
+import sqlite3
+from contextlib import closing
+from typing import Any
+
+import pytest
+
+import pyrqlite
+import pyrqlite.sqlite3
+from pyrqlite import events
+from pyrqlite._sql.in_lists import pad_lists, parse_padded
+from pyrqlite._sql.statement import parse
+
+SCHEMA = """
+CREATE TABLE book (id INTEGER PRIMARY KEY, pages INT CHECK (pages >= 0), sequel INT REFERENCES book);
+WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 90)
+INSERT INTO book SELECT i, i, nullif(i - 1, 0) FROM n;
+"""
+MARKS, KEYS = ", ".join("?" * 33), [*range(1, 34)]
+STATEMENTS: list[tuple[str, list[Any]]] = [
+    (f"SELECT id FROM book WHERE id IN ({MARKS}) LIMIT ? /* trace */", [*KEYS, 40]),
+    (
+        f"SELECT id FROM book WHERE id IN ({MARKS}) AND pages + ? NOT IN ({MARKS})",
+        [*KEYS, 5, *KEYS],
+    ),
+    (f"SELECT id FROM book WHERE id NOT IN ({MARKS})", [*KEYS[1:], None]),
+    (f"SELECT * FROM (SELECT id in ({MARKS}) FROM book)", KEYS),
+    (f"SELECT ' IN ({MARKS})' AS a, ?34 AS b", [*KEYS, 7]),
+    (f"SELECT min({MARKS}) AS a", KEYS),
+    (f"SELECT name FROM sqlite_master WHERE name IN ({MARKS})", [*KEYS[1:], "book"]),
+    (f"SELECT id FROM book WHERE id IN ({MARKS})", KEYS[1:]),
+    (f"UPDATE book SET pages = pages + ? WHERE id IN ({MARKS})", [1, *KEYS]),
+    (f"UPDATE book SET pages = -1 WHERE id IN ({MARKS})", KEYS),
+    (f"DELETE FROM book WHERE id IN ({MARKS})", KEYS),
+    (f"DELETE FROM book WHERE id NOT IN ({MARKS}) RETURNING id", KEYS),
+    ("SELECT * FROM book", []),
+]
+
+
+def results(connection: Any, *, foreign_keys: bool) -> list[object]:
+    found: list[object] = []
+    with closing(connection):
+        if foreign_keys:
+            connection.execute("PRAGMA foreign_keys = ON")
+        connection.executescript(SCHEMA)
+        for sql, values in STATEMENTS:
+            try:
+                cursor = connection.execute(sql, values)
+            except (sqlite3.Error, pyrqlite.Error) as error:
+                found.append(str(error))
+            else:
+                names = [column[0] for column in cursor.description or ()]
+                found.append((names, cursor.fetchall()) if names else cursor.rowcount)
+        connection.commit()
+    return found
+
+
+def test_results_in_autocommit_mode(url: str) -> None:
+    expected = results(sqlite3.connect(":memory:"), foreign_keys=False)
+    connection = pyrqlite.connect(url, autocommit=True)
+    assert results(connection, foreign_keys=False) == expected
+
+
+def test_results_of_the_sqlite3_interface_with_foreign_keys(enforcing: str) -> None:
+    expected = results(sqlite3.connect(":memory:"), foreign_keys=True)
+    assert results(pyrqlite.sqlite3.connect(enforcing), foreign_keys=True) == expected
+
+
+def test_events_and_conflicts_show_the_original_sql(
+    url: str, connection: pyrqlite.Connection
+) -> None:
+    connection.executescript(SCHEMA)
+    sql, calls = f"SELECT pages FROM book WHERE id IN ({MARKS})", list[events.Call]()
+    with closing(pyrqlite.connect(url)) as reader:
+        events.listeners.append(calls.append)
+        try:
+            reader.execute(sql, KEYS)
+        finally:
+            events.listeners.remove(calls.append)
+        reader.execute("UPDATE book SET pages = 0 WHERE id = 90")
+        connection.execute("UPDATE book SET pages = 0 WHERE id = 33")
+        with pytest.raises(pyrqlite.SerializationError) as caught:
+            reader.commit()
+    assert calls[-1].statement == caught.value.statement == sql
+
+
+def test_similar_lengths_share_a_statement() -> None:
+    texts = (f"DELETE FROM book WHERE id in ({','.join('?' * n)})" for n in range(128, 256))
+    assert len({*map(parse_padded, texts)}) == 8
+
+
+def test_a_large_value_is_not_repeated() -> None:
+    assert pad_lists(f"DELETE FROM book WHERE id IN ({MARKS})", [bytes(2000)] * 33) is None
+
+
+def test_comments_share_a_statement() -> None:
+    assert parse("SELECT id FROM book /* 1 */") is parse("-- 2\nSELECT id FROM book;")
