@@ -32,6 +32,7 @@ The other modules:
     schema              the model of tables, indexes, views and triggers
     schema_queries      the queries from whose results that model is built
     planner_statistics  the results of ANALYZE, which a sandbox copies
+    table_clauses       the clauses of a CREATE TABLE that a rebuild must keep
     pragma              classify PRAGMAs; refuse what would change only one connection of a node
     volatile_functions  the functions that read a clock, a random source or the state of a connection
     writing_functions   the functions of extensions that write from within a query

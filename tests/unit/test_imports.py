@@ -187,6 +187,8 @@ KNOWN_SEARCHES = {
     "django_rqlite/base.py": 1,
     # Django's introspection parses definitions itself, and needs them shorter.
     "django_rqlite/introspection.py": 1,
+    # SQLAlchemy returns a column definition as a string, which is not a complete statement.
+    "sqlalchemy_rqlite/base.py": 1,
 }
 
 
