@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import itertools
 import weakref
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from typing import Any, NamedTuple
@@ -438,6 +438,11 @@ class TransactionSandbox:
         return self._predicates.load(
             predicate, rows, self._definitions.schema.tables.get(predicate.table)
         )
+
+    def load_keys(self, found: Mapping[Predicate, Sequence[Row]]) -> None:
+        """Load up to 1,000 predicates at once. They differ only in their values, and have at most one row each."""
+        self.load(next(iter(found)), [row for rows in found.values() for row in rows])
+        self._predicates.held.update(dict.fromkeys(found))
 
     def mark_stale(self, tables: Stale) -> None:
         """Record that a write which did not run here has changed these tables."""

@@ -98,3 +98,22 @@ def test_a_large_value_is_not_repeated() -> None:
 
 def test_comments_share_a_statement() -> None:
     assert parse("SELECT id FROM book /* 1 */") is parse("-- 2\nSELECT id FROM book;")
+
+
+def test_a_long_list_of_keys_in_a_transaction(enforcing: str) -> None:
+    """The keys are loaded together: no trigger fires, and neither a deleted row nor a missing key appears."""
+    trigger = "CREATE TRIGGER added AFTER INSERT ON book BEGIN SELECT raise(ABORT, 'fired'); END;"
+    update, found = f"UPDATE book SET pages = pages + 1 WHERE id IN ({','.join('?' * 300)})", []
+    connection: Any
+    for connection in (sqlite3.connect(":memory:"), pyrqlite.sqlite3.connect(enforcing)):
+        with closing(connection):
+            connection.execute("PRAGMA foreign_keys = ON")
+            connection.executescript(SCHEMA + trigger)
+            connection.execute("DELETE FROM book WHERE id = 90")
+            connection.execute("SAVEPOINT attempt")
+            undone = connection.execute(update, [*range(10, 310)]).rowcount
+            connection.execute("ROLLBACK TO attempt")
+            count = connection.execute(update, [*range(20, 320)]).rowcount
+            found.append((undone, count, connection.execute("SELECT * FROM book").fetchall()))
+            connection.commit()
+    assert found[0] == found[1]

@@ -41,7 +41,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from itertools import filterfalse
+from itertools import filterfalse, islice
 from typing import TYPE_CHECKING, TypeVar
 
 from pyrqlite._database.state.session import Session
@@ -109,6 +109,8 @@ T = TypeVar("T")
 
 # Each level of a join, of triggers or of a cascade is a request.
 _MOST_ROUNDS = 8
+# Loading several rows at once may make SQLite recompile its statements, which a few keys do not repay.
+_MIN_KEY_BATCH, _MAX_KEY_BATCH = 32, 250
 _WORK_OF_STATEMENT = 5  # a statement takes as long as so many rows
 
 
@@ -442,6 +444,8 @@ class Workspace:
         while predicates and (step := steps.get(predicates[-1])) is not None:
             if self._work > WORK_BEFORE_PAUSE:
                 raise _Missing
+            if len(predicates) >= _MIN_KEY_BATCH and self._load_keys(sandbox, predicates):
+                continue
             is_complete = sandbox.load(step.predicate, step.rows)
             self._dependencies.add_loaded(step)
             self._work += len(step.rows)
@@ -449,6 +453,24 @@ class Workspace:
                 raise _Missing
             predicates.pop()
         self._loading = None
+
+    def _load_keys(self, sandbox: TransactionSandbox, predicates: list[Predicate]) -> bool:
+        """Load and remove the last predicates together, if they are a list of keys. Return whether they are."""
+        last, batch = predicates[-1], list[PredicateStep]()
+        for each in islice(reversed(predicates), _MAX_KEY_BATCH):
+            step = self.predicates.steps.get(each)
+            is_alike = each.table == last.table and each.columns == last.columns
+            if step is None or len(step.rows) > 1 or each.condition or not is_alike:
+                break
+            batch.append(step)
+        if len(batch) < _MIN_KEY_BATCH:
+            return False
+        sandbox.load_keys({step.predicate: step.rows for step in batch})
+        for step in batch:
+            self._dependencies.add_loaded(step)
+        self._work += len(batch)
+        del predicates[-len(batch) :]
+        return True
 
     def _wait_for(self, predicates: Sequence[Predicate], rounds: int) -> Flow[None]:
         """Fetch the rows of these predicates; if there are none, only let other tasks run."""
