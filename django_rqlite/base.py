@@ -26,6 +26,7 @@ from django.utils.functional import cached_property
 import pyrqlite
 from django_rqlite import dbapi
 from django_rqlite.client import DatabaseClient
+from django_rqlite.constraint_check import passes_quick_check
 from django_rqlite.creation import DatabaseCreation
 from django_rqlite.errors import ErrorWrapper
 from django_rqlite.features import DatabaseFeatures
@@ -383,6 +384,15 @@ class DatabaseWrapper(SQLiteWrapper):
 
     def enable_constraint_checking(self) -> None:
         """Do nothing, since the checks are always on."""
+
+    def check_constraints(self, table_names: Iterable[str] | None = None) -> None:
+        """Raise IntegrityError if a row violates a foreign key. By default, all tables are checked."""
+        in_test_case = bool(self.atomic_blocks) and self.atomic_blocks[0]._from_testcase
+        if in_test_case and table_names is None and not self.needs_rollback:
+            with self.wrap_database_errors:
+                if passes_quick_check(self):
+                    return
+        super().check_constraints(table_names)
 
     def is_in_memory_db(self) -> bool:
         """Return False, since threads can share the server in this process, even if its database is in memory."""

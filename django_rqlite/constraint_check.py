@@ -1,0 +1,65 @@
+"""Check foreign keys after a test without replaying its fixture.
+
+Django's TestCase runs `PRAGMA foreign_key_check` after each test. In a transaction, the PRAGMA needs a dry run,
+which sends all writes of `setUpTestData` to the server again. Two cheaper checks cover the same rows:
+
+- An ordinary query, which can run in the sandbox, checks the foreign keys from and to the written tables.
+- The PRAGMA, on a second connection, checks the committed rows and the definitions of all foreign keys.
+
+The second check is not part of the transaction's read set, so this is only for transactions that are rolled back.
+"""
+
+from __future__ import annotations
+
+from contextlib import closing
+from typing import Any
+
+import pyrqlite
+
+# For fewer written rows, a dry run costs about as much as the two checks.
+_MIN_ROWS = 50
+
+
+def passes_quick_check(wrapper: Any) -> bool:
+    """Return True if a Django connection's transaction violates no foreign key; False if the PRAGMA must decide."""
+    query = _orphan_query(wrapper.connection)
+    if query is None:
+        return False
+    with closing(pyrqlite.connect(**wrapper.get_connection_params(), autocommit=True)) as committed:
+        if committed.execute("PRAGMA foreign_key_check").fetchall():
+            return False
+    return not wrapper.connection.execute(query).fetchone()[0]
+
+
+def _orphan_query(connection: pyrqlite.Connection) -> str | None:
+    """Return a query for whether the transaction's writes have left an orphan, or None to use the PRAGMA."""
+    transaction = connection.session.transaction
+    schema = connection.session.database.schema_cache.schema
+    if transaction is None or schema is None or transaction.log.changes_schema:
+        return None
+    writes = transaction.log.writes
+    if sum(max(write.rowcount, 1) for write in writes) < _MIN_ROWS:
+        return None
+    if not all(write.is_local and write.has_known_tables for write in writes):
+        return None  # The query would need a dry run too.
+    written = set[str]().union(*{write.rw_sets.written for write in writes})
+    conditions = ["0"]
+    for child in sorted(written.union(*map(schema.children_of, written)) & schema.tables.keys()):
+        for key in schema.tables[child].foreign_keys:
+            if child not in written and key.parent not in written:
+                continue
+            if len(key.parent_columns) != 1 or key.parent not in schema.tables:
+                return None  # Django does not create such keys.
+            names = child, key.columns[0], key.parent, key.parent_columns[0]
+            conditions.append(_has_orphan(*map(_quote, names)))
+    return f"SELECT 1 IN ({', '.join(conditions)})"  # Unlike OR, a list has no depth limit.
+
+
+def _has_orphan(child: str, column: str, parent: str, parent_column: str) -> str:
+    # As in a foreign key, only the parent column's affinity and collation apply: https://sqlite.org/foreignkeys.html
+    match = f"SELECT 1 FROM main.{parent} AS p WHERE p.{parent_column} = +c.{column}"
+    return f"EXISTS (SELECT 1 FROM main.{child} AS c WHERE c.{column} NOT NULL AND NOT EXISTS ({match}))"
+
+
+def _quote(name: str) -> str:
+    return '"{}"'.format(name.replace('"', '""'))
