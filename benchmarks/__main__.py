@@ -5,13 +5,14 @@ from __future__ import annotations
 import argparse
 import sys
 
-from benchmarks import change_log, peers, scale
+from benchmarks import change_log, everyday, peers, scale
 from benchmarks.postgres import compare
 from benchmarks.replica import compare as replica
 
 BENCHMARKS = {
     "peers": peers,
     "scale": scale,
+    "everyday": everyday,
     "postgres": compare,
     "replica": replica,
     "change_log": change_log,
@@ -19,14 +20,14 @@ BENCHMARKS = {
 
 
 def main() -> None:
-    """Run the benchmark that the command line names, or else `scale` and `peers`."""
+    """Run the benchmark that the command line names, or else `scale`, `everyday` and `peers`."""
     parser = argparse.ArgumentParser(prog="python -m benchmarks", description=__doc__)
     commands = parser.add_subparsers(required=True)
     for name, module in BENCHMARKS.items():
         command = commands.add_parser(name, help=module.__doc__, description=module.__doc__)
         module.add_arguments(command)
         command.set_defaults(run=module.run)
-    for arguments in [sys.argv[1:]] if sys.argv[1:] else [["scale"], ["peers"]]:
+    for arguments in [sys.argv[1:]] if sys.argv[1:] else [["scale"], ["everyday"], ["peers"]]:
         options = parser.parse_args(arguments)
         options.run(options)
 
