@@ -23,7 +23,8 @@ from pyrqlite._engine.execute import execute, execute_many
 from pyrqlite._engine.script import execute_script
 from pyrqlite._engine.stream import BATCH_ROWS, Batches, open_stream, read_ahead
 from pyrqlite._plan.determinism.freeze import unknown_state
-from pyrqlite._plan.packing.packed_query import check_texts
+from pyrqlite._plan.packing.packed_query import SpooledRows, check_texts
+from pyrqlite._plan.packing.row_window import RowWindow
 from pyrqlite._sql.parameters import Parameters
 from pyrqlite._sql.template import Template, bind_template
 from pyrqlite._transport.sans_io import Flow
@@ -56,6 +57,8 @@ class BaseCursor(Generic[R]):
         self._conventions = PEP_249 if session is None else session.conventions
         self._rows: Sequence[Any] | None = None
         self._position = 0
+        # The length of `_rows` if that is a `RowWindow`, whose `len` is too slow to call for every row; else 0.
+        self._length = 0
         # If the result is a stream, the rows after `_rows`.
         self._batches: Batches | None = None
         # With the interface of `sqlite3`: the connection after `execute`, if `_rowid` may not tell its rowid.
@@ -120,7 +123,7 @@ class BaseCursor(Generic[R]):
         if listeners:
             record_statement(operation)
         options_of_call = self._defaults.replace(**options) if options else self._defaults
-        self._rows, self._position, self.rowcount = None, 0, -1
+        self._rows, self._position, self._length, self.rowcount = None, 0, 0, -1
         if not self._conventions.connection_lastrowid:
             self._rowid = None
         if (session := self._connection._session) is not None:
@@ -144,7 +147,7 @@ class BaseCursor(Generic[R]):
 
     def close(self) -> None:
         """Drop the rows. The cursor cannot be used after this; its counts can still be read."""
-        self._rows, self._closed = None, True
+        self._rows, self._length, self._closed = None, 0, True
         if self._batches is not None:
             self._batches.close()
 
@@ -154,7 +157,7 @@ class BaseCursor(Generic[R]):
     def __next__(self) -> R:
         if self._batches is not None:
             self._buffer(self._batches, 1)
-        if self._position >= len(self._result()):
+        if self._position >= (self._length or len(self._result())):
             raise StopIteration
         return self.fetchone()  # type: ignore[return-value]  # it is not the end
 
@@ -250,8 +253,8 @@ class BaseCursor(Generic[R]):
         """
         if self._batches is not None:
             self._buffer(self._batches, 1)
-        rows = self._rows or self._result()
-        if self._position >= len(rows):
+        rows = self._result() if self._rows is None else self._rows
+        if self._position >= (self._length or len(rows)):
             return None
         row = rows[self._position]
         self._position += 1
@@ -385,10 +388,12 @@ class BaseCursor(Generic[R]):
         detect_types = self._connection.options.detect_types
         self._columns, self._detect_types = outcome.columns, detect_types
         try:
-            self._rows = self._convert(outcome)
+            rows = self._rows = self._convert(outcome)
         except Exception:
             pending_writes.set(())  # a converter failed: nothing was interrupted
             raise
+        if type(rows) is SpooledRows:
+            self._rows, self._length = RowWindow(rows), len(rows)
 
     def _convert(self, outcome: Outcome) -> Sequence[tuple[Any, ...]]:
         """Return the rows of an outcome, with the values that the converters make."""

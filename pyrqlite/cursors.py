@@ -98,7 +98,7 @@ class Cursor(cursor.Cursor):
 
     def close(self) -> None:
         """Drop the rows."""
-        self._rows = None
+        self._rows, self._length = None, 0
 
     @property
     def rownumber(self) -> int:

@@ -354,7 +354,7 @@ class _ClientRun:
             insert = parse_once(
                 f"INSERT INTO main.{quote_name(root.name.name.text)} VALUES ({marks})"
             )
-            yield from self._server(session, insert, rows, self._options)
+            yield from self._server(session, insert, list(rows), self._options)
         vars(session.state).update(vars(state))  # SQLite does not count these rows
         return Outcome()
 

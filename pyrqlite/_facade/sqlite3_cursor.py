@@ -232,7 +232,7 @@ class Cursor(pyrqlite.Cursor, StandardCursor, OfDriver):  # type: ignore[misc]  
 
     def _result(self) -> Sequence[Any]:
         self._check_open()
-        return self._rows or ()
+        return () if self._rows is None else self._rows
 
     def _convert(self, outcome: Outcome) -> Sequence[tuple[Any, ...]]:
         return converted(outcome, self._detect_types) if self._detect_types else outcome.rows

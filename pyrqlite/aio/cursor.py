@@ -169,7 +169,7 @@ class AsyncCursor(BaseCursor[R]):
     def _has_next(self) -> bool:
         if self._batches is not None:
             self._buffer(self._batches, 1)
-        return self._position < len(self._result())
+        return self._position < (self._length or len(self._result()))
 
     def __exit__(self, *_: object) -> None:
         BaseCursor.close(self)

@@ -8,4 +8,5 @@ This is called packing. It bypasses rqlite's own conversion of values, which is 
     bulk_insert       the rows of executemany    each row would be a statement of its own
 
 The SQL expressions that pack a single value are in `_plan/binding/result_columns.py`.
+`row_window` lets a cursor fetch from a large result that stays packed.
 """

@@ -53,6 +53,9 @@ RELOAD_SCHEMA = "SELECT 1 FROM sqlite_schema LIMIT 0"
 _OUTER_TRUE = "1 OR changes()"
 # By the bytes of the letter "a".
 _ENCODINGS = {"61": "utf-8", "6100": "utf-16-le", "0061": "utf-16-be"}
+# A result with more rows stays packed, and is decoded in chunks of `_CHUNK_LENGTH` characters per column.
+_MAX_EAGER_ROWS = 20_000
+_CHUNK_LENGTH = 1 << 15
 _OF_COMPOUNDS = frozenset({"UNION", "EXCEPT", "INTERSECT", "VALUES"})
 _WRONG_WIDTH = re.compile(r"has \d+ values for \d+ columns|table _pyrqlite_q has")
 
@@ -317,24 +320,42 @@ def _has_marks(array: str) -> bool:
 def unpack_spooled(
     texts: Sequence[Any], columns: Sequence[tuple[str, str]], errors: str = "strict"
 ) -> Sequence[tuple[Any, ...]]:
-    """Return the rows, given a JSON array for each column. If one is a `LongText`, decode lazily from its file.
+    """Return the rows, given a JSON array for each column. Decode lazily if they are many or in a file.
 
     Otherwise this is `unpack_columns`, and raises its errors.
     """
-    if LongText in map(type, texts):
+    if LongText in map(type, texts) or (len(texts[0]) > _MAX_EAGER_ROWS and _has_many_rows(texts)):
         return SpooledRows(texts, [name for name, _ in columns], errors)
     return unpack_columns(texts, columns, errors)
 
 
+def _count_without_decoding(texts: Iterable[str | LongText]) -> int | None:
+    """Return the number of rows if a column has only numbers and NULLs, so that every comma is a separator."""
+    for text in texts:
+        if isinstance(text, str) and '"' not in text:
+            return 0 if text == "[]" else text.count(",") + 1
+    return None
+
+
+def _has_many_rows(texts: Sequence[str]) -> bool:
+    """Estimate whether a result exceeds `_MAX_EAGER_ROWS`. A wrong guess only costs time or memory."""
+    count = _count_without_decoding(texts)
+    if count is None:
+        count = sum(map(min(texts, key=len).count, (',"', ',["', ",null")))
+    return count > _MAX_EAGER_ROWS
+
+
 class SpooledRows(Sequence[tuple[Any, ...]]):
-    """Rows that stay in a temporary file. Each iteration decodes them anew, a piece of each column at a time."""
+    """Rows that stay packed, in memory or in a temporary file. Each iteration decodes them again, in chunks."""
 
     def __init__(
         self, texts: Sequence[str | LongText], names: Sequence[str], errors: str = "strict"
     ) -> None:
         self._columns = [(text, name, errors) for text, name in zip(texts, names, strict=True)]
+        self.is_in_file = LongText in map(type, texts)
         self.may_have_replacement = any(
-            text.may_have_replacement for text in texts if isinstance(text, LongText)
+            "\ufffd" in text if isinstance(text, str) else text.may_have_replacement
+            for text in texts
         )
 
     def __iter__(self) -> Iterator[tuple[Any, ...]]:
@@ -345,6 +366,8 @@ class SpooledRows(Sequence[tuple[Any, ...]]):
 
     @cached_property
     def _count(self) -> int:
+        if (count := _count_without_decoding(text for text, _, _ in self._columns)) is not None:
+            return count
         return sum(map(len, _values(*min(self._columns, key=lambda each: len(each[0])))))
 
     def __getitem__(self, index: Any) -> Any:
@@ -355,7 +378,11 @@ class SpooledRows(Sequence[tuple[Any, ...]]):
 
 def _values(text: str | LongText, column: str, errors: str) -> Iterator[list[Any]]:
     """Yield the values of a packed column, some at a time."""
-    for array in [text] if isinstance(text, str) else _split_array(text.pieces()):
+    starts = range(0, len(text), _CHUNK_LENGTH)
+    chunks = (
+        (text[n : n + _CHUNK_LENGTH] for n in starts) if isinstance(text, str) else text.pieces()
+    )
+    for array in _split_array(chunks):
         values = loads(array)
         yield (
             [_decode_marked(value, column, errors) for value in values]

@@ -48,6 +48,7 @@ from pyrqlite._plan.conflicts.read_write_sets import EMPTY_RW_SETS, ONLY_SCHEMA,
 from pyrqlite._plan.conflicts.regions import ANYTHING, EVERYTHING, SCHEMA, Region
 from pyrqlite._plan.keys.key_injection import SEQUENCES
 from pyrqlite._plan.keys.max_key_changes import NO_CHANGES
+from pyrqlite._plan.packing.packed_query import SpooledRows
 from pyrqlite._plan.plan import Plan, ReadPlan
 from pyrqlite._plan.provisional_values import ColumnName, provisional_columns
 from pyrqlite._plan.sandboxing.sandbox_plan import CachedRead
@@ -66,8 +67,10 @@ from pyrqlite.errors import DatabaseError, InvalidStatementError, ProgrammingErr
 
 # A connection that only reads may never commit. After so many statements only their regions are kept.
 _MOST_READ_ONLY_STEPS = 20_000
-# A larger result is replaced by its digest at once, unless it is in a file.
+# A larger result is replaced by its digest at once, unless it is still packed.
 _MOST_KEPT_ROWS, _MOST_KEPT_BYTES = 20_000, 4 << 20
+# A packed result up to this size is kept in preference to smaller results that follow it.
+_MAX_PACKED_BYTES = 64 << 20
 _SMALL_ROW = 256  # bytes
 _NO_REGIONS = frozenset[Region]()
 _SERIALIZABLE = Isolation.SERIALIZABLE
@@ -180,7 +183,7 @@ class Log:
         self._volatile_tables: set[str] = set()
         # The length of the prefix of `writes` that has been part of a dry run.
         self._followed_writes = 0
-        # The latest result of more than one small row. Earlier ones have been replaced by their digests.
+        # The one result of more than one small row that is kept. The others have been replaced by their digests.
         self._unsealed: Step | None = None
         self._has_results = self._keeps_all = False
 
@@ -428,14 +431,17 @@ class Log:
         self.read_set.add(step, regions, SHOWN)
 
     def _keep_rows(self, step: Step) -> None:
-        """Bound the memory of results: keep single small rows and the latest result, and digest the others.
+        """Bound the memory of results: keep single small rows and one other result, and digest the rest.
 
         A digest takes as long as the read and is seldom compared, so it is computed as late as possible.
         """
         if type(step.observed) is list and len(step.observed) <= 1 and 0 < step.size <= _SMALL_ROW:
             return
-        if self._unsealed is not None:
-            self._unsealed.seal()
+        if (kept := self._unsealed) is not None:
+            if type(kept.observed) is SpooledRows and step.size < kept.size <= _MAX_PACKED_BYTES:
+                step.seal()
+                return
+            kept.seal()
         self._unsealed = step
         if type(step.observed) is list and (
             len(step.observed) > _MOST_KEPT_ROWS or step.size > _MOST_KEPT_BYTES

@@ -70,7 +70,7 @@ def _constants(
     """Run the query, and return the write of its rows with the values for that."""
     with transaction.validating_reads() if transaction else nullcontext():
         found = yield from run(split.query, [split.query_values(values)])
-    rows: Sequence[Row] = found.rows
+    rows: Sequence[Row] = list(found.rows)  # a large result is still packed
     if size_of(rows) > session.options.max_request_bytes:
         raise too_large(session.options.max_request_bytes)
     packs_reals = session.database.capabilities.has_exact_json_reals

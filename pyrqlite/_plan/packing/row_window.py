@@ -1,0 +1,55 @@
+"""Indexed access to a large result that is decoded lazily, for a cursor that reads it from start to end."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from itertools import islice
+from typing import Any
+
+_WINDOW_ROWS = 500
+
+
+class RowWindow(Sequence[tuple[Any, ...]]):
+    """A view of `rows` that keeps only the rows near the last index in memory.
+
+    Packed rows can only be decoded forwards. The first access before the window therefore decodes and keeps all
+    rows, so that scrolling does not take quadratic time. Slices must not have a step.
+    """
+
+    def __init__(self, rows: Sequence[tuple[Any, ...]]) -> None:
+        self._rows, self._count = rows, len(rows)
+        self._start = self._stop = 0
+        self._window: list[tuple[Any, ...]] = []
+        self._rest: Iterator[tuple[Any, ...]] | None = None  # the rows after the window
+
+    def __len__(self) -> int:
+        return self._count
+
+    def __iter__(self) -> Iterator[tuple[Any, ...]]:
+        return iter(self._rows)
+
+    def __getitem__(self, index: Any) -> Any:
+        if type(index) is slice:
+            start, stop, _ = index.indices(self._count)
+            if start >= stop:
+                return []
+            if start < self._start or stop > self._stop:
+                self._move(start, stop)
+            return self._window[start - self._start : stop - self._start]
+        if not self._start <= index < self._stop:
+            index = range(self._count)[index]
+            self._move(index, index + 1)
+        return self._window[index - self._start]
+
+    def _move(self, start: int, stop: int) -> None:
+        """Make the window include the rows from `start` up to `stop`."""
+        # An interrupt leaves the iterator at an unknown row, so it is only put back on success.
+        rest, self._rest = self._rest, None
+        if start < self._start:
+            start, window, rest = 0, [*self._rows], None
+        else:
+            rest = rest or islice(self._rows, self._stop, None)
+            window = self._window[start - self._start :]
+            missing = max(stop - self._stop, 0)
+            window += islice(rest, max(start - self._stop, 0), missing + _WINDOW_ROWS)
+        self._start, self._stop, self._window, self._rest = start, start + len(window), window, rest
