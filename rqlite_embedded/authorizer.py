@@ -18,6 +18,8 @@ _WITH_ARGUMENT = frozenset(
         *("read_uncommitted", "recursive_triggers"),
     )
 )
+ALWAYS_ALLOWED = frozenset((apsw.SQLITE_READ, apsw.SQLITE_SELECT, apsw.SQLITE_UPDATE))
+UNSAFE_FUNCTION = "fts3_tokenizer"  # it takes an address in memory, which SQLite then calls
 _REFUSED_ALONE = frozenset(("wal_checkpoint",))
 _CREATE_RELATION = (
     *(apsw.SQLITE_CREATE_TABLE, apsw.SQLITE_CREATE_VIEW, apsw.SQLITE_CREATE_VTABLE),
@@ -45,7 +47,7 @@ def is_allowed(
     if operation == apsw.SQLITE_ATTACH:
         return running and first == ""  # VACUUM attaches a temporary database
     if operation == apsw.SQLITE_FUNCTION:
-        return second != "fts3_tokenizer"  # it takes an address in memory, which SQLite then calls
+        return second != UNSAFE_FUNCTION
     if database != "temp":
         return True
     # A TEMP table would hide the real one from all other clients. The driver's triggers end with their request.

@@ -16,10 +16,11 @@ from typing import Literal
 import apsw
 from filelock import lock_descriptor
 
+from .caches import MAX_STATEMENTS, PLANS
 from .execution import Call
 from .functions import hide_functions
 from .libraries import Libraries, remove_folder
-from .plans import Plans, is_explain
+from .plans import is_explain
 from .session import PrepareError, Session
 from .writer import Writer
 
@@ -68,21 +69,21 @@ class Database:
         self._size_limit = size_limit
         self.fsync = fsync if path is not None else "off"
         self._remove_files: Callable[[], object] = lambda: None
+        is_durable = path is not None
         if path is None:
             folder = tempfile.mkdtemp(prefix="rqlite-")
             # Also at the end of the process, for those who never close.
             self._remove_files = weakref.finalize(self, remove_folder, folder, os.getpid())
             path = os.path.join(folder, "db.sqlite")
         self.path = os.path.realpath(path)  # two names of a file must not have two locks
-        self._state = StateFile(self.path + "-lock")
+        self._state = StateFile(self.path + "-lock", is_durable=is_durable)
         self.next_index = self._state.next_index
         self._lock = threading.Lock()
         self._idle: list[Session] = []
         self._sessions: set[Session] = set()
         self._epoch = 0
         self._checkpointed = 0
-        self._generation = 0
-        self._reader_plans = Plans()
+        self._schema_token = object()  # replaced after DDL
         self._closed = False
         try:
             self.writer = Writer(self._open_writer, self.next_index, self.schema_changed)
@@ -114,11 +115,13 @@ class Database:
             epoch = self._epoch
             session = self._open_reader()
             session.epoch = epoch
-        generation = self._generation
-        if session.generation != generation:
+        # The version reveals DDL by other programs that have the file open.
+        schema = self._schema_token, session.connection.execute("PRAGMA schema_version").get
+        if session.schema_seen != schema:
             # SQLite notices a new schema at the first step, after names and types were asked for.
             _look_at_schema(session.connection)
-            session.generation = generation
+            session.schema_seen = schema
+            session.generation += 1
         try:
             yield session
         finally:
@@ -127,6 +130,7 @@ class Database:
     def _put_back(self, session: Session) -> None:
         # A BEGIN that its client never ends would show old data to all who come after.
         session.roll_back()
+        session.trim_cache()
         with self._lock:
             wanted = session.epoch == self._epoch and not self._closed
             if wanted and len(self._idle) < _IDLE_READERS:
@@ -160,13 +164,19 @@ class Database:
         """Whether readers can run the text; ``explains``: EXPLAIN of a write counts as a read."""
         if explains and is_explain(sql):
             return True
-        plan = self._reader_plans.slot(sql).plan
+        plan = PLANS.get(sql)
+        if plan and plan.data_only and not plan.readonly:
+            return False
+        key = self._schema_token, sql  # a query is a read only if it compiles with this schema
+        plan = PLANS.get(key)
         if plan is None:
             try:
                 with self.reader() as session:
                     plan = session.plan(sql)
             except PrepareError:
                 return False
+            if plan.data_only:
+                PLANS.put(key, sql, plan)
         return plan.readonly
 
     def syntax_error(self, sql: str) -> str:
@@ -180,8 +190,7 @@ class Database:
 
     def schema_changed(self) -> None:
         """Readers look at the schema again before they prepare anything."""
-        self._generation += 1
-        self._reader_plans.clear()
+        self._schema_token = object()
 
     def checkpoint(self, call: Call) -> bool:
         """Move the write-ahead log into the database file; whether anything came since the last.
@@ -208,26 +217,28 @@ class Database:
             pass
 
     def _open_writer(self) -> Session:
-        connection = apsw.Connection(self.path, statementcachesize=0)
+        connection = apsw.Connection(self.path, statementcachesize=MAX_STATEMENTS)
         connection.set_busy_timeout(5_000)
         connection.execute(f"PRAGMA synchronous={self.fsync}")
         connection.execute("PRAGMA journal_mode=WAL").fetchall()
-        return self._session(connection, Plans())
+        return self._session(connection)
 
     def _open_reader(self) -> Session:
-        connection = apsw.Connection(self.path, apsw.SQLITE_OPEN_READONLY, statementcachesize=0)
+        connection = apsw.Connection(
+            self.path, apsw.SQLITE_OPEN_READONLY, statementcachesize=MAX_STATEMENTS
+        )
         connection.set_busy_timeout(5_000)
         connection.execute("PRAGMA query_only=ON")
         connection.execute("PRAGMA synchronous=OFF")  # what clients expect to see
-        return self._session(connection, self._reader_plans)
+        return self._session(connection)
 
-    def _session(self, connection: apsw.Connection, plans: Plans) -> Session:
+    def _session(self, connection: apsw.Connection) -> Session:
         _configure(connection, self.fk, self.extensions)
         self.libraries.load(connection)
         if self._size_limit != inf:
             # A value is copied several times on its way.
             connection.limit(apsw.SQLITE_LIMIT_LENGTH, int(self._size_limit / 4))
-        session = Session(connection, plans, self._size_limit)
+        session = Session(connection, self._size_limit)
         self._sessions.add(session)
         return session
 
@@ -238,7 +249,8 @@ class StateFile:
     The index is written ahead in steps, so that it never falls back, not even after a crash.
     """
 
-    def __init__(self, path: str) -> None:
+    def __init__(self, path: str, *, is_durable: bool = True) -> None:
+        self._is_durable = is_durable
         self._lock = threading.Lock()
         # It will hold a password.
         self._file = os.open(path, os.O_RDWR | os.O_CREAT | getattr(os, "O_BINARY", 0), 0o600)
@@ -286,7 +298,8 @@ class StateFile:
         self._reserved = index
         os.lseek(self._file, 0, os.SEEK_SET)
         os.write(self._file, str(index).ljust(_INDEX_SIZE).encode())
-        os.fsync(self._file)
+        if self._is_durable:
+            os.fsync(self._file)
 
 
 def _configure(connection: apsw.Connection, fk: bool, extensions: bool) -> None:

@@ -126,7 +126,7 @@ def _run_list(session: Session, call: Call, bracket: Bracket, mode: _Mode) -> li
 def _run(session: Session, statement: Statement, call: Call, mode: _Mode) -> Result:
     start, reads = perf_counter(), mode == "query"
     try:
-        reads = session.plan(statement.sql).readonly if mode == "either" else reads
+        reads = session.reads(statement.sql) if mode == "either" else reads
         result = (
             session.query(statement, qualify=call.qualify)
             if reads

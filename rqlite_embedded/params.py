@@ -70,7 +70,7 @@ def _parse(query: str) -> Params:
     return Params(values)
 
 
-_parse_cached = lru_cache(maxsize=512)(_parse)
+_parse_cached = lru_cache(maxsize=128)(_parse)
 
 
 def unescape(text: str, *, plus: bool = True) -> str:

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
-from dataclasses import dataclass
-from functools import lru_cache
 from typing import NamedTuple
 
 import apsw
@@ -13,7 +11,6 @@ import apsw
 from .body import Statement
 from .values import Value
 
-_CACHEABLE = 8192  # characters; longer texts are hardly ever sent twice
 _BLANKS = " \t\n\v\f\r\x85\xa0"
 _KEYWORD = re.compile(r"(?:\s|;|--[^\n]*(?:\n|$)|/\*.*?(?:\*/|$))*([A-Za-z]*)", re.DOTALL)
 _LONGEST_START = 10_000  # a regular expression stops all threads
@@ -38,25 +35,6 @@ class Plan(NamedTuple):
     returning: bool
 
 
-@dataclass(slots=True)
-class Slot:
-    """The place for the plan of one text. Any session may fill it."""
-
-    plan: Plan | None = None
-
-
-class Plans:
-    """The plans of the texts that were used last."""
-
-    def __init__(self) -> None:
-        self._slot = lru_cache(512)(lambda sql: Slot())
-        self.clear = self._slot.cache_clear
-
-    def slot(self, sql: str) -> Slot:
-        """The slot of a text; that of a long one is not kept."""
-        return self._slot(sql) if len(sql) <= _CACHEABLE else Slot()
-
-
 def describe(text: str, cursor: apsw.Cursor) -> Plan:
     """The plan of the first statement in ``text``, which ``cursor`` has prepared."""
     sql = cursor.sql
@@ -73,7 +51,7 @@ def describe(text: str, cursor: apsw.Cursor) -> Plan:
         cursor.bindings_names,
         readonly,
         empty=False,
-        data_only=handles_data and not tail,
+        data_only=handles_data,
         returning=handles_data and not readonly and bool(cursor.get_description()),
     )
 

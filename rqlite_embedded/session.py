@@ -16,14 +16,21 @@ from typing import Any
 
 import apsw
 
-from .authorizer import is_allowed
+from .authorizer import ALWAYS_ALLOWED, UNSAFE_FUNCTION, is_allowed
 from .body import Statement
+from .caches import PLANS, StatementBudget
 from .functions import error_text
-from .plans import Plan, Plans, bind, describe, wrap_as_blobs
+from .plans import Plan, bind, describe, wrap_as_blobs
 from .results import Change, Rows, Shape, StoredRows
 from .values import Row, Value, ValueConversionError, convert_rows
 
 _STEPS_PER_CHECK = 2_000  # between two looks at the clock; a step of SQLite takes some 20 ns
+_KEEPS_SCHEMA = frozenset(
+    (
+        *(apsw.SQLITE_INSERT, apsw.SQLITE_DELETE, apsw.SQLITE_RECURSIVE),
+        *(apsw.SQLITE_TRANSACTION, apsw.SQLITE_SAVEPOINT, apsw.SQLITE_PRAGMA),
+    )
+)
 _LONG_TAIL = 1 << 16
 _IN_MEMORY = 1 << 20  # bytes of a result; the rest waits in a temporary file
 _ALL_IN_MEMORY = 1 << 22  # the same for all results of a request
@@ -52,15 +59,17 @@ class TimedOut(Exception):
 class Session:
     """A connection that runs statements. Not thread safe: its owner sees to that.
 
-    ``plans`` is a cache that sessions of one kind may share; ``size_limit`` is that of a request's results, in
-    bytes. If there is one, large results are in files.
+    ``size_limit`` limits a request's results, in bytes. If there is a limit, large results are in files.
     """
 
-    def __init__(self, connection: apsw.Connection, plans: Plans, size_limit: float = inf) -> None:
+    def __init__(self, connection: apsw.Connection, size_limit: float = inf) -> None:
         self.connection = connection
-        self.generation = 0  # of the schema that the connection has seen
+        self.generation = 0  # grows when the schema may have changed
+        self.schema_seen: object = None  # identifies the schema that a reader has loaded
         self.epoch = 0  # of the pool that the connection belongs to
-        self._plans = plans
+        self._budget = StatementBudget(connection)
+        self._has_compiled = False  # since the cache was last measured
+        self._has_recompiled = False  # since the statement was described
         self._size_limit = size_limit
         self._result_size = 0  # of this request, so far
         self._first_stored: StoredRows | None = None
@@ -84,6 +93,13 @@ class Session:
     def close(self) -> None:
         """Close the connection, whatever it is doing."""
         self.connection.close(True)
+        self._budget.release()
+
+    def trim_cache(self) -> None:
+        """Keep the compiled statements within their budget. Call this between requests."""
+        if self._has_compiled:
+            self._budget.enforce()
+            self._has_compiled = False
 
     # Transactions
 
@@ -166,14 +182,18 @@ class Session:
 
     def plan(self, sql: str) -> Plan:
         """Prepare the first statement of ``sql`` without running it. Raises StatementError, TimedOut."""
-        slot = self._plans.slot(sql)
-        if slot.plan is not None:
-            return slot.plan
         text = sql.partition("\0")[0]
+        cursor = self._prepare(text)
+        plan = describe(text, cursor)
+        cursor.close(True)
+        PLANS.put(sql, sql, plan)
+        return plan
+
+    def _prepare(self, text: str) -> apsw.Cursor:
         cursor = self.connection.cursor()
         self._probing = True
         try:
-            cursor.execute(text)
+            cursor.execute(text, can_cache=False)
         except (apsw.ExecTraceAbort, apsw.BindingsError):
             pass  # the tracer has stopped it, or it wants arguments: it is prepared
         except apsw.InterruptError:
@@ -182,15 +202,22 @@ class Session:
             raise PrepareError(error_text(exc)) from None
         finally:
             self._probing = False
-        plan = describe(text, cursor)
-        cursor.close(True)
-        if plan.data_only:
-            slot.plan = plan
-        return plan
+        return cursor
+
+    def reads(self, sql: str) -> bool:
+        """Whether the first statement only reads. Raises StatementError, TimedOut."""
+        seen = PLANS.get(sql)
+        return (seen if seen and seen.data_only else self.plan(sql)).readonly
+
+    def _plan_to_run(self, sql: str, arguments: int, runs_all: bool) -> Plan:
+        """Like ``plan``, but skip preparing a known statement that will run: running it raises the same error."""
+        seen = PLANS.get(sql)
+        runs = seen and seen.parameters <= arguments and (runs_all or not seen.tail)
+        return seen if seen and runs else self.plan(sql)
 
     def query(self, statement: Statement, *, qualify: bool = False) -> Rows:
         """Run the last statement of the text and give its rows. Raises StatementError, TimedOut."""
-        for plan, offset in self._parts(statement):
+        for plan, offset in self._parts(statement, runs_all=False):
             _demand_arguments(plan, statement, offset, len(statement.args) - offset)
             if not plan.tail and not plan.empty:
                 return self._rows(plan, bind(plan, statement, offset), qualify)
@@ -202,7 +229,7 @@ class Session:
         Raises StatementError, TimedOut.
         """
         change = Change()
-        for plan, offset in self._parts(statement):
+        for plan, offset in self._parts(statement, runs_all=True):
             if plan.empty:
                 change = Change()
             elif returning and plan.returning and not plan.tail:
@@ -218,20 +245,20 @@ class Session:
                     break
         return change
 
-    def _parts(self, statement: Statement) -> Iterator[tuple[Plan, int]]:
+    def _parts(self, statement: Statement, *, runs_all: bool) -> Iterator[tuple[Plan, int]]:
         """The statements of a text, each prepared after the one before it has been dealt with."""
         if statement.complaint:
             raise StatementError(statement.complaint)
         self.check_limit()
         self._first = True
-        plan, offset = self.plan(statement.sql), 0
+        plan, offset = self._plan_to_run(statement.sql, len(statement.args), runs_all), 0
         yield plan, offset
         self._first = False
         while plan.tail:
             self.check_limit()  # SQLite forgets an interrupt that comes between two statements
             offset += plan.parameters
             try:
-                plan = self.plan(plan.tail)
+                plan = self._plan_to_run(plan.tail, len(statement.args) - offset, runs_all)
             except PrepareError as exc:
                 raise StatementError(str(exc)) from None
             yield plan, offset
@@ -249,7 +276,7 @@ class Session:
         self._first = False
         self._scripting = True
         try:
-            for _ in cursor.execute(sql):
+            for _ in cursor.execute(sql, can_cache=False):
                 pass
         except apsw.ExecTraceAbort:
             raise self._interruption() from None
@@ -267,6 +294,9 @@ class Session:
     def _rows(self, plan: Plan, values: Sequence[Value], qualify: bool) -> Rows:
         self._qualify, self._readonly = qualify, plan.readonly
         cursor = self._start(plan, values)
+        if self._has_recompiled and plan.data_only:
+            # SQLite notices a schema change only at the first step, after the columns were described.
+            self._describe_again(plan, cursor)
         description = self._description
         if not description:
             cursor.close(True)
@@ -285,6 +315,15 @@ class Session:
         finally:
             cursor.close(True)
         return result
+
+    def _describe_again(self, plan: Plan, running: apsw.Cursor) -> None:
+        try:
+            cursor = self._prepare(plan.sql)
+        except BaseException:
+            running.close(True)
+            raise
+        self._description = cursor.description_full if self._qualify else cursor.get_description()
+        cursor.close(True)
 
     def _fetch(self, cursor: Iterable[Row], result: Rows) -> None:
         """Read all rows into ``result``. Raises StatementError, UnicodeDecodeError."""
@@ -334,28 +373,54 @@ class Session:
     def _start(self, plan: Plan, values: Sequence[Value]) -> apsw.Cursor:
         cursor = self.connection.cursor()
         self._started = False
+        caches = plan.data_only and self._budget.admits(plan.sql, values)
+        # The comment is part of the cache key, so statements that were compiled before DDL are not reused.
+        text = f"/*{self.generation}*/{plan.sql}" if caches else plan.sql
         try:
-            cursor.execute(plan.sql, values)
+            cursor.execute(text, values, can_cache=caches)
         except apsw.Error as exc:
+            if caches and self._first and self._started and isinstance(exc, apsw.SQLError):
+                self._started = not self._is_compile_error(plan, exc)
             raise self._failure(exc) from None
         return cursor
+
+    def _is_compile_error(self, plan: Plan, error: Exception) -> bool:
+        """Whether a cached statement failed because it no longer compiles, for example after a rollback of DDL."""
+        try:
+            self._prepare(plan.sql).close(True)
+        except PrepareError as exc:
+            return str(exc) == error_text(error)
+        return False
 
     def _trace(self, cursor: apsw.Cursor, _sql: str, _bindings: object) -> bool:
         """Called between the preparation of a statement and its first step."""
         if self._probing:
             return False
-        self._started = True
+        self._started, self._has_recompiled = True, False
         if self._scripting:
             self._empty = not cursor.has_vdbe
             return not self._is_late()
         self._description = cursor.description_full if self._qualify else cursor.get_description()
         return True
 
-    def _authorize(self, operation: int, *names: str | None) -> int:
+    def _authorize(
+        self, operation: int, first: str | None, second: str | None, database: str | None, _: object
+    ) -> int:
+        """Called many times whenever SQLite compiles a statement."""
+        if operation != apsw.SQLITE_PRAGMA:  # table-valued PRAGMAs compile one on every run
+            self._has_compiled = self._has_recompiled = True
+        if operation in ALWAYS_ALLOWED or (
+            operation == apsw.SQLITE_FUNCTION and second != UNSAFE_FUNCTION
+        ):
+            return apsw.SQLITE_OK
+        if operation not in _KEEPS_SCHEMA:
+            self.generation += 1
         if operation in (apsw.SQLITE_CREATE_TRIGGER, apsw.SQLITE_CREATE_TEMP_TRIGGER):
-            self._trigger = names[0] or ""
+            self._trigger = first or ""
         running = self._started and not self._scripting
-        allowed = is_allowed(operation, *names[:3], running=running, trigger=self._trigger)
+        allowed = is_allowed(
+            operation, first, second, database, running=running, trigger=self._trigger
+        )
         return apsw.SQLITE_OK if allowed else apsw.SQLITE_DENY
 
     def _failure(self, error: Exception) -> Exception:

@@ -102,6 +102,8 @@ class Writer:
                 try:
                     if not job.finished:
                         self._run_waiting()
+                        self._session.limit()  # nothing may interrupt the next step
+                        self._session.trim_cache()
                 finally:
                     self._end_turn()
                 continue
@@ -144,6 +146,7 @@ class Writer:
         try:
             self._session.control("SELECT 1")  # SQLite keeps an interrupt until the next statement
             action(self._session)
+            self._session.generation += 1
             self._schema_changed()
         finally:
             self._end_turn()
@@ -199,6 +202,7 @@ class Writer:
         job.wakeup.put(None)
 
     def _run_alone(self, job: Job) -> None:
+        generation = self._session.generation
         try:
             with nullcontext() if job.shareable else self._session.keeping_foreign_keys():
                 job.run(self._session, ALONE)
@@ -209,7 +213,7 @@ class Writer:
             # Left open, it would take in the writes of all other clients, and lose them at the end.
             self._session.roll_back()
             job.results, job.error = [], job.error or OPEN_TRANSACTION
-        if not job.shareable:
+        if self._session.generation != generation:
             self._schema_changed()
 
     def _run_together(self, jobs: list[Job]) -> bool:

@@ -20,7 +20,6 @@ from rqlite_embedded import EmbeddedServer, Options, extensions, open_database, 
 from rqlite_embedded import server as server_module
 from rqlite_embedded.body import BodyError, Statement, parse_body
 from rqlite_embedded.execution import ALONE, Call, CallError, run_mixed
-from rqlite_embedded.plans import Plans
 from rqlite_embedded.queued import Settings
 from rqlite_embedded.session import Session, TimedOut
 from tests.embedded.asking import Ask, in_process, over_http
@@ -193,7 +192,7 @@ def test_a_queued_request_does_not_harm_the_next(harm: str) -> None:
 
 
 def test_the_time_limit_holds_between_the_statements_of_a_text() -> None:
-    session = Session(apsw.Connection(":memory:"), Plans())
+    session = Session(apsw.Connection(":memory:"))
     session.connection.create_scalar_function("use_up_time", lambda *_: session.limit(-1))
     with pytest.raises(TimedOut):
         session.execute(Statement("SELECT use_up_time(); SELECT 1"))
@@ -235,7 +234,7 @@ def test_deep_json_with_a_lone_surrogate(ask: Ask) -> None:
 
 def test_an_interrupt_during_preparation_undoes_the_transaction() -> None:
     connection = apsw.Connection(":memory:")
-    session = Session(connection, Plans())
+    session = Session(connection)
 
     def interrupt(_operation: int, name: str | None, *_: object) -> int:
         if name == "late":
