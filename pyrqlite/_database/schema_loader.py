@@ -68,6 +68,14 @@ def current_schema(session: Session) -> Flow[Schema | None]:
     return cache.schema
 
 
+def schema_for_settings(session: Session) -> Flow[Schema | None]:
+    """Return a schema that tells whether the server enforces foreign keys. It may lack this process's last DDL."""
+    cache = session.database.schema_cache
+    if _monotonic.now() < min(cache.own_ddl_until, cache.settings_until):
+        return cache.schema
+    return (yield from current_schema(session))
+
+
 def renewed_schema(session: Session, level: str = "strong") -> Flow[Schema]:
     """Load the schema, in which all tracked tables have intact triggers. `level` is strong or linearizable.
 
@@ -106,9 +114,11 @@ def _load(session: Session, level: str) -> Flow[list[Item]]:
     """Put the schema in the cache. Return the statements that renew the triggers of tracked tables."""
     cache = session.database.schema_cache
     changes = Changes(cache.schema)
-    items: list[Item] = [changes.item, CAPABILITIES_QUERY, tracked_tables.CLOCK_AND_NAMES]
-    items += STATISTICS_QUERIES
+    items: list[Item] = [changes.item, tracked_tables.CLOCK_AND_NAMES, *STATISTICS_QUERIES]
     follows_own_ddl, cache.own_ddl_until = _monotonic.now() < cache.own_ddl_until, 0.0
+    needs_settings = not follows_own_ddl or _monotonic.now() >= cache.settings_until
+    if needs_settings:
+        items.append(CAPABILITIES_QUERY)
     try:
         if follows_own_ddl:
             answer = yield from send_query(session, items)
@@ -119,8 +129,9 @@ def _load(session: Session, level: str) -> Flow[list[Item]]:
     except AccessDeniedError:
         cache.put(None)
         raise
-    described, capabilities, clock, *statistics = answer.results
-    session.database.capabilities.record_result(capabilities)
+    described, clock, *statistics = answer.results
+    if needs_settings:
+        session.database.capabilities.record_result(statistics.pop())
     # Hundreds of tasks may have waited for this answer. Each would build a schema, and plan anew for it.
     digest, loaded = hash((*changes.item, *described.check().values[0])), cache.loaded
     if loaded is None or loaded[0] != digest:
@@ -129,6 +140,8 @@ def _load(session: Session, level: str) -> Flow[list[Item]]:
     session.database.created_tables.clear()
     cache.statistics = _statistics_in(statistics, cache.statistics)
     cache.put(schema, session.database.clock.read(clock))
+    if needs_settings:
+        cache.settings_until = cache.expires_at
     cache.digest = 0
     session.database.clock.has_tracking = tracked.has_any
     cache.tracked_names = tracked

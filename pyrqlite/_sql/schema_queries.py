@@ -133,11 +133,18 @@ def _changes_query() -> str:
     """)
 
 
+# For a small schema, describing all tables and views is faster than computing their checksums.
+_MAX_SMALL_SCHEMA = 16
+# It reports all checksums that it was given as missing.
+_FULL_QUERY = f"SELECT {', '.join(f'({each})' for each in SCHEMA_QUERIES)}, ?1"
+
+
 class Changes:
     """A query for the tables and views that differ from a `known` schema, with their indexes and triggers."""
 
     def __init__(self, known: Schema | None) -> None:
         self._known = known
+        self._is_small = known is None or len(known.objects) <= _MAX_SMALL_SCHEMA
         self._checksums = {
             name: own[0].checksum
             for name, own in (known.objects.items() if known else ())
@@ -148,7 +155,8 @@ class Changes:
     @property
     def item(self) -> list[str]:
         """The text and its parameter."""
-        return [_changes_query(), json.dumps([*self._checksums.values()], separators=(",", ":"))]
+        query = _FULL_QUERY if self._is_small else _changes_query()
+        return [query, json.dumps([*self._checksums.values()], separators=(",", ":"))]
 
     def schema(self, row: Sequence[str]) -> Schema:
         """Return the schema from the one row of the answer. If nothing has changed, that is the known one."""
@@ -203,6 +211,7 @@ def schema_from_rows(
     tables |= _tables(of_tables, given, triggers, _only(old.tables, old.tables.keys() - changed))
     is_same = len(same) == len(objects) == len(old.objects) and tables == old.tables
     if previous and is_same and (version, enforces) == (old.version, old.enforces_foreign_keys):
+        object.__setattr__(previous, "objects", objects)  # equal, but perhaps with new checksums
         return previous
     return Schema(version, bool(enforces), tables, views, triggers, tracked, objects, size)
 

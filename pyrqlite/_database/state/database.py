@@ -54,6 +54,8 @@ class SchemaCache:
         self.schema: Schema | None = None
         self.time = 0
         self.expires_at = 0.0
+        # Until this time, the server's settings from the last load are trusted. DDL does not change them.
+        self.settings_until = 0.0
         # The leader's statistics at the last load; None if it has none.
         self.statistics: Statistics | None = None
         self.tracked_names = TrackedNames()

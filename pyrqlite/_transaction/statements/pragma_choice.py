@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence, Set
 
-from pyrqlite._database.schema_loader import current_schema
+from pyrqlite._database.schema_loader import current_schema, schema_for_settings
 from pyrqlite._database.state.session import Session
 from pyrqlite._plan.binding.statement_shape import dropped_table
 from pyrqlite._plan.binding.used_tables import written_by_foreign_keys
@@ -71,7 +71,9 @@ def needs_keys_off(
     if wanted is False:
         if not any(map(_may_change_rows, statements)):
             return False
-        return may_use_keys(statements, (yield from current_schema(session)))
+        is_ddl = all(each.kind is StatementKind.DEFINITION for each in statements)
+        load = schema_for_settings if is_ddl else current_schema
+        return may_use_keys(statements, (yield from load(session)))
     keeps_children = session.is_migrating or (
         wanted is None and session.mode.rules.assumes_keys_off
     )

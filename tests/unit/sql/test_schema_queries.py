@@ -21,7 +21,7 @@ CREATE INDEX by_n ON doc (n);
 CREATE VIEW docs AS SELECT id FROM doc;
 CREATE VIRTUAL TABLE search USING fts5(body);
 {TRIGGER.format("a", 1)}; {TRIGGER.format("b", 2)};
-"""
+""" + "".join(f"CREATE TABLE archive_{year} (a);" for year in range(2000, 2016))
 CHANGES = {
     "table": "CREATE TABLE new (a UNIQUE)",
     "dropped table": "DROP TABLE part",
@@ -72,6 +72,7 @@ def test_only_what_has_changed_is_sent_and_parsed(change: str, encoding: str) ->
     database.execute(f"PRAGMA encoding = '{encoding}'; {TABLES}")
     first, _ = load(database, None)
     assert summary(first) == summary(schema_of(database))
+    assert load(database, first)[0] is first  # now known to be large, so it gets checksums
     database.execute(change)
     second, sent = load(database, first)
     assert summary(second) == summary(schema_of(database)) != summary(first)
@@ -82,10 +83,19 @@ def test_only_what_has_changed_is_sent_and_parsed(change: str, encoding: str) ->
     assert "CREATE" not in sent
 
 
+def test_a_schema_can_grow_large_and_shrink_again() -> None:
+    database, schema = apsw.Connection(":memory:"), None
+    for change in ("CREATE TABLE t{} (a UNIQUE)", "DROP TABLE t{}"):
+        for number in range(20):
+            database.execute(change.format(number))
+            schema, _ = load(database, schema)
+            assert summary(schema) == summary(schema_of(database))
+
+
 def test_the_end_of_a_long_text_and_new_rowids_are_changes() -> None:
     database = apsw.Connection(":memory:")
     database.execute(f"{TABLES}; {LONG.format('a')}")
-    schema, _ = load(database, None)
+    schema, _ = load(database, load(database, None)[0])
     for change in (f"DROP VIEW long; {LONG.format('b')}", "DROP TABLE untouched; VACUUM"):
         database.execute(change)
         schema, _ = load(database, schema)
