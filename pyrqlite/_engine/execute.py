@@ -67,7 +67,7 @@ from pyrqlite._sql import tree
 from pyrqlite._sql.in_lists import MIN_PADDED_LENGTH, pad_lists
 from pyrqlite._sql.parameters import Parameters
 from pyrqlite._sql.pragma import PragmaKind, is_maintenance, pragma_kind, pragma_name, refuse
-from pyrqlite._sql.repeated_rows import MIN_SQL_LENGTH, first_row
+from pyrqlite._sql.repeated_rows import first_row
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Query, Statement, StatementKind, parse
 from pyrqlite._sql.writing_functions import is_writing_function
@@ -91,17 +91,11 @@ def execute(
     """Run one statement."""
     if session.options.name is not None and database_name.needs_check(session):
         return _execute_after_check(session, sql, parameters, options)
-    if (
-        len(sql) >= MIN_SQL_LENGTH
-        and (row := first_row(sql, parameters))
-        and not (options.queue or session.pipelines)
-    ):
+    if not isinstance(parameters, (tuple, list)) or len(parameters) < MIN_PADDED_LENGTH:
+        statement = parse(sql)  # too few values for either shortcut
+    elif (row := first_row(sql, parameters)) and not (options.queue or session.pipelines):
         return _insert_rows(session, row, parameters, options.replace(multi_row_sql=sql))
-    if (
-        isinstance(parameters, (tuple, list))
-        and len(parameters) >= MIN_PADDED_LENGTH
-        and (padded := pad_lists(sql, parameters))
-    ):
+    elif padded := pad_lists(sql, parameters):
         statement, parameters = padded
         options = options.replace(unpadded_sql=sql)
     else:

@@ -13,7 +13,6 @@ from pyrqlite._sql import tree
 from pyrqlite._sql.statement import Statement, parse
 
 _MIN_VALUES = 64  # smaller statements are cheap to plan and to cache
-MIN_SQL_LENGTH = 2 * _MIN_VALUES  # a hot path can skip `first_row` for shorter statements
 _MAX_VALUES = 32_766  # beyond its limit, SQLite has to report "too many SQL variables"
 _ROWS = re.compile(
     r"(?P<head>[^?;]*)(?P<row>\(\s*\?(?:\s*,\s*\?)*+\s*\))(?:\s*,\s*(?P=row)){15,}+(?P<tail>[^?]*)",
