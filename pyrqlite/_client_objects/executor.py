@@ -205,7 +205,9 @@ class _ClientRun:
             if outcome is not None:
                 return outcome
         if given.locking.wait_policy:
-            warn_of_wait(session, given, "it uses something that only this connection has")
+            warn_of_wait(
+                session, given, self._options, "it uses something that only this connection has"
+            )
         found = yield from self._fetch(query, values, placement, schema, given.locks)
         sandbox = client.open(session)
         if (

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import sqlite3
 from contextlib import closing
 from typing import Any
@@ -117,3 +118,47 @@ def test_a_long_list_of_keys_in_a_transaction(enforcing: str) -> None:
             found.append((undone, count, connection.execute("SELECT * FROM book").fetchall()))
             connection.commit()
     assert found[0] == found[1]
+
+
+@pytest.mark.parametrize(
+    "sql",
+    [
+        f"SELECT title FROM search WHERE rowid IN ({MARKS}) AND search MATCH 'sea'",
+        f"DELETE FROM search WHERE rowid IN ({MARKS}) AND search MATCH 'sea'",
+    ],
+    ids=["read", "write"],
+)
+def test_the_dry_run_warning_shows_the_original_sql(
+    connection: pyrqlite.Connection, monkeypatch: pytest.MonkeyPatch, sql: str
+) -> None:
+    monkeypatch.setattr("pyrqlite._transaction.dry_run_cost._MOST_DRY_RUNS", 2)
+    connection.execute("CREATE VIRTUAL TABLE search USING fts5(title)")
+    connection.execute("BEGIN")
+    connection.execute("INSERT INTO search VALUES ('the sea')")
+    with pytest.warns(pyrqlite.PerformanceWarning, match=re.escape(sql)):
+        connection.execute(sql, KEYS)
+    connection.rollback()
+
+
+def test_the_lock_wait_warning_shows_the_original_sql(connection: pyrqlite.Connection) -> None:
+    connection.executescript(SCHEMA)
+    sql = f"SELECT DISTINCT pages FROM book WHERE id IN ({MARKS})"
+    connection.execute("BEGIN")
+    with pytest.warns(pyrqlite.PerformanceWarning, match=re.escape(sql)):
+        connection.execute(f"{sql} FOR UPDATE SKIP LOCKED", KEYS)
+    connection.rollback()
+
+
+def test_a_conflict_of_a_failed_write_shows_the_original_sql(
+    url: str, connection: pyrqlite.Connection
+) -> None:
+    connection.executescript(SCHEMA)
+    sql = f"UPDATE book SET pages = pages - 2 WHERE id IN ({MARKS})"
+    with closing(pyrqlite.connect(url)) as writer:
+        with pytest.raises(pyrqlite.IntegrityError):
+            writer.execute(sql, KEYS)
+        writer.execute("UPDATE book SET pages = 0 WHERE id = 90")
+        connection.execute("UPDATE book SET pages = 5 WHERE id = 1")
+        with pytest.raises(pyrqlite.SerializationError) as caught:
+            writer.commit()
+    assert caught.value.statement == sql

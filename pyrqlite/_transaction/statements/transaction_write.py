@@ -66,8 +66,8 @@ def write_in(
             keyed = yield from choose_keys(session, transaction, plan, rows)
         prepared = prepare(session, keyed.plan, keyed.rows, options, constant=True)
         write = _new_write(session, log, plan, keyed, prepared)
-        if options.multi_row_sql:
-            write.statement = options.multi_row_sql
+        if sql := options.multi_row_sql or options.unpadded_sql:
+            write.statement = sql
         try:
             outcome = yield from write_locally(
                 session, transaction, write, prepared, options, keyed
