@@ -36,6 +36,7 @@ def _with_names(arguments: str, body: str, *needs: str) -> Template:
 
 def _refusal(message: str) -> str:
     """Return SQL that fails its statement. The driver raises NotSupportedError with the message."""
+    # See pyrqlite/_protocol/sql_errors.py. Keep this spelling: schemas store these expressions.
     return f"json_extract('{{}}','pyrqlite refuses: {message}')"
 
 

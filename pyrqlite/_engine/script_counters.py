@@ -23,15 +23,13 @@ from pyrqlite._plan.effects.change_counters import (
 )
 from pyrqlite._plan.plan import Plan, WritePlan
 from pyrqlite._protocol.messages import Result
+from pyrqlite._protocol.sql_errors import fail_with
 from pyrqlite._sql import tree
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement, StatementKind
 
 _UNKNOWN = "pyrqlite-unknown-rowid"
-# A path without $ is an error, which rolls the request back.
-_CHECKED_ROWID = (
-    f"coalesce(nullif(last_insert_rowid(), {NO_ROWID}), json_extract('{{}}', '{_UNKNOWN}'))"
-)
+_CHECKED_ROWID = f"coalesce(nullif(last_insert_rowid(), {NO_ROWID}), {fail_with(_UNKNOWN)})"
 
 
 class ScriptCounters:

@@ -11,6 +11,7 @@ import re
 from typing import NamedTuple
 
 from pyrqlite import errors
+from pyrqlite._protocol.sql_errors import fail_with
 
 
 class _Rule(NamedTuple):
@@ -119,7 +120,7 @@ _FAILED_CONVERSION = re.compile(r"JSON path[^']*'(cannot convert .*)'", re.DOTAL
 
 def refuse_with(message: str) -> str:
     """Return an SQL expression that fails its statement with NotSupportedError. `message` has no quotes."""
-    return f"json_extract('{{}}', 'pyrqlite refuses: {message}')"  # a valid path begins with $
+    return fail_with(f"pyrqlite refuses: {message}")
 
 
 def statement_error(text: str, *, is_of_server: bool = True) -> errors.DatabaseError:

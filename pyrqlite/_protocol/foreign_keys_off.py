@@ -15,11 +15,12 @@ from collections.abc import Sequence
 
 from pyrqlite._protocol.error_mapping import statement_error
 from pyrqlite._protocol.messages import Answer, Item, Result
+from pyrqlite._protocol.sql_errors import fail_with, fail_with_value
 from pyrqlite.errors import InternalError
 
 # An item may have several statements, and ends at the first that fails.
 _FAILURE = "PRAGMA foreign_keys has failed"
-FAIL = f"SELECT json_extract('{{}}', '{_FAILURE}')"
+FAIL = f"SELECT {fail_with(_FAILURE)}"
 ASSERT_OFF = f"{FAIL} FROM pragma_foreign_keys WHERE foreign_keys"
 # A write without effect, to begin an item with. rqlite runs all statements of an item only if the first is a
 # write; and it compiles the first on a connection for reads, where a PRAGMA would take effect. Its rewriter gives
@@ -39,10 +40,8 @@ TURN_BACK = (
 # Items for before and after SQL that changes the setting itself. See `is_expected`.
 NOTE_SETTING = TURN_OFF[0]
 RESTORE_SETTING = (TURN_OFF[1], *TURN_BACK)
-# A path without $ is an error, whose message has the path.
-_FAIL_FOR_ROW = (
-    "SELECT json_extract('{}', "
-    "printf('<<a row of %s refers to a missing row of %s>>', \"table\", parent))"
+_FAIL_FOR_ROW = "SELECT " + fail_with_value(
+    "printf('<<a row of %s refers to a missing row of %s>>', \"table\", parent)"
 )
 _VIOLATION = re.compile("<<(a row of .*)>>")
 

@@ -7,6 +7,7 @@ the new type cannot represent it.
 
 from __future__ import annotations
 
+from pyrqlite._protocol.sql_errors import fail_with_value
 from pyrqlite._sql.identifiers import quote_text
 
 _NUMBER = "CAST({0} AS NUMERIC)"
@@ -99,7 +100,7 @@ def conversion_sql(
         value = f"replace({value}, '.000000', '')"
     if condition:
         value = f"CASE WHEN {condition} THEN {value} END"
-    # RAISE() works only in triggers. An invalid JSON path raises an error that the driver maps to DataError.
+    # The driver maps this message to DataError.
     message = quote_text(f"cannot convert {label} to its new type: ")
-    error = f"json_extract('{{}}', {message} || substr(quote({column}), 1, 60))"
+    error = fail_with_value(f"{message} || substr(quote({column}), 1, 60)")
     return f"CASE WHEN {column} IS NOT NULL THEN coalesce({value}, {error}) END"

@@ -14,6 +14,7 @@ from pyrqlite._database.state.session import Session, send_query, send_statement
 from pyrqlite._plan.binding.system_table_names import VERSIONS
 from pyrqlite._protocol.endpoints import QUERY
 from pyrqlite._protocol.messages import Item, Result
+from pyrqlite._protocol.sql_errors import fail_with_value
 from pyrqlite._sql.minify import one_line
 from pyrqlite._sql.schema import INTERNAL_PREFIX
 from pyrqlite._transport.sans_io import Flow, RequestKind
@@ -25,8 +26,7 @@ _FIND = f"SELECT substr(name, {len(_PREFIX) + 1}) FROM {VERSIONS} WHERE {_IS_NAM
 _RECORD = one_line(f"""
     INSERT OR IGNORE INTO {VERSIONS}
     VALUES (?1, coalesce((
-        -- A path without $ is an error, whose message has the path.
-        SELECT json_extract('{{}}', name) FROM {VERSIONS} WHERE {_IS_NAME} AND name != ?1
+        SELECT {fail_with_value("name")} FROM {VERSIONS} WHERE {_IS_NAME} AND name != ?1
     ), 0))
 """)
 _OTHER = re.compile(rf"'{_PREFIX}([\w-]+)'")

@@ -32,6 +32,7 @@ from pyrqlite._protocol.endpoints import (
     Pragmas,
 )
 from pyrqlite._protocol.messages import Answer, Item, Result, item
+from pyrqlite._protocol.sql_errors import fail_with_value
 from pyrqlite._sql.pragma import is_pragma
 from pyrqlite._transport.sans_io import Flow
 from pyrqlite.errors import InternalError
@@ -85,7 +86,7 @@ def _dry_run(
     if not has_own_begin:
         request.add(_KEEP_IN_MEMORY)
     own = request.extend(map(_keep_from_rewriter, items) if is_parsed else items)
-    abort = request.add(item("SELECT json_extract('{}', ?)", [_ABORT]))  # it always fails
+    abort = request.add(item(f"SELECT {fail_with_value('?')}", [_ABORT]))
     endpoint = endpoint._replace(is_parsed=is_parsed, is_transaction=not has_own_begin)
     if has_own_begin:
         results = yield from _send_with_own_begin(session, request.items, endpoint)

@@ -27,6 +27,7 @@ from pyrqlite._fork_safety import with_lock
 from pyrqlite._plan.binding.system_table_names import GENERATION, IDEMPOTENCY_KEYS
 from pyrqlite._plan.packing.captured_returning import CAPTURED_TEXT
 from pyrqlite._protocol.messages import Item
+from pyrqlite._protocol.sql_errors import fail_with
 from pyrqlite._sql.minify import one_line
 
 GENERATION_SECONDS = 600
@@ -58,7 +59,7 @@ _INVALIDATE = (
 )
 # A group commit checks the generation once for all keys that have it.
 _ASSERT_GENERATION = one_line(f"""
-    SELECT json_extract('{{}}', 'old key') WHERE ({_IS_OF_EPOCH} AND ?3 > {_LAST_EXPIRED}) IS NOT 1
+    SELECT {fail_with("old key")} WHERE ({_IS_OF_EPOCH} AND ?3 > {_LAST_EXPIRED}) IS NOT 1
 """)
 _READ_COUNTS = f"SELECT counts FROM {IDEMPOTENCY_KEYS} WHERE slot = ? AND sequence = ?"
 _FIRST_GENERATION = (

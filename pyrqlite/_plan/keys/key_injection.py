@@ -26,6 +26,7 @@ from pyrqlite._fork_safety import cached_property
 from pyrqlite._plan.binding.system_table_names import ROW_KEYS
 from pyrqlite._plan.binding.used_tables import used_tables
 from pyrqlite._protocol.messages import Item, item
+from pyrqlite._protocol.sql_errors import fail_with_value
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold, quote_name, quote_text
 from pyrqlite._sql.schema import ROWID_NAMES, Schema, Table, written_table
@@ -268,7 +269,7 @@ def _unless_taken(table: str, column: str, key: str, count: int) -> str:
         test = f"BETWEEN pyrqlite_key AND pyrqlite_key + {count - 1}"
     taken = f"EXISTS (SELECT 1 FROM {rows} WHERE {quote_name(column)} {test})"
     # The CAST shows the sandbox that no REAL becomes a text, which old servers do in another way.
-    failure = f"json_extract('{{}}', '{KEY_TAKEN} ' || CAST(pyrqlite_key AS INTEGER))"
+    failure = fail_with_value(f"'{KEY_TAKEN} ' || CAST(pyrqlite_key AS INTEGER)")
     return f"(SELECT CASE WHEN {taken} THEN {failure} ELSE pyrqlite_key END FROM (SELECT {key} AS pyrqlite_key))"
 
 

@@ -26,6 +26,7 @@ from pyrqlite._protocol.endpoints import (
 from pyrqlite._protocol.error_mapping import is_sqlite_error
 from pyrqlite._protocol.foreign_keys_off import AS_WRITE, ASSERT_OFF
 from pyrqlite._protocol.messages import Item, Result, item, parse_answer
+from pyrqlite._protocol.sql_errors import fail_with, fail_with_value
 from pyrqlite._sql.schema import INTERNAL_PREFIX
 from pyrqlite._transport.sans_io import Response
 from pyrqlite.admin._diagnosis.findings import Finding
@@ -35,7 +36,7 @@ from pyrqlite.errors import InternalError
 _TABLE = f"{INTERNAL_PREFIX}trial"
 _CREATE = f"CREATE TABLE {_TABLE} (id INTEGER PRIMARY KEY)"
 _MARK = "pyrqlite:trial"
-_FAIL = f"SELECT json_extract('{{}}', '{_MARK}')"
+_FAIL = f"SELECT {fail_with(_MARK)}"
 _ASSERT_UNDONE = f"{_FAIL} FROM sqlite_schema WHERE name = '{_TABLE}'"
 _WRITE_ENDPOINTS = (EXECUTE, REQUEST._replace(is_parsed=False, is_transaction=False))
 
@@ -89,7 +90,7 @@ def _every_item(server: _Server) -> bool:
 
 
 def _several_statements(server: _Server) -> bool:
-    text = f"{AS_WRITE}; SELECT json_extract('{{}}', ?); SELECT abs(-9223372036854775807 - 1)"
+    text = f"{AS_WRITE}; SELECT {fail_with_value('?')}; SELECT abs(-9223372036854775807 - 1)"
     return all(
         [_MARK in (result.error or "") for result in server.send(endpoint, [[text, _MARK]])]
         == [True]
