@@ -166,7 +166,7 @@ def _load_and_renew(session: Session, level: str = "strong") -> Flow[DatabaseErr
             clock = session.database.clock
             watermark, note = version_table.watermark_and_record(clock, DEFINITION.write_set)
             items = [watermark, *renewal, note]
-            answer = yield from send_repeatable(session, items, as_transaction(EXECUTE))
+            answer = yield from send_repeatable(session, items, as_transaction(EXECUTE), note=note)
             error = first_error(answer.results)
             if error is not None and not version_table.is_old_schema(answer.results[-1].error):
                 return error

@@ -239,10 +239,10 @@ def test_sqlalchemy(url: str, is_async: bool, scheme: str, pragma: bool, left: i
 def test_the_time_of_a_write_with_keys_off_is_known() -> None:
     # By this time a later read finds out whether its node has the write.
     note = version_table.check_and_record(frozenset(), {}, 7, None)
-    items = KEYS_OFF.items([[note]])
+    items, index = KEYS_OFF.items([[note]]), len(KEYS_OFF.before)
     done, failed = (Result(None, [], [], None, 0, error) for error in (None, "failed"))
-    assert version_table.written_time(items, [done] * len(items)) == 7
-    assert version_table.written_time(items, [failed] * (len(items) - 1) + [done]) == 0
+    assert version_table.written_time(note, index, [done] * len(items)) == 7
+    assert version_table.written_time(note, index, [failed] * (len(items) - 1) + [done]) == 0
 
 
 def check_the_pragma_turns_keys_on(execute: Any) -> None:

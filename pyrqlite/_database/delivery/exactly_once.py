@@ -260,9 +260,8 @@ def _move_clock(session: Session) -> Flow[None]:
     """
     pending_writes.set(())
     with suppress(OperationalError):  # the error of the write matters more
-        yield from send_repeatable(
-            session, version_table.watermark_and_record(session.database.clock, ())
-        )
+        watermark, note = version_table.watermark_and_record(session.database.clock, ())
+        yield from send_repeatable(session, [watermark, note], note=note)
 
 
 class NewerError(Exception):

@@ -140,10 +140,14 @@ class WriteRequest:
         sent += self.items
         sent += closing
         sent += self.notes
+        note, index = self.notes[0] if self.notes else None, -len(self.notes)
         self._chain = chain = chain_of(endpoint)
         if chain is not None:
             endpoint, sent = EXECUTE, chain.items([sent])
-        return send_statements(session, endpoint, sent, self.timeout, _WRITE, share)
+            index -= 2 + len(chain.after)  # the chain also appends COMMIT and ROLLBACK
+        return send_statements(
+            session, endpoint, sent, self.timeout, _WRITE, share, True, note, index
+        )
 
     def _may_join(self) -> bool:
         # A server in this process lets writes share a commit by itself.

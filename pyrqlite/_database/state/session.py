@@ -285,11 +285,14 @@ def send_statements(
     kind: RequestKind,
     share: Share | None = None,
     needs_own_writes: bool = True,
+    note: Item | None = None,
+    note_index: int = -1,
 ) -> Flow[Answer]:
     """Send statements and return the answer. A read at the level weak sees all writes of this process.
 
     `needs_own_writes=False` waives that check. With `share`, the statements may go in one request with those of
-    other threads or tasks. `timeout` is in seconds.
+    other threads or tasks. `timeout` is in seconds. A write passes `note`, its version table update,
+    and the position of that statement in `items`, so that later reads can check for the write.
 
     Raises the error of the request as a whole; the errors of statements are in their results.
     """
@@ -308,12 +311,20 @@ def send_statements(
         response = yield from send_request(cluster, request)
     except OperationalError as error:
         strong = _endpoint_after(error, endpoint)
-        return (yield from send_statements(session, strong, items, timeout, kind, share, False))
+        return (
+            yield from send_statements(
+                session, strong, items, timeout, kind, share, False, note, note_index
+            )
+        )
     version = response.headers.get("x-rqlite-version", "") or ""
     if version not in capabilities.headers:
         capabilities.read_header(version)
     if not capabilities.has_linearizable_reads and _was_too_old_for(request, capabilities):
-        return (yield from send_statements(session, endpoint, items, timeout, kind, None, False))
+        return (
+            yield from send_statements(
+                session, endpoint, items, timeout, kind, None, False, note, note_index
+            )
+        )
     answer = _answer_in(response, request, items)
     if cluster.nodes.proxy is None:
         answer.server = response.node, response.headers.get("x-rqlite-served-by", "")
@@ -325,7 +336,8 @@ def send_statements(
         if answer.server != confirmed.server or cluster.failed_at >= confirmed.at:
             return (yield from _read_confirming(session, own, endpoint, items, timeout, share))
     elif kind in _WRITES and not endpoint.is_queued:
-        own.record_write(answer.server, sent_at, version_table.written_time(items, answer.results))
+        clock = version_table.written_time(note, note_index, answer.results) if note else 0
+        own.record_write(answer.server, sent_at, clock)
     return answer
 
 
@@ -499,8 +511,18 @@ def send_query(
 
 
 def send_repeatable(
-    session: Session, items: Sequence[Item], endpoint: Endpoint = EXECUTE
+    session: Session,
+    items: Sequence[Item],
+    endpoint: Endpoint = EXECUTE,
+    *,
+    note: Item | None = None,
 ) -> Flow[Answer]:
-    """Send writes that do no harm if they are applied twice: they are sent again if an answer is lost."""
+    """Send writes that do no harm if they are applied twice: they are sent again if an answer is lost.
+
+    If one of `items` updates the version table, also pass that statement as `note`.
+    """
     timeout = session.options.timeout
-    return send_statements(session, endpoint, items, timeout, RequestKind.REPEATABLE_WRITE)
+    index = -1 if note is None else items.index(note) - len(items)
+    return send_statements(
+        session, endpoint, items, timeout, RequestKind.REPEATABLE_WRITE, note=note, note_index=index
+    )

@@ -347,8 +347,8 @@ def _vacuum(session: Session, lock: Lock, text: str) -> Flow[None]:
     VACUUM cannot run in a transaction, so a failed assertion that the database is unlocked would not stop it.
     """
     yield from lock.wait_for_turn()
-    notes = version_table.watermark_and_record(session.database.clock, UNKNOWN.write_set)
-    answer = yield from send_repeatable(session, [text, *notes])
+    watermark, note = version_table.watermark_and_record(session.database.clock, UNKNOWN.write_set)
+    answer = yield from send_repeatable(session, [text, watermark, note], note=note)
     session.database.record_write(None)
     check_all(answer.results)
 

@@ -133,9 +133,10 @@ def _reserve(
     """Reserve `size` keys on the server. Return the key after the last one; None if there is no room."""
     request = SqlRequest()
     reserving = request.extend(reservation(table, size, after))
-    request.extend(_notes(session, table))
+    watermark, note = _notes(session, table)
+    request.extend([watermark, note])
     carried = request.extend(piggyback.items)
-    answer = yield from send_repeatable(session, request.items, REQUEST)
+    answer = yield from send_repeatable(session, request.items, REQUEST, note=note)
     results = [result.check() for result in answer.results]
     piggyback.take(results[carried])
     *_, update, query = results[reserving]

@@ -24,7 +24,8 @@ def by(server: str, clock: int | None = None) -> Reply:
 
 
 def write(writer: EngineSession) -> EngineSession:
-    Nodes(by("one")).play(send_repeatable(writer, [version_table.check_and_record((), {}, 100)]))
+    note = version_table.check_and_record((), {}, 100)
+    Nodes(by("one")).play(send_repeatable(writer, [note], note=note))
     return writer
 
 
