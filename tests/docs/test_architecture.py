@@ -6,13 +6,14 @@ import re
 
 import pytest
 
-from docs.draw_architecture import DRIVER, PAGE, draw
+from docs.draw_architecture import PAGE, draw
+from tests.support.layers import DRIVER
 
 TEXT = PAGE.read_text()
 
 
 def test_picture_is_that_of_the_imports() -> None:
-    assert draw() in TEXT, "run: python docs/draw_architecture.py"
+    assert draw() in TEXT, "run: python -m docs.draw_architecture"
 
 
 @pytest.mark.parametrize("name", sorted({*re.findall(r"`([\w/]+\.py)`", TEXT)}))

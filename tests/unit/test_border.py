@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from docs.draw_architecture import CORE, DRIVER, LEAVES, imports_of, layer_of, modules_of
+from tests.support.layers import CORE, DRIVER, LEAVES, imports_of, layer_of, modules_of
 
 RANK = {layer: rank for rank, layer in enumerate(CORE | LEAVES)}
 PACKAGES = [DRIVER, DRIVER.with_name("django_rqlite"), DRIVER.with_name("sqlalchemy_rqlite")]
