@@ -509,12 +509,6 @@ class Schema:
         return self._texts.get(name, ())
 
     @cached_property
-    def inserted_by_triggers(self) -> frozenset[str]:
-        """The tables, folded, into which any trigger inserts rows."""
-        triggers = (trigger for of_table in self.triggers.values() for trigger in of_table)
-        return frozenset[str]().union(*(trigger.inserts for trigger in triggers))
-
-    @cached_property
     def references(self) -> Mapping[str, Sequence[tuple[str, tree.ForeignKey]]]:
         """For each parent table, the foreign keys that refer to it, with their tables. Names are folded."""
         return _References(self.tables)

@@ -74,14 +74,6 @@ _TOKEN = re.compile(
 _KINDS: dict[str | None, TokenKind] = {kind.name: kind for kind in TokenKind}
 
 
-def tokenize(sql: str) -> list[Token]:
-    """Return all tokens of `sql`, spaces and comments included: joined, their texts are `sql` again."""
-    return [
-        Token(_KINDS[match.lastgroup], match.group(), match.start())
-        for match in _TOKEN.finditer(sql)
-    ]
-
-
 def significant(sql: str) -> list[Token]:
     """Return the tokens of `sql` without spaces and comments."""
     new = tuple.__new__  # twice as quick as Token(), which counts in a long VALUES

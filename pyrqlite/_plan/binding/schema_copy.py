@@ -118,15 +118,6 @@ def empty_copy(
     return SchemaCopy(connection)
 
 
-def copy_schema(schema: Schema, encoding: str = "UTF-8") -> SchemaCopy:
-    """Return a database with all objects of the schema, and no rows."""
-    copy = empty_copy(encoding)
-    copy.connection.pragma("foreign_keys", schema.enforces_foreign_keys)
-    objects = (each for own in schema.objects.values() for each in own)
-    copy.add(sorted(objects, key=lambda each: (each.kind != "table", each.place)), schema)
-    return copy
-
-
 def _is_defined_by_user(found: SchemaObject, schema: Schema) -> bool:
     """Return False for the driver's triggers, and for tables that SQLite or a virtual table makes itself."""
     if found.kind == "trigger":

@@ -4,14 +4,24 @@ from __future__ import annotations
 
 import apsw
 
-from pyrqlite._plan.binding.schema_copy import copy_schema
+from pyrqlite._plan.binding.schema_copy import SchemaCopy, empty_copy
 from pyrqlite._plan.conflicts.predicate import Predicate, layouts_of
 from pyrqlite._plan.plan import plan
 from pyrqlite._sandbox.run_result import Attempt
 from pyrqlite._sandbox.sandbox import Sandbox
 from pyrqlite._sandbox.transaction_sandbox import TransactionSandbox
+from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import parse
 from tests.unit.sql.sqlite_oracle import schema_of
+
+
+def copy_schema(schema: Schema) -> SchemaCopy:
+    """Return a database with all objects of the schema, and no rows."""
+    copy = empty_copy("UTF-8")
+    copy.connection.pragma("foreign_keys", schema.enforces_foreign_keys)
+    objects = (each for own in schema.objects.values() for each in own)
+    copy.add(sorted(objects, key=lambda each: (each.kind != "table", each.place)), schema)
+    return copy
 
 
 def test_a_row_without_its_parent_leaves_keys_enforced_and_statements_compiled() -> None:

@@ -20,11 +20,12 @@ from pyrqlite._plan.determinism.static_rewrites import plan_constants
 from pyrqlite._plan.determinism.volatile_calls import calls_in
 from pyrqlite._protocol.error_mapping import statement_error
 from pyrqlite._sql.statement import parse
-from pyrqlite._sql.tokenizer import TokenKind, significant, tokenize
+from pyrqlite._sql.tokenizer import TokenKind, significant
 from pyrqlite._sql.volatile_functions import Meaning, meaning_of
 from pyrqlite.errors import NotSupportedError, ProgrammingError
 from pyrqlite.types import Value
 from tests.support.properties import examples
+from tests.unit.sql.all_tokens import tokenize
 from tests.unit.sql.sqlite_oracle import CLOCK, schema_of, time_at
 
 NOON = time_at(1_795_435_200_123)  # 2026-11-23 12:00:00.123

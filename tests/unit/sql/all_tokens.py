@@ -1,0 +1,11 @@
+"""Run the driver's tokenizer without dropping whitespace and comments."""
+
+from pyrqlite._sql.tokenizer import _KINDS, _TOKEN, Token
+
+
+def tokenize(sql: str) -> list[Token]:
+    """Return all tokens of `sql`, spaces and comments included: joined, their texts are `sql` again."""
+    return [
+        Token(_KINDS[match.lastgroup], match.group(), match.start())
+        for match in _TOKEN.finditer(sql)
+    ]
