@@ -16,7 +16,8 @@ import threading
 from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar
+from types import NoneType, SimpleNamespace
+from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar, get_type_hints
 from urllib.parse import parse_qsl, unquote
 
 from pyrqlite._fork_safety import cached_property, fork_barrier
@@ -56,20 +57,39 @@ _URL_IN_PATH = re.compile(
     """,
     re.IGNORECASE | re.VERBOSE,
 )
-# For the annotation of an option, without `| None`: the classes of its values, and how an error names them.
-_TYPES: dict[str, tuple[Any, str]] = {
-    "str": (str, "a str"),
-    "int": (int, "an int"),
-    "bool": (int, "True or False"),
-    "bool | int": (int, "True or False"),
-    "str | float": ((str, int, float), "a number of seconds, or a text such as '1.5s'"),
-    "str | os.PathLike[str]": ((str, os.PathLike), "the path of a file"),
-    "str | Callable[[], str]": ((str, Callable), "a str, or a function that returns one"),
-    "Callable[[], float]": (Callable, "a function"),
-    "Callable[[str], str | None]": (Callable, "a function"),
-    "RowFactory[R]": (Callable, "a function such as pyrqlite.dict_row"),
-    "Mapping[str, Any]": (Mapping, "a dict such as {'fk': True}"),
+# Maps an option's type, without `| None`, to the accepted classes and their description in errors.
+_TYPES: dict[Any, tuple[Any, str]] = {
+    str: (str, "a str"),
+    int: (int, "an int"),
+    bool: (int, "True or False"),
+    bool | int: (int, "True or False"),
+    str | float: ((str, int, float), "a number of seconds, or a text such as '1.5s'"),
+    str | os.PathLike[str]: ((str, os.PathLike), "the path of a file"),
+    str | Callable[[], str]: ((str, Callable), "a str, or a function that returns one"),
+    Callable[[], float]: (Callable, "a function"),
+    Callable[[str], str | None]: (Callable, "a function"),
+    RowFactory: (Callable, "a function such as pyrqlite.dict_row"),
+    Mapping[str, Any]: (Mapping, "a dict such as {'fk': True}"),
 }
+
+
+@functools.cache
+def _type_checks() -> list[tuple[str, Any, str]]:
+    """Return the name, accepted classes and description of each option whose type is in `_TYPES`."""
+    # These modules are slow to import, so the options that use their classes are checked separately.
+    deferred = SimpleNamespace(SSLContext=object, Session=object, Retrying=object)
+    hints = get_type_hints(
+        Options, globals(), dict.fromkeys(("ssl", "requests", "tenacity"), deferred)
+    )
+    checks = []
+    for option in dataclasses.fields(Options):
+        for declared, (classes, wanted) in _TYPES.items():
+            if hints[option.name] in (declared, declared | None):
+                allows_none = hints[option.name] != declared or option.default is False
+                checks.append(
+                    (option.name, (classes, NoneType) if allows_none else classes, wanted)
+                )
+    return checks
 
 
 def _boolean(text: str) -> bool:
@@ -310,14 +330,10 @@ class Options(Generic[R]):
                 "replica needs the path of a file, as in replica='app.db', or ?replica=app.db in a URL. "
                 "For no replica, leave it out"
             )
-        for f in dataclasses.fields(self):
-            value, annotation = getattr(self, f.name), str(f.type).removesuffix(" | None")
-            if value is None and (annotation != f.type or f.default is False):
-                continue
-            classes, wanted = _TYPES.get(annotation, (object, ""))
-            if not isinstance(value, classes):
+        for name, classes, wanted in _type_checks():
+            if not isinstance(value := getattr(self, name), classes):
                 # The value may be a password.
-                raise InterfaceError(f"{f.name} has to be {wanted}, not {type(value).__name__}")
+                raise InterfaceError(f"{name} has to be {wanted}, not {type(value).__name__}")
         if self.ssl_context is not None and not hasattr(self.ssl_context, "wrap_socket"):
             raise InterfaceError(
                 "ssl_context has to be an ssl.SSLContext. For TLS alone, write https"
