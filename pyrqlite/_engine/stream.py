@@ -247,7 +247,7 @@ def _pager(
         return None
     transaction = session.for_statement(writes=False)
     # Pages may conflict with each other on a busy table. One read cannot, so the next attempt succeeds.
-    if transaction is not None and session.has_conflicted:
+    if transaction is not None and session.retry_hints.has_conflicted:
         return None
     if session.state.settings:
         statement = apply_settings(session, statement)

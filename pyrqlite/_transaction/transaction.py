@@ -46,7 +46,6 @@ from pyrqlite._database.try_lock import try_name
 from pyrqlite._fork_safety import cached_property
 from pyrqlite._plan.binding.column_values import names_in
 from pyrqlite._plan.binding.statement_shape import only_adds
-from pyrqlite._plan.conflicts.regions import is_unspecified_rows
 from pyrqlite._plan.fallback import NeedsServer
 from pyrqlite._plan.plan import Plan, WritePlan
 from pyrqlite._protocol.messages import Item
@@ -276,7 +275,7 @@ class Transaction:
             self.discard()
             self.conflicts = commit.conflicts or int(is_lost)
             record_commit(self.conflicts)
-        self._session.has_conflicted = self._session.has_failed_write = False
+        self._session.retry_hints.clear_conflict()
 
     def _commit_both(self, commit: Commit, sandbox: Participant) -> Flow[None]:
         """Commit the cluster's writes, and then the private ones. A crash between the two loses the latter."""
@@ -301,14 +300,8 @@ class Transaction:
 
     def _remember_conflict(self, error: SerializationError) -> None:
         """Let the next transaction read at the leader, and lock what this one had a conflict about."""
-        session = self._session
-        session.has_conflicted = True
-        session.has_failed_write = error.sqlite_errorname != "SQLITE_BUSY_SNAPSHOT"
-        # Every reader of a table depends on its unspecified rows. Clients that use other rows need not wait.
-        session.contended_names = frozenset(
-            name for name in error.names if not is_unspecified_rows(name)
-        )
-        session.database.row_keys.clear()
+        self._session.retry_hints.record_conflict(error)
+        self._session.database.row_keys.clear()
 
     # Roll back and abort
 
@@ -320,7 +313,7 @@ class Transaction:
         if isinstance(self.error, SerializationError):
             self._remember_conflict(self.error)
         elif self.log.has_used_data:  # it was the next one
-            self._session.has_conflicted = self._session.has_failed_write = False
+            self._session.retry_hints.clear_conflict()
         self.discard()
 
     def discard(self) -> None:
@@ -488,7 +481,7 @@ class Transaction:
         return (
             self.log.is_serializable
             and not self.lock.tickets  # else it must see the last holder's writes
-            and not self._session.has_conflicted
+            and not self._session.retry_hints.has_conflicted
         )
 
     def lets_reads_wait(self) -> bool:
@@ -498,7 +491,7 @@ class Transaction:
             self.takes_statements
             and self.log.replica_reads is not None
             and self.log.has_only_reads
-            and not (self.is_explicit or self.migration or session.contended_names)
+            and not (self.is_explicit or self.migration or session.retry_hints.contended_names)
             and not self._is_begun_elsewhere
             and self.accepts_file()
         )
@@ -508,7 +501,9 @@ class Transaction:
         return (
             self.log.is_serializable
             and not self.lock.tickets
-            and not (self._session.has_conflicted or self._session.mode.rules.writers_lock)
+            and not (
+                self._session.retry_hints.has_conflicted or self._session.mode.rules.writers_lock
+            )
         )
 
     def needs_one_time(self) -> bool:
@@ -575,7 +570,7 @@ class Transaction:
             schema = self.log.schema.base  # the workspace begins without the DDL
         if schema is None:
             raise NeedsServer("the user may not read the schema")
-        if self._session.has_failed_write:
+        if self._session.retry_hints.has_failed_write:
             raise NeedsServer("a write of the last transaction has failed at its commit")
         if (workspace := self.workspace) is None:
             workspace = self.workspace = Workspace(self._session, self.log, schema)

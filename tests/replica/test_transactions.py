@@ -80,7 +80,7 @@ def test_joins_are_validated_by_their_rows(local: Connection, connect: Connect) 
         local.execute("UPDATE t SET name = 'c' WHERE id = 2")
         with pytest.raises(SerializationError):
             local.commit()
-        local.session.has_conflicted = False  # else the leader is asked
+        local.session.retry_hints.has_conflicted = False  # else the leader is asked
 
 
 def test_a_write_that_the_file_has_missed(local: Connection, connect: Connect) -> None:

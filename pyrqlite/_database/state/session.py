@@ -24,6 +24,7 @@ from pyrqlite._database.state.lock_queue import Caller
 from pyrqlite._database.state.outcome import ConnectionState as ConnectionState
 from pyrqlite._database.state.outcome import Outcome as Outcome
 from pyrqlite._database.state.read_your_writes import OwnWrites
+from pyrqlite._database.state.retry_hints import RetryHints
 from pyrqlite._database.state.server_versions import list_versions
 from pyrqlite._database.state.transaction_mode import PEP_249, Conventions, Mode
 from pyrqlite._database.system_tables import version_table
@@ -240,13 +241,7 @@ class Session:
     pipelines: int = 0
     # One of the open pipeline blocks is a `migration` block.
     is_migrating: bool = False
-    # The last transaction had a conflict. The next one reads at the leader.
-    has_conflicted: bool = False
-    # A write of the last transaction failed at the commit. The next transaction asks the server, so that it gets
-    # the real error.
-    has_failed_write: bool = False
-    # The lock names that other clients compete for. The next transaction locks them first.
-    contended_names: frozenset[str] = frozenset()
+    retry_hints: RetryHints = field(default_factory=RetryHints)
     # The writes of interrupted calls, whose outcome has not been reported yet.
     interrupted_writes: dict[Caller, tuple[PendingWrite, ...]] = field(default_factory=dict)
     # The addresses of the cluster that the last call has used, if its name is followed.

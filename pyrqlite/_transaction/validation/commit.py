@@ -187,7 +187,7 @@ class Commit:
             or others_wait
         ):
             # Else a client that never conflicts takes no lock, and starves those that wait for one.
-            session.contended_names = shared
+            session.retry_hints.contended_names = shared
         return results
 
     def _apply_writes(self, items: Sequence[Item]) -> Flow[Sequence[Result]]:

@@ -168,7 +168,7 @@ class FetchedPredicates:
         self.has_stale_cached_read = False
         self._tables = TableCache(self._layouts, log.read_set)
         # At READ COMMITTED each statement sees the latest rows. After a conflict, a copy may have been its cause.
-        self._may_copy = log.is_serializable and not session.has_conflicted
+        self._may_copy = log.is_serializable and not session.retry_hints.has_conflicted
         # A replica has answered the last fetch, so a copy would save no request.
         self._uses_replica = False
         self.uses_table_cache = False  # a short transaction does not even count its fetches

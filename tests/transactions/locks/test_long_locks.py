@@ -162,7 +162,7 @@ def test_the_lock_after_a_conflict_keeps_nobody_waiting_for_long(
 ) -> None:
     idle, waiter = connect(), connect(max_redirects=process)
     clock.each_round = lambda: keep(idle)
-    idle.session.contended_names = lock_tickets.named_lock("report")
+    idle.session.retry_hints.contended_names = lock_tickets.named_lock("report")
     idle.execute("SELECT * FROM t")
     waiter.lock("report")
     assert 2 <= clock.now <= 3
@@ -176,7 +176,7 @@ def test_the_lock_after_a_conflict_is_not_worth_a_long_wait(
     clock.each_round = lambda: keep(holder)
     holder.lock("report")
     before = query(other, f"SELECT ticket, number FROM {QUEUE}")
-    reader.session.contended_names = lock_tickets.named_lock("report")
+    reader.session.retry_hints.contended_names = lock_tickets.named_lock("report")
     reader.execute("SELECT * FROM t")
     assert 3 <= clock.now < 4
     keep(holder)
@@ -187,7 +187,7 @@ def test_a_write_makes_the_lock_after_a_conflict_one_to_keep(
     connect: Connect, clock: Clock
 ) -> None:
     holder = connect(isolation_level="")
-    holder.session.has_conflicted = True
+    holder.session.retry_hints.has_conflicted = True
     holder.execute("BEGIN")
     holder.execute("SELECT * FROM t")
     holder.execute(INSERT)
@@ -200,7 +200,7 @@ def test_a_write_waits_if_the_lock_after_a_conflict_was_overtaken(
     process: int, connect: Connect, clock: Clock
 ) -> None:
     idle = connect(isolation_level="", lock_timeout=5)
-    idle.session.has_conflicted = True
+    idle.session.retry_hints.has_conflicted = True
     idle.execute("BEGIN")
     idle.execute("SELECT * FROM t")
     holder = connect(isolation_level="IMMEDIATE", max_redirects=process)
@@ -214,7 +214,7 @@ def test_an_old_lock_after_a_conflict_is_kept_if_nobody_has_overtaken_it(
     connect: Connect, other: Connection, clock: Clock
 ) -> None:
     holder = connect(isolation_level="")
-    holder.session.has_conflicted = True
+    holder.session.retry_hints.has_conflicted = True
     holder.execute("BEGIN")
     holder.execute("SELECT * FROM t")
     before = query(other, f"SELECT ticket, number FROM {QUEUE}")
@@ -228,7 +228,7 @@ def test_the_lock_after_a_conflict_does_not_replace_a_named_one(
 ) -> None:
     holder, waiter = connect(), connect(lock_timeout=1)
     holder.lock("report")
-    waiter.session.contended_names = lock_tickets.named_lock("another")
+    waiter.session.retry_hints.contended_names = lock_tickets.named_lock("another")
     waiter.execute("SELECT * FROM t")
     with pytest.raises(OperationalError, match="database is locked"):
         waiter.lock("report")

@@ -218,4 +218,4 @@ def test_a_migration_does_not_take_its_own_lock_for_a_rival(one: Connection) -> 
         one.execute(f"CREATE TABLE new_{name} AS SELECT * FROM t")
         query(one, "SELECT name FROM sqlite_schema")
         one.commit()
-        assert not one.session.contended_names
+        assert not one.session.retry_hints.contended_names

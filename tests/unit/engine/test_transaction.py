@@ -186,7 +186,7 @@ class TestCommit:
         error = commit_failure(made, NEWER, ROW, changed)
         assert isinstance(error, SerializationError)
         assert error.statement == UPDATE
-        assert made.has_conflicted
+        assert made.retry_hints.has_conflicted
 
     def test_names_that_are_newer_each_time(self, made: EngineSession) -> None:
         freely: list[Answering] = [NEWER, ROW, TRIED]
@@ -217,7 +217,7 @@ class TestCommit:
         error = commit_failure(made, applied({"error": text}))
         assert isinstance(error, SerializationError)
         assert error.statement == UPDATE
-        assert made.has_conflicted
+        assert made.retry_hints.has_conflicted
 
     @pytest.mark.parametrize("place", [0, 1, 2])
     @pytest.mark.parametrize(
@@ -232,7 +232,7 @@ class TestCommit:
             nodes.play(commit_open(made))
         assert type(caught.value) is (OutcomeUnknownError if "disk" in text else OperationalError)
         assert nodes.moves == 1  # other nodes may have applied it
-        assert not made.has_conflicted
+        assert not made.retry_hints.has_conflicted
 
     def test_deferred_constraint(self, made: EngineSession) -> None:
         error = commit_failure(made, failed_request("FOREIGN KEY constraint failed"))
@@ -248,7 +248,7 @@ class TestCommit:
         made.begin()
         do(made, UPDATE, TRIED)
         assert isinstance(commit_failure(made, AnswerLost("reset")), OutcomeUnknownError)
-        assert not made.has_conflicted
+        assert not made.retry_hints.has_conflicted
 
     def test_too_few_results(self, made: EngineSession) -> None:
         assert isinstance(commit_failure(made, results(WROTE)), DatabaseError)
@@ -272,7 +272,7 @@ class TestOthersWhoWait:
         assert "IGNORE INTO _pyrqlite_tickets" in nodes.sent[0].statements[0][0]
 
     def test_lock_of_the_application_comes_first(self, made: EngineSession) -> None:
-        made._transaction, made.contended_names = None, frozenset({"t:1"})
+        made._transaction, made.retry_hints.contended_names = None, frozenset({"t:1"})
         made.begin()
         select = "SELECT a FROM t WHERE id = 2 FOR UPDATE"
         rows = LocalNode("CREATE TABLE t (id INTEGER PRIMARY KEY, a)", create(VERSIONS))
@@ -281,17 +281,17 @@ class TestOthersWhoWait:
         cache.put(replace(cache.schema, version=rows.schema().version))
         nodes = do(made, select, nobody_first, rows)
         assert '"t:2 [2]"' in nodes.sent[0].statements[0][-1]
-        assert not made.contended_names
+        assert not made.retry_hints.contended_names
 
     def test_in_this_process(self, made: EngineSession) -> None:
         made.database.locks.join(frozenset({"t:1"}))
         Nodes(results(KEY, WROTE, NOBODY_WAITS, WROTE)).play(commit_open(made))
-        assert "t:1" in made.contended_names
+        assert "t:1" in made.retry_hints.contended_names
 
     def test_nobody(self, made: EngineSession) -> None:
         made.database.locks.join(frozenset({"t:2"}))
         Nodes(results(KEY, WROTE, NOBODY_WAITS, WROTE)).play(commit_open(made))
-        assert not made.contended_names
+        assert not made.retry_hints.contended_names
 
     @pytest.mark.parametrize(("times", "waits"), [(2, False), (3, True)])
     def test_who_had_to_look_again_often_waits_the_next_time(
@@ -300,7 +300,7 @@ class TestOthersWhoWait:
         newer = results(KEY, WROTE, NOBODY_WAITS, {"error": "bad JSON path: 'pyrqlite:t!'"})
         rounds: list[Answering] = [newer, ROW, TRIED] * times
         Nodes(*rounds, results(KEY, WROTE, NOBODY_WAITS, WROTE)).play(commit_open(made))
-        assert bool(made.contended_names) is waits
+        assert bool(made.retry_hints.contended_names) is waits
 
     def test_queue_that_somebody_has_dropped(self, made: EngineSession) -> None:
         gone = {"error": "no such table: _pyrqlite_tickets"}

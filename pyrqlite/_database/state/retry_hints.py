@@ -1,0 +1,39 @@
+"""Hints that one transaction leaves for the next, so that a retry avoids the same conflict."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from pyrqlite._plan.conflicts.regions import is_unspecified_rows
+from pyrqlite.errors import SerializationError
+
+
+@dataclass(slots=True)
+class RetryHints:
+    """The precautions for a connection's next transaction."""
+
+    # The last transaction had a conflict, so the next one reads from the leader.
+    has_conflicted: bool = False
+    # A write failed at commit. The next transaction skips the sandbox to get the server's error.
+    has_failed_write: bool = False
+    # Lock names that other clients compete for. The next transaction locks them first.
+    contended_names: frozenset[str] = frozenset()
+
+    def record_conflict(self, error: SerializationError) -> None:
+        """Derive the hints from the error that ended a transaction."""
+        self.has_conflicted = True
+        self.has_failed_write = error.sqlite_errorname != "SQLITE_BUSY_SNAPSHOT"
+        # Every reader of a table depends on its unspecified rows. Locking that name would block
+        # clients that use unrelated rows.
+        self.contended_names = frozenset(
+            name for name in error.names if not is_unspecified_rows(name)
+        )
+
+    def clear_conflict(self) -> None:
+        """Forget the conflict. Keep `contended_names`, which a successful commit can also set."""
+        self.has_conflicted = self.has_failed_write = False
+
+    def take_contended_names(self) -> frozenset[str]:
+        """Return the contended lock names and clear them."""
+        names, self.contended_names = self.contended_names, frozenset()
+        return names
