@@ -183,7 +183,7 @@ class EngineSession(Session):
     def ask_for_snapshot(self) -> None:
         """Have the implicit transaction of the next query, if there is one, keep one snapshot of the replica."""
         if not self.mode.rules.begins_at_first_write and (transaction := self.for_statement()):
-            transaction.ask_for_snapshot()
+            transaction.read_policy.ask_for_snapshot()
 
     def drop_refused(self) -> Transaction | None:
         """Discard the transaction if its commit was refused, and return the one that is still open, or None.

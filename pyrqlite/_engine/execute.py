@@ -270,7 +270,7 @@ def _known_schema(session: EngineSession) -> Schema | None:
     """Return the schema without a request: the transaction's if it has run DDL, else the cached one."""
     transaction = session.transaction
     if transaction is not None and transaction.log.changes_schema:
-        return transaction.schema
+        return transaction.pending_schema.current
     return session.database.schema_cache.schema
 
 

@@ -17,6 +17,7 @@ from pyrqlite._replica.optimistic_reads import read_waiting
 from pyrqlite._replica.replica_reads import read_replica
 from pyrqlite._sql.parameters import Parameters, are_bound
 from pyrqlite._sql.statement import Query
+from pyrqlite._transaction.transaction import Transaction
 from pyrqlite.errors import ProgrammingError
 
 # Reading parameters of these types runs no code of the program, so `execute` can safely read them again.
@@ -29,7 +30,7 @@ def read_at_once(
     """Return the result of a query from the replica; None if the engine has to run it, or to raise."""
     replica: ReplicaFreshness = session.database.replica.freshness  # type: ignore[union-attr]
     transaction = session.transaction
-    if not (transaction is None or transaction.lets_reads_wait()):
+    if not (transaction is None or _may_defer_read(transaction)):
         return None
     # A new query is planned in a flow, since a fork waits for that.
     planned = replica.reader.queries.get(sql.strip(" \t\n;"))
@@ -48,9 +49,17 @@ def read_at_once(
     if transaction is None:
         if session.mode.autocommit or (transaction := session.for_statement(writes=False)) is None:
             return read_replica(session, replica, query, options)
-        if not transaction.lets_reads_wait():
+        if not _may_defer_read(transaction):
             return None
     return read_waiting(session, replica, transaction.log, query, options)
+
+
+def _may_defer_read(transaction: Transaction) -> bool:
+    return (
+        transaction.takes_statements
+        and not transaction.migration
+        and transaction.read_policy.lets_reads_wait()
+    )
 
 
 def _needs_engine(session: EngineSession) -> bool:

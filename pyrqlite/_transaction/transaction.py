@@ -44,13 +44,10 @@ from pyrqlite._database.state.transaction_mode import Isolation
 from pyrqlite._database.system_tables.lock_tickets import WHOLE_DATABASE, named_lock
 from pyrqlite._database.try_lock import try_name
 from pyrqlite._fork_safety import cached_property
-from pyrqlite._plan.binding.column_values import names_in
-from pyrqlite._plan.binding.statement_shape import only_adds
 from pyrqlite._plan.fallback import NeedsServer
-from pyrqlite._plan.plan import Plan, WritePlan
+from pyrqlite._plan.plan import Plan
 from pyrqlite._protocol.messages import Item
 from pyrqlite._sql.schema import Schema
-from pyrqlite._sql.statement import Statement, StatementKind
 from pyrqlite._transaction.dry_run_cost import DryRunCost
 from pyrqlite._transaction.key_checks import KeyChecks
 from pyrqlite._transaction.log.read_set import Reliance, VersionProbe
@@ -58,6 +55,8 @@ from pyrqlite._transaction.log.statement_log import Log, TransactionReplica
 from pyrqlite._transaction.log.steps import Step, Write
 from pyrqlite._transaction.log.version_probe import take_probe
 from pyrqlite._transaction.migration_lock import Migration
+from pyrqlite._transaction.pending_schema import PendingSchema
+from pyrqlite._transaction.read_policy import ReadPolicy
 from pyrqlite._transaction.reflection_cache import Reflection
 from pyrqlite._transaction.validation.commit import Commit
 from pyrqlite._transaction.validation.validate import has_doubts, validate
@@ -110,8 +109,7 @@ class Transaction:
 
     # The connection's sandbox, once the transaction has used TEMP objects or attached files there.
     joined: Participant | None = None
-    # It is implicit here, but the program has begun it in a framework that sends no BEGIN.
-    _is_begun_elsewhere = False
+    pending_schema = PendingSchema()
     # `discard` ran to its end. If a signal handler interrupted it, the session calls it again.
     is_cleaned_up = False
 
@@ -128,8 +126,6 @@ class Transaction:
         self._status = ACTIVE
         # Its status is IDLE or ACTIVE.
         self.takes_statements = True
-        # The program has asked for it, so BEGIN may not replace it.
-        self.is_explicit = is_explicit
         # Why it has failed.
         self.error: Exception | None = None
         # How often its commit was refused because a region was newer.
@@ -139,11 +135,7 @@ class Transaction:
         # What gives results without the server, from the first write on.
         self.workspace: Workspace | None = None
         self.lock = Lock(session)
-        # The schema after its own DDL, if that is known.
-        self.schema: Schema | None = None
-        # An earlier schema, if DDL has only added to it since, and the names in that DDL.
-        self._earlier_schema: Schema | None = None
-        self._added_names: set[str] = set()
+        self.read_policy = ReadPolicy(session, self.log, self.lock, is_explicit)
         self.dry_runs = DryRunCost()
         # The query of a split write is running.
         self.is_splitting = False
@@ -165,9 +157,14 @@ class Transaction:
         return KeyChecks()
 
     @property
+    def is_explicit(self) -> bool:
+        """Whether the application asked for this transaction, so that BEGIN may not replace it."""
+        return self.read_policy.is_explicit
+
+    @property
     def status(self) -> Status:
         """Where it is in its life."""
-        if self.takes_statements and not self.is_explicit and self.log.is_empty:
+        if self.takes_statements and not self.read_policy.is_explicit and self.log.is_empty:
             return IDLE
         return self._status
 
@@ -188,11 +185,11 @@ class Transaction:
     def has_only_read(self) -> bool:
         """Whether it is implicit, has no savepoint, and has neither written nor failed."""
         log = self.log
-        return not (self.is_explicit or log.writes or log.savepoints or self.error)
+        return not (self.read_policy.is_explicit or log.writes or log.savepoints or self.error)
 
     def become_block(self) -> None:
         """Hand this transaction to a `transaction()` block. The commit still validates the earlier reads."""
-        self.is_explicit = self._is_block = True
+        self.read_policy.is_explicit = self._is_block = True
 
     def postpone(self) -> None:
         """Leave it to the next statement whether a transaction begins, if this one is still empty.
@@ -200,11 +197,11 @@ class Transaction:
         With the levels of `sqlite3` only a write begins one. That then goes on with this one.
         """
         if self.log.is_empty and not self.log.checks_keys:
-            self.is_explicit = False
+            self.read_policy.is_explicit = False
 
     def resume(self, *, writes: bool) -> Transaction | None:
         """Go on after `postpone` if the next statement `writes`. Else end, and return None."""
-        self.is_explicit = True
+        self.read_policy.is_explicit = True
         if not writes:
             self.discard()
         return self if writes else None
@@ -335,8 +332,10 @@ class Transaction:
         self._end_snapshot()
         self._close_workspace()
         replica: TransactionReplica | None = self._session.database.replica  # type: ignore[assignment]
-        self.log = self.log.without_statements(None if replica is None else replica.begin())
-        self.schema = self._earlier_schema = None
+        self.log = self.read_policy.log = self.log.without_statements(
+            None if replica is None else replica.begin()
+        )
+        self.pending_schema = PendingSchema()
 
     def abort(self, error: Exception) -> Flow[None]:
         """Let the transaction fail, and release its lock: nobody need wait for the rollback."""
@@ -364,7 +363,7 @@ class Transaction:
     def join(self, sandbox: Participant) -> None:
         """Have the next statement in the connection's sandbox belong to this transaction."""
         self.check_usable()
-        self.joined, self.is_explicit = sandbox, True  # now it waits for a commit
+        self.joined, self.read_policy.is_explicit = sandbox, True  # now it waits for a commit
         sandbox.join(len(self.log.savepoints))
 
     def leave_to_parent(self) -> None:
@@ -406,7 +405,7 @@ class Transaction:
         """Remove a savepoint and those after it. If it has begun the transaction, commit."""
         with self._failing_if_interrupted():
             self.log.release(name)
-        if self.log.replica_reads is not None and not self.keeps_snapshot():
+        if self.log.replica_reads is not None and not self.read_policy.keeps_snapshot():
             self.log.replica_reads.release_snapshot()  # an implicit transaction has no savepoint left
         if self._ends_with_release and not self.log.savepoints:
             yield from self.commit()
@@ -419,9 +418,8 @@ class Transaction:
                 self.joined.rollback_to(len(self.log.savepoints))
             if self.workspace is not None:
                 self.workspace.show_undone(undone)
-            self.schema = self._earlier_schema = None
-            if (ddl := self.log.last_ddl) is not None:
-                self.schema = ddl.schema_after
+            ddl = self.log.last_ddl
+            self.pending_schema = PendingSchema(None if ddl is None else ddl.schema_after)
 
     @contextmanager
     def _failing_if_interrupted(self) -> Iterator[None]:
@@ -439,7 +437,7 @@ class Transaction:
     def check_usable(self) -> None:
         """Raise OperationalError if the transaction has failed or ended."""
         if self._status is FAILED and isinstance(self.error, ClusterMovedError):
-            if not (self.is_explicit or self.log.writes or self.log.savepoints):
+            if not (self.read_policy.is_explicit or self.log.writes or self.log.savepoints):
                 self._leave(REFUSED)  # a program that only reads never rolls back
             raise self.error
         if self._status is FAILED:
@@ -461,59 +459,11 @@ class Transaction:
         finally:
             self.is_splitting = before
 
-    def shows_one_state(self) -> bool:
-        """Return whether each result is validated against the earlier ones before the program sees it.
-
-        An implicit transaction may only read and never commit. Without a savepoint, it must not fail for that.
-        """
-        return (self.is_explicit or bool(self.log.savepoints)) and self.log.is_serializable
-
-    def ask_for_snapshot(self) -> None:
-        """Have an implicit transaction keep one snapshot of a replica, as an explicit one does."""
-        self._is_begun_elsewhere = True
-
-    def keeps_snapshot(self) -> bool:
-        """Return whether the program has begun it, so that its reads stay at one state of a replica."""
-        return self._is_begun_elsewhere or self.shows_one_state()
-
-    def accepts_file(self) -> bool:
-        """Return whether a replica may answer reads. The commit validates them, and may conflict."""
-        return (
-            self.log.is_serializable
-            and not self.lock.tickets  # else it must see the last holder's writes
-            and not self._session.retry_hints.has_conflicted
-        )
-
-    def lets_reads_wait(self) -> bool:
-        """Return whether reads from a replica may be logged later: before another statement, or the commit."""
-        session = self._session
-        return (
-            self.takes_statements
-            and self.log.replica_reads is not None
-            and self.log.has_only_reads
-            and not (self.is_explicit or self.migration or session.retry_hints.contended_names)
-            and not self._is_begun_elsewhere
-            and self.accepts_file()
-        )
-
-    def accepts_follower(self) -> bool:
-        """Return whether the sandbox may use rows from a follower or a replica. The commit validates them."""
-        return (
-            self.log.is_serializable
-            and not self.lock.tickets
-            and not (
-                self._session.retry_hints.has_conflicted or self._session.mode.rules.writers_lock
-            )
-        )
-
-    def needs_one_time(self) -> bool:
-        """Return whether a read has to show that the earlier steps still hold."""
-        has_predicates = self.workspace is not None and bool(self.workspace.predicates.steps)
-        return has_predicates or (self.shows_one_state() and not self.log.read_set.is_empty)
-
     def probe(self) -> VersionProbe | None:
         """Return what a request adds to its snapshot, so that `check_consistent` needs none of its own."""
-        return self.log.read_set.probe() if self.needs_one_time() else None
+        return (
+            self.log.read_set.probe() if self.read_policy.needs_one_time(self.workspace) else None
+        )
 
     def check_consistent(self, reliance: Reliance = Reliance.SHOWN) -> Flow[None]:
         """Raise SerializationError if what was read was never the state of the database."""
@@ -527,7 +477,9 @@ class Transaction:
 
     def lock_name(self, name: str, *, wait: bool) -> Flow[bool]:
         """Take a lock that the program has named. Without `wait`, return False if another transaction has it."""
-        self.is_explicit = True  # else a block would replace the transaction, and lose the lock
+        self.read_policy.is_explicit = (
+            True  # else a block would replace the transaction, and lose the lock
+        )
         self._end_snapshot()
         if not wait:
             return (yield from try_name(self._session, self.lock, name))
@@ -555,12 +507,7 @@ class Transaction:
         self._end_snapshot()
         self.log.add_write(write)
         if write.definition is not None:
-            if self.schema is not None:
-                self._earlier_schema, self._added_names = self.schema, set()
-            self._added_names |= names_in(write.definition.tree)
-            if not only_adds(write.definition):
-                self._earlier_schema = None
-            self.schema = write.schema_after
+            self.pending_schema = self.pending_schema.after(write.definition, write.schema_after)
 
     def workspace_for(self, schema: Schema | None) -> Workspace:
         """Return the workspace for a statement that was planned with this schema. Raises NeedsServer."""
@@ -615,29 +562,16 @@ class Transaction:
             yield from self.abort(error)
             raise
 
-    def schema_for(self, statement: Statement) -> Flow[Schema]:
-        """Return the schema to plan a statement with: `own_schema`, or an earlier one if that makes no difference.
-
-        Migrations record their version after each step. Reading a large schema each time would be slow.
-        """
-        earlier = self._earlier_schema
-        if self.schema is None and earlier is not None and statement.kind is StatementKind.WRITE:
-            write = WritePlan.of(statement, earlier)
-            rw_sets = write.rw_sets.wide
-            if rw_sets.has_known_tables and self._added_names.isdisjoint(
-                write.used_names | rw_sets.tables
-            ):
-                return earlier
-        return (yield from self.own_schema())
-
     def own_schema(self) -> Flow[Schema]:
-        """Return the schema after the DDL of the transaction."""
-        if self.schema is None:
+        """Return the schema after the transaction's DDL, loading it if necessary."""
+        schema = self.pending_schema.current
+        if schema is None:
             with suppress(NeedsServer):
                 workspace = self.workspace_for(self.log.schema.base)
-                self.schema = yield from self.abort_on_conflict(workspace.own_schema())
-        if self.schema is None:
-            self.schema = yield from schema_after(
+                schema = yield from self.abort_on_conflict(workspace.own_schema())
+        if schema is None:
+            schema = yield from schema_after(
                 self._session, self.log.dry_run_items, pragmas=self.log.pragmas
             )
-        return self.schema
+        self.pending_schema = PendingSchema(schema)
+        return schema

@@ -12,7 +12,6 @@ from tests.model.search import Checker
 from tests.model.test_sabotages import (
     GET,
     RAISE,
-    TRANSACTION,
     WORD,
     Sabotage,
     history,
@@ -76,7 +75,7 @@ SABOTAGES = {
         ),
     ),
     "the leader answers under a lock": Sabotage(
-        f"{TRANSACTION}.accepts_file",
+        "_transaction.read_policy.ReadPolicy.accepts_file",
         returns(True),
         on_file(
             "sqlite3",

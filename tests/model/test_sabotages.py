@@ -147,7 +147,7 @@ SABOTAGES = {
         )._replace(copies=True),
     ),
     "one state is shown": Sabotage(
-        f"{TRANSACTION}.shows_one_state",
+        "_transaction.read_policy.ReadPolicy.shows_one_state",
         returns(False),
         history("autocommit", "0 begin", f"0 {GET}", f"1 {RAISE}", "0 SELECT sum(n) FROM t"),
     ),

@@ -150,7 +150,11 @@ def _piggyback(session: Session, transaction: Transaction) -> Piggyback:
     the new row without another request that could reveal a stale schema.
     """
     log = transaction.log
-    probe = transaction.probe() if transaction.shows_one_state() and log.read_set.began else None
+    probe = (
+        transaction.probe()
+        if transaction.read_policy.shows_one_state() and log.read_set.began
+        else None
+    )
 
     def take(results: Sequence[Result]) -> None:
         take_probe(session, log, results[0], probe, results[-1])

@@ -211,7 +211,7 @@ def _run(
         return Outcome()
     log, request = transaction.log, SqlRequest()
     own = request.extend(write.items)
-    known = transaction.schema or session.database.schema_cache.schema
+    known = transaction.pending_schema.current or session.database.schema_cache.schema
     changes = Changes(known) if write.changes_schema else None
     described = request.extend([changes.item] if changes else ())
     found = yield from transaction.run_after_writes(request.items)
@@ -269,7 +269,7 @@ def find_rowid(
     )
     write.rowid_step = step
     log.add_result(step, is_wide=True)
-    if transaction.shows_one_state():
+    if transaction.read_policy.shows_one_state():
         yield from transaction.abort_on_conflict(transaction.check_consistent())
     [(rowid,)] = observed
     pending.resolve(None if rowid == NO_ROWID else rowid)

@@ -1,0 +1,44 @@
+"""Track the schema that a transaction sees after its own uncommitted DDL.
+
+Migrations record their version after each DDL statement, and reloading a large schema each time
+would be slow. If the DDL has only added objects, an unrelated write uses the earlier schema.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from pyrqlite._plan.binding.column_values import names_in
+from pyrqlite._plan.binding.statement_shape import only_adds
+from pyrqlite._plan.plan import WritePlan
+from pyrqlite._sql.schema import Schema
+from pyrqlite._sql.statement import Statement, StatementKind
+
+
+class PendingSchema(NamedTuple):
+    """The uncommitted schema. It is immutable, so an interrupt cannot leave it half updated."""
+
+    # The schema after the latest DDL statement, or None if it has not been loaded.
+    current: Schema | None = None
+    # An earlier schema that later DDL has only added to, and the names used in that DDL.
+    earlier: Schema | None = None
+    added_names: frozenset[str] = frozenset()
+
+    def after(self, ddl: Statement, result: Schema | None) -> PendingSchema:
+        """Return the state after `ddl`. `result` is the resulting schema, if it is known."""
+        base = self if self.current is None else PendingSchema(earlier=self.current)
+        if base.earlier is None or not only_adds(ddl):
+            return PendingSchema(result)
+        return PendingSchema(result, base.earlier, base.added_names.union(names_in(ddl.tree)))
+
+    def for_planning(self, statement: Statement) -> Schema | None:
+        """Return a schema to plan `statement` with, or None if the schema must be loaded first."""
+        earlier = self.earlier
+        if self.current is None and earlier is not None and statement.kind is StatementKind.WRITE:
+            write = WritePlan.of(statement, earlier)
+            rw_sets = write.rw_sets.wide
+            if rw_sets.has_known_tables and self.added_names.isdisjoint(
+                write.used_names | rw_sets.tables
+            ):
+                return earlier
+        return self.current

@@ -1,0 +1,95 @@
+"""Decide where a transaction may read, and when its reads are validated.
+
+The first row is an implicit SERIALIZABLE transaction that has only read, on a connection with a
+replica. Every other row changes one thing. The columns are methods of `ReadPolicy`:
+
+    A  `shows_one_state`
+    B  `keeps_snapshot`
+    C  `accepts_file`
+    D  `accepts_follower`
+    E  `lets_reads_wait`
+    F  `needs_one_time`
+
+    transaction                              A    B    C    D    E    F
+    implicit, has only read                  no   no   yes  yes  yes  no
+    explicit, or has a savepoint             yes  yes  yes  yes  no   yes
+    begun by a framework without BEGIN       no   yes  yes  yes  no   no
+    has written, using prefetched rows       no   no   yes  yes  no   yes
+    holds a lock                             no   no   no   no   no   no
+    follows a conflict                       no   no   no   no   no   no
+    has contended names to lock              no   no   yes  yes  no   no
+    in a mode where writers lock             no   no   yes  no   yes  no
+    READ COMMITTED                           no   no   no   no   no   no
+
+Replicas and followers may lag, so they are used only if the commit validates the reads. A lock
+holder avoids them because it must see the previous holder's writes. A retry avoids them because
+their lag may have caused the conflict.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from pyrqlite._database.leases import Lock
+from pyrqlite._database.state.session import Session
+from pyrqlite._transaction.log.statement_log import Log
+from pyrqlite._transaction.workspace.workspace import Workspace
+
+
+@dataclass(slots=True, eq=False)
+class ReadPolicy:
+    """The read rules of one transaction.
+
+    It has no reference to the transaction: a cycle would keep the logged rows in memory until the
+    next garbage collection.
+    """
+
+    session: Session
+    log: Log
+    lock: Lock
+    # The application asked for the transaction, for example with BEGIN.
+    is_explicit: bool
+    # The application began the transaction in a framework that sends no BEGIN.
+    _is_begun_elsewhere: bool = False
+
+    def ask_for_snapshot(self) -> None:
+        """Make an implicit transaction keep one replica snapshot, like an explicit transaction."""
+        self._is_begun_elsewhere = True
+
+    def shows_one_state(self) -> bool:
+        """Return whether each result is validated against earlier results before it is returned.
+
+        An implicit transaction may keep reading and never commit, so its reads must not fail.
+        """
+        return (self.is_explicit or bool(self.log.savepoints)) and self.log.is_serializable
+
+    def keeps_snapshot(self) -> bool:
+        """Return whether all replica reads use the same snapshot."""
+        return self._is_begun_elsewhere or self.shows_one_state()
+
+    def accepts_file(self) -> bool:
+        """Return whether queries may read from the replica."""
+        return (
+            self.log.is_serializable
+            and not self.lock.tickets
+            and not self.session.retry_hints.has_conflicted
+        )
+
+    def accepts_follower(self) -> bool:
+        """Return whether the sandbox may use rows from a follower or the replica."""
+        return self.accepts_file() and not self.session.mode.rules.writers_lock
+
+    def lets_reads_wait(self) -> bool:
+        """Return whether logging a replica read may be deferred until the log is needed."""
+        return (
+            self.log.replica_reads is not None
+            and self.log.has_only_reads
+            and not (self.is_explicit or self._is_begun_elsewhere)
+            and not self.session.retry_hints.contended_names
+            and self.accepts_file()
+        )
+
+    def needs_one_time(self, workspace: Workspace | None) -> bool:
+        """Return whether a read must also check that the earlier results are still valid."""
+        has_predicates = workspace is not None and bool(workspace.predicates.steps)
+        return has_predicates or (self.shows_one_state() and not self.log.read_set.is_empty)
