@@ -12,7 +12,7 @@ from unittest import mock
 
 import pyrqlite
 from pyrqlite._database.state.database import forget_clusters
-from pyrqlite._transaction.workspace import prefetch, table_cache
+from pyrqlite._transaction.workspace import table_cache
 from tests.model.client import Client
 from tests.model.local_file import Replica
 from tests.model.model import Model
@@ -35,7 +35,7 @@ def check(program: Program, urls: Sequence[str], counts: Counter[str]) -> None:
         clock = stack.enter_context(installed_clock())
         if program.copies:
             stack.enter_context(mock.patch.object(table_cache, "_FETCHES_BEFORE_COPY", 0))
-            stack.enter_context(mock.patch.object(prefetch, "_PREDICATES_BEFORE_CACHE", 0))
+            stack.enter_context(mock.patch.object(table_cache, "_PREDICATES_BEFORE_CACHE", 0))
         run = Run(program, urls, counts, stack)
         for step in program.steps:
             clock.advance(step.pause)

@@ -126,7 +126,9 @@ class Commit:
         log, read_set = self._log, self._log.read_set
         recently = _monotonic.now() - _MAX_UNCHECKED_SECONDS
         is_old = read_set.began is not None and read_set.began < recently
-        has_copied_rows = self._workspace is not None and self._workspace.predicates.unconfirmed
+        has_copied_rows = (
+            self._workspace is not None and self._workspace.predicates.table_cache.unconfirmed
+        )
         may_lag = log.has_read_follower or has_copied_rows
         if not (is_old or may_lag):
             return []

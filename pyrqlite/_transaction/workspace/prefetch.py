@@ -138,7 +138,6 @@ def _sibling_prefetches(layout: Layout, schema: Schema) -> Iterator[SiblingPrefe
 # After so many rows or statements, other tasks get their turn.
 WORK_BEFORE_PAUSE = 1000
 _MOST_PREDICATES = 5000  # in one request
-_PREDICATES_BEFORE_CACHE = 4
 
 
 class NewRows(NamedTuple):
@@ -166,16 +165,9 @@ class FetchedPredicates:
         self._avoids_follower = False
         # Some rows came from the row cache, and no request has checked since whether they have changed.
         self.has_stale_cached_read = False
-        self._tables = TableCache(self._layouts, log.read_set)
-        # At READ COMMITTED each statement sees the latest rows. After a conflict, a copy may have been its cause.
-        self._may_copy = log.is_serializable and not session.retry_hints.has_conflicted
-        # A replica has answered the last fetch, so a copy would save no request.
-        self._uses_replica = False
-        self.uses_table_cache = False  # a short transaction does not even count its fetches
-        self._last_lock: object = None
-        # By table: the predicates whose rows came from the table cache, and were not fetched since.
-        self.unconfirmed: dict[str, list[PredicateStep]] = {}
-        self.replacements = 0  # how often fetched rows have changed
+        # READ COMMITTED must see the latest rows. After a conflict, a copy may have been the cause.
+        may_copy = log.is_serializable and not session.retry_hints.has_conflicted
+        self.table_cache = TableCache(self._layouts, log.read_set, is_allowed=may_copy)
 
     @property
     def has_follower_rows(self) -> bool:
@@ -185,7 +177,7 @@ class FetchedPredicates:
     def leave_follower(self) -> list[PredicateStep]:
         """Ask only the leader from now on. Return the steps of all predicates, for the caller to validate."""
         self._avoids_follower = True
-        self._tables.clear()
+        self.table_cache.clear()
         if self._log.has_read_follower:
             self._log.clear_row_cache()
         return [*self.steps.values()]
@@ -194,24 +186,6 @@ class FetchedPredicates:
         """Return the steps of the predicates whose rows other clients may have changed."""
         doubted = self._log.read_set.doubted(Reliance.WATCHED)
         return [step for step in doubted if type(step) is PredicateStep]
-
-    def follow_lock(self, ticket: object) -> None:
-        """Drop the copies of tables from before the transaction's latest lock."""
-        if ticket is not self._last_lock:
-            self._last_lock = ticket
-            self._tables.clear()
-
-    def leave_copies(self, tables: Sequence[str]) -> list[PredicateStep]:
-        """Drop the copies of these tables. Return the steps that came from them, for the caller to validate."""
-        self._tables.drop(tables)
-        if not self.unconfirmed:
-            return []
-        return [step for table in tables for step in self.unconfirmed.get(table, ())]
-
-    def confirm(self, tables: Iterable[str]) -> None:
-        """Record that the steps of `leave_copies` are validated."""
-        for table in tables:
-            self.unconfirmed.pop(table, None)
 
     def raise_limits(self, scale: int) -> None:
         """Let later fetches bring more, and try those again that were too large."""
@@ -224,7 +198,7 @@ class FetchedPredicates:
         if (
             len(predicate.columns) < 2
             or predicate in self.steps
-            or predicate.table in self._tables.copies
+            or predicate.table in self.table_cache.copies
         ):
             return predicate
         sibling_prefetches: list[SiblingPrefetch] = self._schema.keep(
@@ -254,12 +228,14 @@ class FetchedPredicates:
         read_set, copied = self._log.read_set, None
         cached = self._log.row_cache.get(predicate)
         if cached is None or cached.read.is_void or not cached.is_valid(read_set):
-            cached = copied = self._tables.get(predicate) if self.uses_table_cache else None
+            cached = copied = (
+                self.table_cache.get(predicate) if self.table_cache.is_active else None
+            )
         if cached is None:
             return False
         step = PredicateStep("", EMPTY_RW_SETS, predicate=predicate)
         if copied:
-            self.unconfirmed.setdefault(predicate.table, []).append(step)
+            self.table_cache.add_unconfirmed(step)
         time = max(cached.time, read_set.time or 0)
         self._fill(step, cached.rows, time)
         self.has_stale_cached_read |= time < read_set.latest
@@ -284,12 +260,11 @@ class FetchedPredicates:
     def fetch(self, missing: Sequence[Predicate] = ()) -> Flow[None]:
         """Fetch the rows of these predicates, and probe the read set in the same request."""
         predicates, steps = self._predicates_to_fetch(missing), self.steps
-        if len(steps) >= _PREDICATES_BEFORE_CACHE and self._may_copy and not self._uses_replica:
-            self.uses_table_cache = True
+        if self.table_cache.should_count(len(steps)):
             needed = map(self._narrow.pop, predicates, predicates)
-            for table, limits in self._tables.count_fetch(needed).items():
+            for table, limits in self.table_cache.count_fetch(needed).items():
                 time, found = yield from self._request([Predicate(table)], limits)
-                self._tables.add(table, found[Predicate(table)], time)
+                self.table_cache.add(table, found[Predicate(table)], time)
         limits = limits_for(len(predicates) or 1, self.scale)
         time, found = yield from self._request(predicates, limits)
         self.has_stale_cached_read = False
@@ -310,7 +285,7 @@ class FetchedPredicates:
         answer = None
         if log.replica_reads is not None:
             answer = yield from self._ask_replica(log.replica_reads, fetches, options)
-            self._uses_replica = answer is not None
+            self.table_cache.uses_replica = answer is not None
         if answer is not None:
             time, found = answer[0], (yield from unpack_predicates(batches, answer[1]))
         else:
@@ -395,8 +370,7 @@ class FetchedPredicates:
 
     def replace(self, changes: Mapping[PredicateStep, NewRows], time: int) -> None:
         """Store the rows that predicates have at this time. Drop a predicate that can no longer be fetched."""
-        self.replacements += 1
-        self._tables.drop({step.predicate.table for step in changes}, is_wasted=True)
+        self.table_cache.invalidate({step.predicate.table for step in changes})
         for step, (rows, _) in changes.items():
             if isinstance(rows, str):
                 self._refused[step.predicate], step.is_void = rows, True

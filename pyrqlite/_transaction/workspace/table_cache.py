@@ -35,9 +35,10 @@ from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import Column
 from pyrqlite._transaction.log.read_set import WATCHED, ReadSet
 from pyrqlite._transaction.log.row_cache import CachedRows
-from pyrqlite._transaction.log.steps import Step
+from pyrqlite._transaction.log.steps import PredicateStep, Step
 from pyrqlite.types import Value
 
+_PREDICATES_BEFORE_CACHE = 4
 _FETCHES_BEFORE_COPY = 20
 # So much of a table costs less than one fetch by key.
 _PER_FETCH = Limits(rows=100, bytes=8192)
@@ -98,18 +99,31 @@ class _Copy:
 class TableCache:
     """The copies of tables in one transaction, and the counts that decide when to fetch one. It sends nothing."""
 
-    def __init__(self, layouts: Layouts, read_set: ReadSet) -> None:
+    def __init__(self, layouts: Layouts, read_set: ReadSet, *, is_allowed: bool) -> None:
         self._layouts, self._read_set = layouts, read_set
         self.copies: dict[str, _Copy] = {}
         # By table: the fetches that a copy would have saved, and how many copies were wasted.
         self._fetches: dict[str, int] = {}
         self._wasted: defaultdict[str, int] = defaultdict(int)
+        self._is_allowed = is_allowed
+        self._last_lock: object = None
+        self.is_active = False  # a short transaction does not even count its fetches
+        # The replica served the last fetch, so a copy would save no request.
+        self.uses_replica = False
+        # By table: the predicates whose rows came from a copy and have not been fetched since.
+        self.unconfirmed: dict[str, list[PredicateStep]] = {}
+        self.invalidations = 0
+
+    def should_count(self, fetched: int) -> bool:
+        """Return whether to call `count_fetch`, given the number of predicates fetched so far."""
+        return fetched >= _PREDICATES_BEFORE_CACHE and self._is_allowed and not self.uses_replica
 
     def _threshold(self, table: str) -> int:
         return _FETCHES_BEFORE_COPY << self._wasted[table]
 
     def count_fetch(self, predicates: Iterable[Predicate]) -> dict[str, Limits]:
         """Count a request for these predicates. Return the tables to copy now, each with its limits."""
+        self.is_active = True
         due, counted = {}, set()
         for table, columns, _, _, _ in predicates:
             if table in counted or columns not in self._layouts[table].keys:
@@ -157,6 +171,33 @@ class TableCache:
             copy = self.copies.pop(table, None)
             if is_wasted or (copy and copy.hits < self._threshold(table)):
                 self._wasted[table] += 1
+
+    def invalidate(self, tables: Iterable[str]) -> None:
+        """Drop the copies of tables in which validation found changed rows."""
+        self.invalidations += 1
+        self.drop(tables, is_wasted=True)
+
+    def follow_lock(self, ticket: object) -> None:
+        """Drop the copies made before the transaction's latest lock."""
+        if ticket is not self._last_lock:
+            self._last_lock = ticket
+            self.clear()
+
+    def add_unconfirmed(self, step: PredicateStep) -> None:
+        """Record that a predicate's rows came from a copy."""
+        self.unconfirmed.setdefault(step.predicate.table, []).append(step)
+
+    def leave_copies(self, tables: Sequence[str]) -> list[PredicateStep]:
+        """Drop these tables' copies, and return the predicates that the caller must validate."""
+        self.drop(tables)
+        if not self.unconfirmed:
+            return []
+        return [step for table in tables for step in self.unconfirmed.get(table, ())]
+
+    def confirm(self, tables: Iterable[str]) -> None:
+        """Record that the predicates returned by `leave_copies` have been validated."""
+        for table in tables:
+            self.unconfirmed.pop(table, None)
 
     def clear(self) -> None:
         """Drop all tables."""
