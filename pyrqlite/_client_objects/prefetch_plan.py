@@ -16,11 +16,12 @@ from typing import Any
 
 from pyrqlite._client_objects.name_resolution import TEMP, Placement
 from pyrqlite._client_objects.stable_column_names import add_value
-from pyrqlite._plan.binding.column_values import Operand, has_subquery
+from pyrqlite._plan.binding.column_values import Operand
 from pyrqlite._plan.binding.where_terms import Cell, Scope, ScopeEntry, compare_like_parameter
 from pyrqlite._plan.conflicts.predicate import Layout, Predicate, layouts_of
 from pyrqlite._plan.fallback import NeedsServer
 from pyrqlite._plan.replaced_builtins import operations_in
+from pyrqlite._plan.sandboxing.first_rows import stands_alone
 from pyrqlite._plan.sandboxing.scans import Link, Scan, Scans
 from pyrqlite._plan.sandboxing.supported_sql import check_supported
 from pyrqlite._sql import tree
@@ -253,13 +254,5 @@ class _QueryScans(Scans):
         return (
             self.names.isdisjoint(operations_in(condition))
             and not uses_time_zone(condition, self.given)
-            and not has_subquery(condition)
-            and all(_is_of_table(each, scope) for each in condition.walk(tree.Reference))
+            and stands_alone(condition, scope.sources[0], scope, allow_rowid=True)
         )
-
-
-def _is_of_table(reference: tree.Reference, scope: Scope) -> bool:
-    """Return whether a name is a column or the rowid of the only table, and not the alias of a result."""
-    name, table = reference.name.folded, scope.sources[0].table
-    is_rowid = table is not None and table.is_rowid(name) and name not in scope.aliases
-    return is_rowid or scope.resolve(reference) is not None

@@ -120,10 +120,17 @@ def first_rows(
     )
 
 
-def stands_alone(value: tree.Expression, entry: ScopeEntry, scope: Scope) -> bool:
-    """Return whether an expression needs no more than a row of this entry of FROM."""
+def stands_alone(
+    value: tree.Expression, entry: ScopeEntry, scope: Scope, *, allow_rowid: bool = False
+) -> bool:
+    """Return whether an expression can be evaluated from one row of this FROM entry.
+
+    `allow_rowid` also accepts an implicit rowid. Use it only if `entry` is the only table in scope.
+    """
     for reference in value.walk(tree.Reference):
         cell, name = scope.resolve(reference), reference.name.folded
+        if allow_rowid and entry.table and entry.table.is_rowid(name) and name not in scope.aliases:
+            continue
         is_truth = (
             cell is None and not reference.table and name in {"true", "false"} - scope.aliases
         )
