@@ -34,20 +34,18 @@ from __future__ import annotations
 
 import os
 
-from pyrqlite._database.state.session import CallOptions, Outcome, Session
 from pyrqlite._protocol.capabilities import Capabilities
 from pyrqlite._replica import fast_path, poller, replica_reads
 from pyrqlite._replica.freshness import ReplicaFreshness
 from pyrqlite._replica.optimistic_reads import TransactionReads
 from pyrqlite._replica.path_check import check_path
-from pyrqlite._sql.statement import Query
-from pyrqlite._transport.sans_io import Flow
 from pyrqlite.options import Options
 
 
 class FileReplica:
     """Implement the core's `EngineReplica` protocol with a SQLite file."""
 
+    read = staticmethod(replica_reads.read_in_autocommit)
     read_now = staticmethod(fast_path.read_at_once)
     options_for_node = staticmethod(replica_reads.options_after)
     offline_schema = staticmethod(replica_reads.schema_if_cut_off)
@@ -70,17 +68,3 @@ class FileReplica:
     def reopened(self, capabilities: Capabilities) -> FileReplica:
         """Return the replica at the same path for another cluster."""
         return FileReplica(self.freshness.path, capabilities)
-
-    def read(self, session: Session, query: Query, options: CallOptions) -> Flow[Outcome | None]:
-        """Return the rows of a query outside of a transaction. If the file is late, wait for one poll."""
-        own = self.freshness
-        found = replica_reads.read_replica(session, own, query, options)
-        if found is None and (
-            again := (yield from replica_reads.refresh_for(session, own, query, options))
-        ):
-            options = again
-            found = replica_reads.read_replica(session, own, query, options)
-        # At the level none there may be no node that could take over a long query.
-        if found is None and not options.read_kind.led:
-            return (yield from replica_reads.read_without_limit(session, query, options))
-        return found

@@ -32,7 +32,13 @@ from pyrqlite._protocol.messages import Item, Result, Rows, item, parts_of
 from pyrqlite._replica.file_reader import FileAnswer, FileQuery, FileRead
 from pyrqlite._replica.file_snapshot import FileSnapshot
 from pyrqlite._replica.freshness import ReplicaFreshness, freshness_of
-from pyrqlite._replica.replica_reads import file_query, read_together, refresh_for, take_snapshot
+from pyrqlite._replica.replica_reads import (
+    file_query,
+    read_together,
+    read_with_refresh,
+    refresh_for,
+    take_snapshot,
+)
 from pyrqlite._sql.statement import Query
 from pyrqlite._transaction.log.digest import encode, size_of
 from pyrqlite._transaction.log.statement_log import Log
@@ -89,27 +95,12 @@ class TransactionReads:
         if plan.is_volatile or ANYTHING in rw_sets.read_set:
             return None
         ask = partial(read_file, session, log, plan, query, rw_sets, needs_one_time=needs_one_time)
-        replica = freshness_of(session)
         if keeps_snapshot and self._may_keep_snapshot:
             kept = yield from self._kept_snapshot(session, log, query, options)
             if kept and (outcome := (yield from ask(options, kept))):
                 return outcome
             self.end_snapshot()
-        outcome = yield from ask(options, None)
-        if outcome is None and (
-            again := (yield from refresh_for(session, replica, query, options))
-        ):
-            options = again
-            outcome = yield from ask(options, None)
-        # At the level none there may be no node that could take over a long query.
-        if outcome or options.read_kind.led or not (own := take_snapshot(session, options)):
-            return outcome
-        try:
-            if needs_one_time and not _reaches(session, log, own, options):
-                return None
-            return (yield from ask(options, own))
-        finally:
-            own.release()
+        return (yield from read_with_refresh(session, query, options, ask))
 
     def _kept_snapshot(
         self, session: Session, log: Log, query: Query, options: CallOptions
@@ -183,6 +174,8 @@ def read_file(
     needs_one_time: bool,
 ) -> Flow[Outcome | None]:
     """Return the rows of a query, and add it to the log; None if the file cannot answer it."""
+    if snapshot and needs_one_time and not _reaches(session, log, snapshot, options):
+        return None
     replica = freshness_of(session)
     if not (planned := file_query(session, replica, query, snapshot)):
         return None

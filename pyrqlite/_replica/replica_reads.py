@@ -9,8 +9,9 @@ could miss a commit that it knows of, or see time go back. The exception is a re
 from __future__ import annotations
 
 import secrets
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from copy import copy
+from functools import partial
 from math import inf
 
 from pyrqlite._database.state.session import (
@@ -121,18 +122,48 @@ def take_snapshot(session: Session, options: CallOptions) -> FileSnapshot | None
     return FileSnapshot.take(replica.reader, replica.database, time)
 
 
-def read_without_limit(
-    session: Session, query: Query, options: CallOptions
+def read_with_refresh(
+    session: Session,
+    query: Query,
+    options: CallOptions,
+    read: Callable[[CallOptions, FileSnapshot | None], Flow[Outcome | None]],
 ) -> Flow[Outcome | None]:
-    """Return the rows of a query from the replica, however long it takes; None if a node has to answer."""
-    if (snapshot := take_snapshot(session, options)) is None:
-        return None
+    """Read from the replica. If it is stale, wait for one poll and read again.
+
+    `read` makes one attempt, on the given snapshot or else on the shared reader. A result of None
+    means that the query must go to a node.
+    """
+    outcome = yield from read(options, None)
+    if outcome is None and (
+        again := (yield from refresh_for(session, freshness_of(session), query, options))
+    ):
+        options = again
+        outcome = yield from read(options, None)
+    # At level "none" there may be no node to take over a long query. A snapshot has no time limit.
+    if outcome or options.read_kind.led or not (snapshot := take_snapshot(session, options)):
+        return outcome
     try:
-        planned = file_query(session, freshness_of(session), query, snapshot)
-        if not planned or not (answer := (yield from snapshot.answer([(planned, query.values)]))):
-            return None
+        return (yield from read(options, snapshot))
     finally:
         snapshot.release()
+
+
+def read_in_autocommit(
+    session: Session, query: Query, options: CallOptions
+) -> Flow[Outcome | None]:
+    """Run a query on the replica outside a transaction. Return None if it must go to a node."""
+    return read_with_refresh(session, query, options, partial(_read_once, session, query))
+
+
+def _read_once(
+    session: Session, query: Query, options: CallOptions, snapshot: FileSnapshot | None
+) -> Flow[Outcome | None]:
+    replica = freshness_of(session)
+    if snapshot is None:
+        return read_replica(session, replica, query, options)
+    planned = file_query(session, replica, query, snapshot)
+    if not planned or not (answer := (yield from snapshot.answer([(planned, query.values)]))):
+        return None
     [rows] = answer.results
     return Outcome(planned.columns, rows, len(rows))
 
