@@ -477,9 +477,8 @@ class Transaction:
 
     def lock_name(self, name: str, *, wait: bool) -> Flow[bool]:
         """Take a lock that the program has named. Without `wait`, return False if another transaction has it."""
-        self.read_policy.is_explicit = (
-            True  # else a block would replace the transaction, and lose the lock
-        )
+        # Otherwise a block would replace the transaction and lose the lock.
+        self.read_policy.is_explicit = True
         self._end_snapshot()
         if not wait:
             return (yield from try_name(self._session, self.lock, name))
