@@ -37,11 +37,13 @@ NOT_RUN = {
     "source .venv/bin/activate": "needs that environment",
     "mkdir site && ": "each test has its own folder",
     "mkdir notes && ": "each test has its own folder",
+    "make test ": "would run this test suite recursively",
     "export PATH=": "needs the download of rqlite",
 }
 # How a command begins, and what runs it.
 RUN_ELSEWHERE = {
     "pyrqlite cluster": "tests/admin/test_local_cluster.py",
+    "make demo ": "tests/docs/test_installation.py",
     "python examples/demo.py": "tests/docs/test_installation.py",
     "pyrqlite run --database ~/airflow/airflow.db=http://node1": "tests/facade/test_redirect.py",
     "pyrqlite backup node-": "tests/admin/test_full_disk.py",
@@ -62,6 +64,7 @@ RUN_ELSEWHERE = {
 # Each block that is not shell, Python or compared output: its page, its language, and what is done with it.
 OTHER_BLOCKS = [
     ("README.md", "py", "not run: needs a cluster; local-reads.md has the same for one node"),
+    ("README.md", "text", "not compared: the demo's timings vary; test_demo.py runs it"),
     ("administration.md", "text", "not run: an example of an error"),
     ("architecture.md", "mermaid", "test_architecture.py"),
     ("architecture.md", "py", "not run: one line from inside a generator"),

@@ -67,7 +67,7 @@ def test_example_runs_twice_and_demo_runs(clone: Path, tmp_path: Path) -> None:
     for _ in range(2):
         assert shell(activate + "python example.py", tmp_path) == "Sirius -1.46\n"
     assert shell(f"'{clone}/.venv/bin/pyrqlite' --version", tmp_path).startswith("pyrqlite 3.")
-    assert "Nothing was lost" in shell(activate + block("demo.py\n"), clone)
+    assert "Nothing was lost" in shell(activate + "python examples/demo.py", clone)
 
 
 @pytest.mark.slow
