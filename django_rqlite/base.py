@@ -39,6 +39,7 @@ from django_rqlite.schema import DatabaseSchemaEditor
 from django_rqlite.settings import connection_parameters, transaction_mode, with_secrets
 from django_rqlite.trials import UsableFunctions
 from django_rqlite.validation import DatabaseValidation
+from pyrqlite import hooks
 from pyrqlite.errors import hides_locals
 from pyrqlite.row import RowFactory
 
@@ -150,7 +151,7 @@ def server_of(
     connection: pyrqlite.Connection, connect: Callable[[], pyrqlite.Connection]
 ) -> Server:
     """Return what the cluster can do. The first call of a process asks it, and needs autocommit mode."""
-    database = connection.session.database
+    database = hooks.database_key(connection)
     if database not in _servers:
         _servers[database] = _load_server(connection, connect)
     return _servers[database]
@@ -173,9 +174,7 @@ def _needs_ping(connection: pyrqlite.Connection) -> bool:
     allows_stale = options.freshness is not None or (options.level or "").lower() == "none"
     if options.is_embedded or (options.replica is not None and allows_stale):
         return False  # it can read without a cluster
-    # A user's HTTP session does not tell of its sockets.
-    has_answered = getattr(connection.session.cluster.transport, "has_answered_within", None)
-    return has_answered is None or not has_answered(_TRUSTED_SECONDS)
+    return not hooks.has_responded_within(connection, _TRUSTED_SECONDS)
 
 
 class DatabaseWrapper(SQLiteWrapper):
@@ -296,10 +295,10 @@ class DatabaseWrapper(SQLiteWrapper):
         """Return a new cursor. If it has a name, its result is a stream, as with PostgreSQL."""
         # Test suites rely on SQLite's primary keys, but a key reservation would outlive a TestCase's rollback.
         in_test_case = bool(self.atomic_blocks) and self.atomic_blocks[0]._from_testcase
-        self.connection.session.gapless_keys = in_test_case or self.creation.is_creating
+        hooks.set_gapless_keys(self.connection, in_test_case or self.creation.is_creating)
         cursor = Cursor(self.connection)
         cursor.before_statement = self._begin_own_block
-        return cursor.with_streams() if name else cursor
+        return hooks.enable_streaming(cursor) if name else cursor
 
     @async_unsafe
     def chunked_cursor(self) -> Any:
@@ -323,7 +322,8 @@ class DatabaseWrapper(SQLiteWrapper):
         if not (driver is None or driver.closed or driver.in_transaction or self.in_atomic_block):
             driver.rollback()  # the next request must not hear of a write that was interrupted
         if not (driver is None or driver.closed):
-            driver.session.begin_unit()  # another machine may have had the user's last request
+            # Another machine may have served the user's last request.
+            hooks.begin_unit_of_work(driver)
         super().close_if_unusable_or_obsolete()
 
     def is_usable(self) -> bool:

@@ -15,6 +15,7 @@ from contextlib import closing
 from typing import Any
 
 import pyrqlite
+from pyrqlite import hooks
 
 # For fewer written rows, a dry run costs about as much as the two checks.
 _MIN_ROWS = 50
@@ -33,25 +34,10 @@ def passes_quick_check(wrapper: Any) -> bool:
 
 def _orphan_query(connection: pyrqlite.Connection) -> str | None:
     """Return a query for whether the transaction's writes have left an orphan, or None to use the PRAGMA."""
-    transaction = connection.session.transaction
-    schema = connection.session.database.schema_cache.schema
-    if transaction is None or schema is None or transaction.log.changes_schema:
+    keys = hooks.affected_foreign_keys(connection, min_rows=_MIN_ROWS)
+    if keys is None:
         return None
-    writes = transaction.log.writes
-    if sum(max(write.rowcount, 1) for write in writes) < _MIN_ROWS:
-        return None
-    if not all(write.is_local and write.has_known_tables for write in writes):
-        return None  # The query would need a dry run too.
-    written = set[str]().union(*{write.rw_sets.written for write in writes})
-    conditions = ["0"]
-    for child in sorted(written.union(*map(schema.children_of, written)) & schema.tables.keys()):
-        for key in schema.tables[child].foreign_keys:
-            if child not in written and key.parent not in written:
-                continue
-            if len(key.parent_columns) != 1 or key.parent not in schema.tables:
-                return None  # Django does not create such keys.
-            names = child, key.columns[0], key.parent, key.parent_columns[0]
-            conditions.append(_has_orphan(*map(_quote, names)))
+    conditions = ["0", *(_has_orphan(*map(_quote, names)) for names in keys)]
     return f"SELECT 1 IN ({', '.join(conditions)})"  # Unlike OR, a list has no depth limit.
 
 

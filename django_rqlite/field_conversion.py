@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from pyrqlite import quote_name
-from pyrqlite.migrations import conversion_sql
+from pyrqlite.hooks import conversion_sql
 
 # By the end of the internal type, so "IntegerField" includes "PositiveBigIntegerField". The first match counts.
 _FAMILIES = {

@@ -21,6 +21,7 @@ from django.db.migrations.recorder import MigrationRecorder
 
 from django_rqlite.creation import DatabaseCreation
 from django_rqlite.settings import RUNNING
+from pyrqlite import hooks
 
 LOCK_NAME = "django migrate"
 _STALE_READ_OPTIONS = frozenset({"replica", "level", "freshness", "freshness_strict"})
@@ -74,7 +75,7 @@ def _lock(connection: Any) -> Iterator[None]:
     with connection.wrap_database_errors:
         holder = connection.get_new_connection(connection.get_connection_params())
     with closing(holder):
-        holder.session.state.lock_timeout = math.inf
+        hooks.set_lock_timeout(holder, math.inf)
         with connection.wrap_database_errors:
             holder.execute("BEGIN")
             holder.lock(LOCK_NAME)

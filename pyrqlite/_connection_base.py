@@ -133,7 +133,7 @@ class BaseConnection(Generic[R]):
     _cursor_class: ClassVar[type[BaseCursor]]
     _lock: Any
     # None after close(), and if __init__ has failed.
-    _session: EngineSession | None = None
+    _session_or_none: EngineSession | None = None
     _is_dropped = False
     # The module of PEP 249 that it belongs to.
     _interface = "pyrqlite"
@@ -156,16 +156,19 @@ class BaseConnection(Generic[R]):
     def __init__(self, options: Options[R]) -> None:
         # Pools such as DBUtils take the first module with a `connect`, from this one upwards, for the driver.
         self.__module__ = self._interface
+        #: The arguments of `connect`, as read-only attributes.
         self.options = resolve(options)
+        #: The `(class, exception)` pairs of PEP 249's optional `messages` extension.
         self.messages: list[tuple[type[BaseException], BaseException]] = []
+        #: The row factory for new cursors, or None for the default rows.
         self.row_factory: RowFactory[R] | None = options.row_factory
         # How statements are sent unless a cursor or a call says otherwise.
-        self.defaults = call_options(self.options)
+        self._defaults = call_options(self.options)
         # The mode while there is no session.
         self._saved_mode = Mode.of(self.options.isolation_level, self.options.autocommit)
         self._held_records: deque[LogRecord] = deque(maxlen=_MOST_HELD_RECORDS)
-        self._session = self._new_session()
-        self._has_replica = self._session.database.replica is not None
+        self._session_or_none = self._new_session()
+        self._has_replica = self._session_or_none.database.replica is not None
         with_lock(self, BaseConnection._leave_writes_to_parent)
 
     def _new_session(self) -> EngineSession:
@@ -183,22 +186,11 @@ class BaseConnection(Generic[R]):
             open_client=_open_client,
         )
 
-    def use_sqlite3_interface(self) -> None:
-        """Have foreign keys off, ATTACH, and the functions, the `lastrowid` and the type codes of `sqlite3`.
-
-        :meta private:
-        """
-        self.session.conventions = SQLITE3
-        self.session.state.foreign_keys = False
-        self.session.client_state()
-
-    @property
-    def has_private_tables(self) -> bool:
-        """Whether it has TEMP objects or attached files.
-
-        :meta private:
-        """
-        return self.session.client is not None and self.session.client.has_tables
+    def _use_sqlite3_interface(self) -> None:
+        """Have foreign keys off, ATTACH, and the functions, the `lastrowid` and the type codes of `sqlite3`."""
+        self._session.conventions = SQLITE3
+        self._session.state.foreign_keys = False
+        self._session.client_state()
 
     def _is_usable(self) -> bool:
         """Return whether the program can still call this connection."""
@@ -211,7 +203,7 @@ class BaseConnection(Generic[R]):
     @property
     def closed(self) -> bool:
         """Whether close() was called."""
-        return self._session is None
+        return self._session_or_none is None
 
     def migration(self, *, check_foreign_keys: bool = False) -> AbstractContextManager[None]:
         """Return a `pipeline` block in which tables can be rebuilt while other clients write to them.
@@ -227,7 +219,7 @@ class BaseConnection(Generic[R]):
 
         The block itself sends nothing, so it is a plain `with` in asyncio too.
         """
-        return migrating(self.session, checks_keys=check_foreign_keys)
+        return migrating(self._session, checks_keys=check_foreign_keys)
 
     @property
     def in_transaction(self) -> bool:
@@ -236,11 +228,11 @@ class BaseConnection(Generic[R]):
 
     @property
     def _transaction(self) -> Transaction | None:
-        return None if self._session is None else self._session.transaction
+        return None if self._session_or_none is None else self._session_or_none.transaction
 
     @property
     def _mode(self) -> Mode:
-        return self._saved_mode if self._session is None else self._session.mode
+        return self._saved_mode if self._session_or_none is None else self._session_or_none.mode
 
     @property
     def isolation_level(self) -> str | None:
@@ -260,7 +252,7 @@ class BaseConnection(Generic[R]):
         mode = Mode.of(name)
         if self.in_transaction and not (mode.is_legacy and self._mode.is_legacy):
             raise ProgrammingError("commit or roll back before another isolation level is set")
-        self.session.mode = mode
+        self._session.mode = mode
         if not self.in_transaction and self._transaction is not None:
             self._transaction.discard()
 
@@ -280,11 +272,11 @@ class BaseConnection(Generic[R]):
         Raises ProgrammingError if the connection is closed, and InterfaceError if the value of an option is not
         valid.
         """
-        if self._session is None:
-            self.session  # noqa: B018  (it raises, but a connection of version 2 opens again)
+        if self._session_or_none is None:
+            self._session  # noqa: B018  (it raises, but a connection of version 2 opens again)
         if factory is not None:
             return factory(self)
-        cursor = self._cursor_class(self, self.defaults.replace(**options) if options else None)
+        cursor = self._cursor_class(self, self._defaults.replace(**options) if options else None)
         if row_factory is not None:
             cursor.row_factory = row_factory
         return cursor
@@ -325,24 +317,21 @@ class BaseConnection(Generic[R]):
         """Have the next call find out whether the writes of this one, which was interrupted, were applied."""
         finalize_interrupted_contexts()
         writes = pending_writes.get()
-        if writes and self._session is not None:
-            self._session.interrupted_writes[current_caller()] = writes
-            self._session.database.expire_schema()  # it may have been DDL
-            self._session.database.record_write(None)
+        if writes and self._session_or_none is not None:
+            self._session_or_none.interrupted_writes[current_caller()] = writes
+            self._session_or_none.database.expire_schema()  # it may have been DDL
+            self._session_or_none.database.record_write(None)
 
     @property
-    def session(self) -> EngineSession:
-        """What the engine needs of this connection; ProgrammingError if it is closed.
-
-        :meta private:
-        """
-        if self._session is None:
+    def _session(self) -> EngineSession:
+        """What the engine needs of this connection; ProgrammingError if it is closed."""
+        if self._session_or_none is None:
             raise ProgrammingError("Cannot operate on a closed database.")
-        return self._session
+        return self._session_or_none
 
     def _detach(self) -> EngineSession | None:
         """Close the connection, and return its session; None if it was closed before."""
-        session, self._session = self._session, None
+        session, self._session_or_none = self._session_or_none, None
         if session is None:
             return None
         self._saved_mode = session.mode
@@ -355,7 +344,7 @@ class BaseConnection(Generic[R]):
         return session
 
     def __del__(self) -> None:
-        if self._session is not None:
+        if self._session_or_none is not None:
             self._warn_if_dropped()
 
     def _warn_if_dropped(self) -> None:
@@ -377,8 +366,8 @@ class BaseConnection(Generic[R]):
         """After a fork, give up the writes, TEMP objects and attached files of the parent."""
         if (transaction := self._transaction) is not None:
             transaction.leave_to_parent()
-        if self._session is not None and self._session.client is not None:
-            self._session.client.leave_to_parent()
+        if self._session_or_none is not None and self._session_or_none.client is not None:
+            self._session_or_none.client.leave_to_parent()
 
     def __repr__(self) -> str:
         """Return the class, the nodes and the state. A URL may have a password, so it is not shown."""

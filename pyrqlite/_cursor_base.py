@@ -51,9 +51,9 @@ class BaseCursor(Generic[R]):
 
     def __init__(self, connection: BaseConnection, options: CallOptions | None = None) -> None:
         self._connection = connection
-        self._defaults = options or connection.defaults
+        self._defaults = options or connection._defaults
         self._closed = False
-        session = connection._session
+        session = connection._session_or_none
         self._conventions = PEP_249 if session is None else session.conventions
         self._rows: Sequence[Any] | None = None
         self._position = 0
@@ -83,7 +83,7 @@ class BaseCursor(Generic[R]):
         if not isinstance(operation, str):
             operation, parameters = bind_template(operation, parameters)
         options_of_call = self._begin(operation, options)
-        session = self._connection._session or self._connection.session
+        session = self._connection._session_or_none or self._connection._session
         if session.streams:
             yield from read_ahead(session, operation)
         if options_of_call.batch_rows:
@@ -100,7 +100,7 @@ class BaseCursor(Generic[R]):
     ) -> Flow[Self]:
         """Run one statement for each row of parameters, and return this cursor."""
         options_of_call = self._begin(operation, options)
-        session = self._connection.session
+        session = self._connection._session
         if session.streams:
             yield from read_ahead(session, operation)
         outcome = yield from execute_many(session, operation, rows, options_of_call)
@@ -110,8 +110,8 @@ class BaseCursor(Generic[R]):
     def _executescript(self, script: str) -> Flow[Self]:
         """Run the statements of a script, and return this cursor."""
         options = self._begin(script, {})
-        yield from read_ahead(self._connection.session, None)
-        yield from execute_script(self._connection.session, script, options)
+        yield from read_ahead(self._connection._session, None)
+        yield from execute_script(self._connection._session, script, options)
         return self
 
     def _begin(self, operation: str | Template, options: Mapping[str, Any]) -> CallOptions:
@@ -126,7 +126,7 @@ class BaseCursor(Generic[R]):
         self._rows, self._position, self._length, self.rowcount = None, 0, 0, -1
         if not self._conventions.connection_lastrowid:
             self._rowid = None
-        if (session := self._connection._session) is not None:
+        if (session := self._connection._session_or_none) is not None:
             self._has_raw_texts = self._connection.text_factory is not str
             session.has_text_factory = self._has_raw_texts
         self._columns = self._description = self._names = None
@@ -137,11 +137,8 @@ class BaseCursor(Generic[R]):
             self.messages.clear()
         return options_of_call
 
-    def with_streams(self) -> Self:
-        """Let the fetch methods read each later result as a stream, and return this cursor. ORMs need that.
-
-        :meta private:
-        """
+    def _with_streams(self) -> Self:
+        """Let the fetch methods read each later result as a stream, and return this cursor. ORMs need that."""
         self._defaults = self._defaults.replace(batch_rows=BATCH_ROWS)
         return self
 
@@ -220,7 +217,7 @@ class BaseCursor(Generic[R]):
 
     def _find_rowid(self, rowid: PendingRowid) -> None:
         """Ask the server for a rowid. Only a blocking cursor can."""
-        session = self._connection.session
+        session = self._connection._session
         if session.transaction is not None and not session.is_pipelined:
             raise NotSupportedError(
                 "lastrowid is not known yet, and an attribute cannot wait for the server: "
@@ -370,7 +367,7 @@ class BaseCursor(Generic[R]):
     def _show(self, outcome: Outcome) -> None:
         """Show the outcome of `execute`. In `sqlite3` only that sets `lastrowid`, to the last of the connection."""
         if self._conventions.connection_lastrowid and not self._connection.closed:
-            state = self._connection.session.state
+            state = self._connection._session.state
             self._rowid, self._state = outcome.pending_rowid or outcome.lastrowid, None
             if state.pending_rowid is not None:
                 self._state = copy(state)

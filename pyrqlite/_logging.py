@@ -86,7 +86,7 @@ def _hold(record: logging.LogRecord) -> bool:
 
 
 def _is_in_call() -> bool:
-    """Return whether the `run` of a connection has called this code."""
+    """Return whether the `_run` of a connection has called this code."""
     frame: FrameType | None = sys._getframe()
     while frame is not None and frame.f_code not in calls:
         frame = frame.f_back

@@ -91,12 +91,9 @@ class Connection(BaseConnection[R]):
             self.commit()  # as `sqlite3` does
         super()._set_isolation_level(name)
 
-    def run(self, flow: Flow[T]) -> T:
-        """Run one of the driver's flows.
-
-        :meta private:
-        """
-        session = self._session or self.session
+    def _run(self, flow: Flow[T]) -> T:
+        """Run one of the driver's flows."""
+        session = self._session_or_none or self._session
         flow = self._with_recovery(session, flow)
         send = session.cluster.transport.send
         try:
@@ -121,8 +118,8 @@ class Connection(BaseConnection[R]):
     def _read_from_replica(
         self, operation: str | Template, parameters: Parameters | None, options: CallOptions
     ) -> Outcome | None:
-        """Answer a query from the replica without the cost of a flow. Return None if it has to go through `run`."""
-        session = self._session
+        """Answer a query from the replica without the cost of a flow. Return None if it needs `_run`."""
+        session = self._session_or_none
         replica: EngineReplica | None = None if session is None else session.database.replica  # type: ignore[assignment]
         if session is None or replica is None or type(operation) is not str or listeners:
             return None
@@ -170,7 +167,7 @@ class Connection(BaseConnection[R]):
             func: Takes and returns None, int, float, str or bytes. Pass None to remove the function.
             deterministic: Whether equal arguments always give the same result.
         """
-        self.session.client_state().define("scalar", name, narg, func, deterministic)
+        self._session.client_state().define("scalar", name, narg, func, deterministic)
 
     def create_aggregate(
         self, name: str, n_arg: int, aggregate_class: Callable[[], Any] | None
@@ -182,7 +179,7 @@ class Connection(BaseConnection[R]):
             n_arg: The number of arguments, or -1 for any number.
             aggregate_class: A class with `step` and `finalize` methods, or None to remove the function.
         """
-        self.session.client_state().define("aggregate", name, n_arg, aggregate_class)
+        self._session.client_state().define("aggregate", name, n_arg, aggregate_class)
 
     def create_window_function(
         self, name: str, num_params: int, aggregate_class: Callable[[], Any] | None, /
@@ -195,7 +192,7 @@ class Connection(BaseConnection[R]):
             aggregate_class: A class with `step`, `inverse`, `value` and `finalize` methods, or None to remove
                 the function.
         """
-        self.session.client_state().define("window", name, num_params, aggregate_class)
+        self._session.client_state().define("window", name, num_params, aggregate_class)
 
     def create_collation(self, name: str, callback: Callable[[str, str], int] | None, /) -> None:
         """Define a collation, as in `sqlite3`. The limits of `create_function` apply.
@@ -205,7 +202,7 @@ class Connection(BaseConnection[R]):
             callback: Returns a negative integer, zero or a positive integer if the first string sorts before,
                 with or after the second. Pass None to remove the collation.
         """
-        self.session.client_state().define("collation", name, None, callback)
+        self._session.client_state().define("collation", name, None, callback)
 
     def changes(
         self, *, after: str | None = None, tables: Iterable[str] | None = None, follow: bool = True
@@ -237,7 +234,7 @@ class Connection(BaseConnection[R]):
         The errors of writes in a pipeline, and IntegrityError for a deferred foreign key, are raised here too.
         A repeated commit fails again. After other errors than a conflict, so do statements until `rollback`.
         """
-        self.run(commit_open(self.session))
+        self._run(commit_open(self._session))
 
     def last_write(self) -> int:
         """Return a number for the option `at_least`: with it, reads of any connection see all writes up to now.
@@ -246,19 +243,19 @@ class Connection(BaseConnection[R]):
 
         Raises OperationalError if the cluster does not answer.
         """
-        return self.run(last_write(self.session))
+        return self._run(last_write(self._session))
 
     def ping(self) -> None:
         """Raise OperationalError if the cluster does not respond. A ping opens no transaction."""
         with fail_if_unreachable():
-            self.run(ping(self.session, self.defaults))
+            self._run(ping(self._session, self._defaults))
 
     def pipeline(self) -> AbstractContextManager[None]:
         """Return a block in which writes wait for the commit: they have no results, and their errors come then.
 
         Entering it raises ProgrammingError in autocommit mode, unless a transaction is open.
         """
-        return pipelining(self.session)
+        return pipelining(self._session)
 
     @property
     def admin(self) -> Admin:
@@ -291,7 +288,7 @@ class Connection(BaseConnection[R]):
         with self._lock:
             if value > 0 and not self._mode.autocommit:
                 self.commit()
-            self.session.mode = self._mode.with_autocommit(value)
+            self._session.mode = self._mode.with_autocommit(value)
 
     def lock(self, name: str, *, wait: bool = True) -> bool:
         """Wait until no other transaction has the lock of this name, and keep it until this transaction ends.
@@ -303,7 +300,7 @@ class Connection(BaseConnection[R]):
         Raises ProgrammingError in autocommit mode, unless a transaction is open. Raises OperationalError if the
         wait takes more than `lock_timeout` seconds, and SerializationError if it looks like a deadlock.
         """
-        return self.run(lock_name(self.session, name, wait=wait))
+        return self._run(lock_name(self._session, name, wait=wait))
 
     def rollback(self) -> None:
         """Roll back the open transaction, and forget an interrupted write: the next statement does not report it.
@@ -311,14 +308,14 @@ class Connection(BaseConnection[R]):
         Raises ProgrammingError if the connection is closed.
         """
         with self._logged(), self._lock:
-            self.session.interrupted_writes.clear()  # in a pool, the next statement is another user's
-            self.session.end_unit()
-            rollback(self.session)
+            self._session.interrupted_writes.clear()  # in a pool, the next statement is another user's
+            self._session.end_unit()
+            rollback(self._session)
             self._release_locks()
 
     def _release_locks(self) -> None:
         """Give back the locks of a transaction that was rolled back, so that others go on."""
-        run(release_own_locks(self.session), self.session.cluster.transport.send)
+        run(release_own_locks(self._session), self._session.cluster.transport.send)
 
     def transaction(self) -> AbstractContextManager[None]:
         """Return a block that commits at its end, or rolls back after an error.
@@ -344,7 +341,7 @@ class Connection(BaseConnection[R]):
                 release(self.options, session.database)
 
     def __enter__(self) -> Self:
-        self.session  # noqa: B018  (raises on a closed connection)
+        self._session  # noqa: B018  (raises on a closed connection)
         return self
 
     def __exit__(
@@ -363,13 +360,13 @@ class Connection(BaseConnection[R]):
                 raise
             except BaseException:
                 with self._lock:
-                    rollback(self.session)  # without waiting for the server
+                    rollback(self._session)  # without waiting for the server
                 raise
         else:
             self.rollback()
 
 
-calls.add(Connection.run.__code__)
+calls.add(Connection._run.__code__)
 
 
 class _Transaction(AbstractContextManager[None]):
@@ -379,7 +376,7 @@ class _Transaction(AbstractContextManager[None]):
 
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
-        self._session = connection.session
+        self._session = connection._session
 
     def __enter__(self) -> None:
         with self._connection._lock:
@@ -392,7 +389,7 @@ class _Transaction(AbstractContextManager[None]):
         traceback: TracebackType | None,
     ) -> None:
         if exc_type is None:
-            self._connection.run(close_block(self._session, self._savepoint))
+            self._connection._run(close_block(self._session, self._savepoint))
         else:
             with self._connection._logged(), self._connection._lock:
                 abandon_block(self._session, self._savepoint)

@@ -85,12 +85,12 @@ class Connection(connection.Connection):
         self.parse_colnames = self.detect_types & PARSE_COLNAMES
 
     @property
-    def session(self) -> EngineSession:
+    def _session(self) -> EngineSession:
         """The session; a new one after close(). An embedded server stays closed, since its data may be gone."""
         if self.closed and not self.options.is_embedded:
             with self._lock:
-                self._session = self._session or self._new_session()
-        return super().session
+                self._session_or_none = self._session_or_none or self._new_session()
+        return super()._session
 
     def execute(self, *arguments: Any, **options: Any) -> Any:
         """Run one statement on a new cursor and return that: see `Cursor.execute`."""

@@ -38,12 +38,12 @@ class Cursor(BaseCursor[R]):
         return self._connection
 
     def _find_rowid(self, rowid: PendingRowid) -> None:
-        session = self._connection.session
-        self._connection.run(find_rowid(session, session.transaction, rowid))
+        session = self._connection._session
+        self._connection._run(find_rowid(session, session.transaction, rowid))
 
     def _wait_for_batch(self, batches: Batches) -> None:
         while batches.needs_page:
-            self._connection.run(batches.fetch())
+            self._connection._run(batches.fetch())
 
     def execute(
         self,
@@ -75,7 +75,7 @@ class Cursor(BaseCursor[R]):
                 self._begin(operation, options)
                 self._show(outcome)
                 return self
-        return connection.run(self._execute(operation, parameters, options))
+        return connection._run(self._execute(operation, parameters, options))
 
     def stream(
         self,
@@ -107,7 +107,7 @@ class Cursor(BaseCursor[R]):
 
         Raises ProgrammingError for a query. The options and the other errors are those of `execute`.
         """
-        return self._connection.run(self._executemany(operation, seq_of_parameters, options))
+        return self._connection._run(self._executemany(operation, seq_of_parameters, options))
 
     def executescript(self, sql_script: str) -> Self:
         """Run the statements of a script and return this cursor. All are applied, or none.
@@ -118,7 +118,7 @@ class Cursor(BaseCursor[R]):
         Raises the error of the first statement that fails, and OutcomeUnknownError if the answer was lost.
         """
         with self._connection._lock:  # it may make the first TEMP table
-            return self._connection.run(self._executescript(sql_script))
+            return self._connection._run(self._executescript(sql_script))
 
 
 class Stream(BaseStream[R]):
@@ -131,7 +131,7 @@ class Stream(BaseStream[R]):
 
     def __next__(self) -> R:
         if not self._rows:
-            self._cursor.connection.run(self._fetch())
+            self._cursor.connection._run(self._fetch())
             if not self._fill():
                 raise StopIteration
         return self._rows.popleft()
@@ -141,17 +141,17 @@ class Stream(BaseStream[R]):
 
         Raises DataError if a column has values of several types, and NotSupportedError without pyarrow.
         """
-        yield from self._arrow_batches(self._cursor.connection.run(self._arrow_schema()))
+        yield from self._arrow_batches(self._cursor.connection._run(self._arrow_schema()))
 
     def _arrow_batches(self, schema: Any) -> Iterator[Any]:
-        while (batch := self._cursor.connection.run(self._arrow_batch(schema))) is not None:
+        while (batch := self._cursor.connection._run(self._arrow_batch(schema))) is not None:
             yield batch
 
     def __arrow_c_stream__(self, requested_schema: object = None) -> Any:
         """Return `arrow_batches` as an Arrow stream. To ask for it takes no rows: DuckDB asks twice."""
         from pyrqlite._arrow import batch_reader
 
-        schema = self._cursor.connection.run(self._arrow_schema())
+        schema = self._cursor.connection._run(self._arrow_schema())
         return batch_reader(schema, self._arrow_batches(schema)).__arrow_c_stream__(
             requested_schema
         )

@@ -29,7 +29,7 @@ class Feed(BaseFeed):
     ) -> None:
         super().__init__(after, tables, follow)
         self._connection = connection
-        session = connection.session
+        session = connection._session
         run(self._begin(session), session.cluster.transport.send)
 
     def __iter__(self) -> Self:
@@ -47,7 +47,7 @@ class Feed(BaseFeed):
         a change; with None it waits without a limit. The connection's own `timeout` limits each request.
         """
         for pause in self._pauses(timeout):
-            session = self._connection.session
+            session = self._connection._session
             run(self._read(session, pause), session.cluster.transport.send)
         return self._take()
 

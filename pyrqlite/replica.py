@@ -23,4 +23,4 @@ class ReplicaStatus(BaseReplicaStatus):
         Raises AccessDeniedError or InterfaceError if reads would, and OperationalError after the connection's
         `deadline`.
         """
-        return self._connection.run(wait_until_ready(self._connection.session, timeout))
+        return self._connection._run(wait_until_ready(self._connection._session, timeout))

@@ -24,7 +24,7 @@ from sqlalchemy.util import await_only
 from sqlalchemy.util.concurrency import in_greenlet  # SQLAlchemy 2.0 exports it only there
 
 import pyrqlite
-from pyrqlite import aio
+from pyrqlite import aio, hooks
 from pyrqlite.aio.connection import call_with_retry
 from pyrqlite.errors import hides_locals
 from sqlalchemy_rqlite.base import RqliteDialect, Sqlite3Levels
@@ -61,7 +61,7 @@ class AdaptedCursor(aio.AsyncCursor):
     def _wait_for_batch(self, batches: Any) -> None:
         await_only(asyncio.sleep(0))  # a batch from a file waits for nothing
         while batches.needs_page:
-            await_only(self._connection.run(batches.fetch()))
+            await_only(hooks.fetch_page(self._connection, batches))
 
     async def _async_soft_close(self) -> None:
         """Keep the rows for SQLAlchemy: they are in memory, so there is nothing to close."""
@@ -79,7 +79,7 @@ class AdaptedRqliteConnection(AdaptedConnection):
     def cursor(self, **options: Any) -> AdaptedCursor:
         """Return a new cursor. The options are those of the driver's `cursor()`."""
         connection: aio.AsyncConnection = self._connection
-        return AdaptedCursor(connection, connection.defaults.replace(**options))
+        return hooks.create_cursor(connection, AdaptedCursor, **options)
 
     @property
     def closed(self) -> bool:
@@ -143,10 +143,8 @@ class AdaptedRqliteConnection(AdaptedConnection):
         connection.forget_transaction()
         if in_greenlet():
             await_only(asyncio.shield(connection.close()))
-        elif not connection.loop.is_closed():
-            connection.loop.call_soon_threadsafe(
-                lambda: connection.loop.create_task(connection.close())
-            )
+        else:
+            hooks.close_soon(connection)
 
 
 class AdaptedModule:
@@ -205,7 +203,7 @@ class RqliteDialect_aiosqlite3(Sqlite3Levels, RqliteDialect_aiopyrqlite):
         timeout = options.pop("timeout", 5.0)
         defaults = {"isolation_level": "", "lock_timeout": timeout}
         connection = super().connect(*arguments, **{**defaults, **options})
-        connection.driver_connection.use_sqlite3_interface()
+        hooks.use_sqlite3_interface(connection.driver_connection)
         return connection
 
 

@@ -22,6 +22,7 @@ from sqlalchemy.sql.compiler import InsertmanyvaluesSentinelOpts
 from sqlalchemy.sql.util import surface_selectables_only
 
 import pyrqlite
+from pyrqlite import hooks
 from pyrqlite.errors import hides_locals
 from pyrqlite.options import allow_foreign_keys
 from sqlalchemy_rqlite.batch_copy import with_conversions
@@ -196,7 +197,8 @@ class RqliteExecutionContext(SQLiteExecutionContext):
 
     def create_server_side_cursor(self) -> DBAPICursor:
         """Return a cursor whose result is a stream, for `yield_per` and `stream_results`."""
-        cursor: DBAPICursor = self.create_default_cursor().with_streams()
+        default: Any = self.create_default_cursor()
+        cursor: DBAPICursor = hooks.enable_streaming(default)
         return cursor
 
     def pre_exec(self) -> None:
@@ -459,7 +461,7 @@ def _begin_unit(connection: Any, *_: object) -> None:
     """Have reads from a replica see all commits before this checkout, also if the pool never rolls back."""
     driver = getattr(connection, "driver_connection", connection)
     if not driver.closed:  # else its first use tells the pool
-        driver.session.begin_unit()
+        hooks.begin_unit_of_work(driver)
 
 
 def _close_memory(engine: Engine) -> None:

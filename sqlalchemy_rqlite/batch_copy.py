@@ -6,7 +6,7 @@ from typing import Any
 
 from sqlalchemy import Cast, literal_column, types
 
-from pyrqlite.migrations import conversion_sql
+from pyrqlite.hooks import conversion_sql
 
 _FAMILIES = (
     (types.Enum, "enum"),

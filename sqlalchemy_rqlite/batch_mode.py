@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any
 from sqlalchemy import Insert
 from sqlalchemy.schema import CreateTable, DropTable
 
-from pyrqlite.migrations import parse_clauses
+from pyrqlite.hooks import parse_clauses
 from sqlalchemy_rqlite.batch_reflection import running_batch, warn_of_losses
 
 if TYPE_CHECKING:

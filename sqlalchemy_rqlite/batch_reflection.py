@@ -16,7 +16,7 @@ from typing import Any
 from sqlalchemy import Connection, String, text
 
 from pyrqlite import INTERNAL_PREFIX
-from pyrqlite.migrations import TableClauses, has_collation, parse_clauses
+from pyrqlite.hooks import TableClauses, has_collation, parse_clauses
 
 _BATCH_MODULE = "alembic.operations.batch"
 _DEFINITIONS = (

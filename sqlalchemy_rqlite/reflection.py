@@ -10,7 +10,7 @@ from sqlalchemy import exc
 from sqlalchemy.dialects.sqlite.base import SQLiteDialect
 from sqlalchemy.engine import ObjectKind, ObjectScope, reflection
 
-from pyrqlite import INTERNAL_PREFIX
+from pyrqlite import INTERNAL_PREFIX, hooks
 from sqlalchemy_rqlite.batch_reflection import complete, running_batch
 
 if TYPE_CHECKING:
@@ -102,7 +102,7 @@ def _is_of_cluster(connection: Any, schema: str | None) -> bool:
     """Return whether a name in this schema can only be one of the cluster, and not that of a TEMP table."""
     if schema is not None or isinstance(connection, TableCache):
         return schema in MAIN
-    return not connection.connection.driver_connection.has_private_tables
+    return not hooks.has_private_tables(connection.connection.driver_connection)
 
 
 def _use_cache(method: Callable[..., Any]) -> Callable[..., Any]:

@@ -13,6 +13,8 @@ from weakref import WeakSet
 from sqlalchemy import Connection, RootTransaction, event
 from sqlalchemy.orm import Session, SessionTransaction, SessionTransactionOrigin
 
+from pyrqlite import hooks
+
 _begun_by_sessions: WeakSet[RootTransaction] = WeakSet()
 
 
@@ -35,4 +37,4 @@ def keep_snapshot_if_begun(connection: Connection) -> None:
         connection._trans_context_manager is root or root in _begun_by_sessions
     ):
         driver: Any = connection.connection.driver_connection
-        driver.session.ask_for_snapshot()
+        hooks.keep_snapshot(driver)

@@ -37,7 +37,7 @@ _HOW_TO_COMPARE = "`pyrqlite compare URL FILE` shows whether the cluster has the
 def load(options: argparse.Namespace) -> int:
     """Take all steps; return 0 if the cluster then has the data of the file."""
     with connect(options.url) as connection, ExitStack() as stack:
-        if options.is_boot and len(connection.session.options.nodes()) > 1:
+        if options.is_boot and len(connection._session.options.nodes()) > 1:
             raise ProgrammingError(
                 "only a single node can be booted: name one in the URL, or use `pyrqlite load`"
             )
@@ -50,7 +50,7 @@ def load(options: argparse.Namespace) -> int:
         except KeyboardInterrupt as interrupt:
             interrupt.add_note("Nothing was changed.")
             raise
-        timeout = connection.session.options.timeout
+        timeout = connection._session.options.timeout
         if timeout is not None:
             timeout += source.size / _BYTES_PER_SECOND
         is_confirmed = _send(connection, source, timeout, is_boot=options.is_boot)
@@ -151,9 +151,9 @@ def _send(
         upload = FileUpload(source, progress)
         try:
             if is_boot:
-                connection.run(backup_and_load.boot(connection.session, upload, None, timeout))
+                connection._run(backup_and_load.boot(connection._session, upload, None, timeout))
             else:
-                connection.run(backup_and_load.send_file(connection.session, upload, timeout))
+                connection._run(backup_and_load.send_file(connection._session, upload, timeout))
                 upload.finish()
         except (KeyboardInterrupt, OutcomeUnknownError) as error:
             if upload.left:  # a node ignores a request that is not complete
@@ -185,7 +185,7 @@ def _wait_for_leader(connection: Connection, timeout: float | None) -> None:
         reraise=True,
     )
     with step("Waiting for the leader"):
-        retry(lambda: connection.run(invalidate_transactions(connection.session, timeout)))
+        retry(lambda: connection._run(invalidate_transactions(connection._session, timeout)))
 
 
 @tenacity.retry(

@@ -146,8 +146,10 @@ def cluster_has_tables(connection: pyrqlite.Connection) -> bool:
     """Return whether a cluster has tables or views of a user."""
     from pyrqlite.admin._import.preflight import existing_tables
 
-    replica = connection.session.database.replica
-    stored = None if replica is None else connection.run(replica.offline_schema(connection.session))
+    replica = connection._session.database.replica
+    stored = (
+        None if replica is None else connection._run(replica.offline_schema(connection._session))
+    )
     return bool((stored and of_user(stored.objects)) or existing_tables(connection))
 
 

@@ -56,7 +56,7 @@ class Cursor(StandardCursor, metaclass=ABCMeta):
 
 def make_cursor(inner: driver.HookedConnection, owner: Any, factory: Callable[[Any], Any]) -> Any:
     """Return what `owner.cursor(factory)` returns, if `inner` is its connection to the cluster."""
-    inner.session  # noqa: B018  (raises on a closed connection)
+    inner._session  # noqa: B018  (raises on a closed connection)
     cursor = with_stand_in(factory, Cursor)(owner)
     if not isinstance(cursor, StandardCursor):
         raise TypeError(f"factory must return a cursor, not {type(cursor).__name__}")

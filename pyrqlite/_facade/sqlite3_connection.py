@@ -113,8 +113,8 @@ class Connection(HookedConnection, StandardConnection, OfDriver):  # type: ignor
         self._config = {**_HARMLESS}
         if target.is_read_only:
             self.execute("PRAGMA query_only = ON")
-        self.use_sqlite3_interface()
-        client = state_of(self.session)
+        self._use_sqlite3_interface()
+        client = state_of(self._session)
         client.is_read_only, client.is_redirected = target.is_read_only, redirected_path
 
     def cursor(self, factory: Any = None, *arguments: Any, **options: Any) -> Any:
@@ -135,7 +135,7 @@ class Connection(HookedConnection, StandardConnection, OfDriver):  # type: ignor
 
     def _check_for_server(self, query: str) -> None:
         """Raise an error unless the authorizer allows all of a query that no cursor of this module runs."""
-        if self.run(self._checks.check(self.session, parse(query))):
+        if self._run(self._checks.check(self._session, parse(query))):
             raise pyrqlite.NotSupportedError(
                 "the authorizer has answered SQLITE_IGNORE, which only execute() can follow"
             )
@@ -147,7 +147,7 @@ class Connection(HookedConnection, StandardConnection, OfDriver):  # type: ignor
         After a write whose count is not known, as to a virtual table, this is not an int. You can still subtract
         and compare two values that have no such write between them. Any other use raises NotSupportedError.
         """
-        return cast(int, self._total_changes.read(self.session))
+        return cast(int, self._total_changes.read(self._session))
 
     def set_trace_callback(self, trace_callback: Callable[[str], object] | None) -> None:
         """Have a function called with each statement, before it runs."""
@@ -204,8 +204,8 @@ class Connection(HookedConnection, StandardConnection, OfDriver):  # type: ignor
 
     def _tables(self, pattern: str) -> list[str]:
         query = "SELECT name FROM sqlite_master WHERE type = 'table' AND name LIKE ? AND name NOT GLOB ?"
-        flow = execute(self.session, query, (pattern, f"{INTERNAL_PREFIX}*"), self.defaults)
-        return [name for [name] in self.run(flow).rows]
+        flow = execute(self._session, query, (pattern, f"{INTERNAL_PREFIX}*"), self._defaults)
+        return [name for [name] in self._run(flow).rows]
 
     def serialize(self, *, name: str = "main") -> bytes:
         """Return the database as the bytes of a SQLite file.
@@ -254,7 +254,7 @@ class Connection(HookedConnection, StandardConnection, OfDriver):  # type: ignor
             """
             enable = bool(enable)
             if op == _FOREIGN_KEYS:
-                self.run(configure_foreign_keys(self.session, enable, self.defaults))
+                self._run(configure_foreign_keys(self._session, enable, self._defaults))
             elif op in _PRAGMAS:
                 pyrqlite.Cursor(self).execute(f"PRAGMA {_PRAGMAS[op]} = {enable:d}")
             elif op in (_QUOTED_TEXTS, _QUOTED_TEXTS_IN_DDL):
@@ -274,7 +274,7 @@ class Connection(HookedConnection, StandardConnection, OfDriver):  # type: ignor
 
         A statement raises NotSupportedError if the function answers SQLITE_IGNORE and it is not a query.
         """
-        self.session  # noqa: B018
+        self._session  # noqa: B018
         self._checks.authorizer = authorizer_callback
 
     def set_progress_handler(self, progress_handler: Callable[[], Any] | None, n: int) -> None:
@@ -282,13 +282,13 @@ class Connection(HookedConnection, StandardConnection, OfDriver):  # type: ignor
 
         It is called after the time that SQLite takes for `n` instructions, but at most 100 times a second.
         """
-        self.session  # noqa: B018
+        self._session  # noqa: B018
         self._interrupts.handler = progress_handler if n > 0 else None
         self._interrupts.instructions = n
 
     def interrupt(self) -> None:
         """Let the statements that other threads run now raise OperationalError. A write that was sent goes on."""
-        self.session  # noqa: B018
+        self._session  # noqa: B018
         self._interrupts.calls += 1
 
     def enable_load_extension(self, enable: bool, /) -> None:

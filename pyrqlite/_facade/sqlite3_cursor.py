@@ -140,22 +140,22 @@ class Cursor(pyrqlite.Cursor, StandardCursor, OfDriver):  # type: ignore[misc]  
 
     def _begin(self, operation: str | Template, options: Mapping[str, Any]) -> CallOptions:
         options_of_call = super()._begin(operation, options)
-        self._connection._total_changes.hide_from(self._connection.session, str(operation))
+        self._connection._total_changes.hide_from(self._connection._session, str(operation))
         return options_of_call
 
     def _watched(self, statement: Statement, run: Flow[None]) -> Flow[None]:
         """Run a statement until it is interrupted. As in SQLite, an interrupted write ends its transaction."""
         progress, client = (
             Progress(self._connection._interrupts),
-            state_of(self._connection.session),
+            state_of(self._connection._session),
         )
         outer, client.must_stop = client.must_stop, progress.must_stop
         try:
             yield from progress.watch(run)
         except OperationalError:
             if progress.is_stopped and statement.kind is StatementKind.WRITE:
-                rollback(self._connection.session)
-                yield from release_locks(self._connection.session)
+                rollback(self._connection._session)
+                yield from release_locks(self._connection._session)
             raise
         finally:
             client.must_stop = outer
@@ -164,7 +164,7 @@ class Cursor(pyrqlite.Cursor, StandardCursor, OfDriver):  # type: ignore[misc]  
         self, statement: Statement, text: str, parameters: Any, options: Mapping[str, Any]
     ) -> Flow[None]:
         connection = self._connection
-        session, client = connection.session, state_of(connection.session)
+        session, client = connection._session, state_of(connection._session)
         authorizer = connection._checks.ask if (yield from self._check(statement)) else None
         has_keys = bool(session.state.foreign_keys)
         if authorizer is None and as_in_file(
@@ -191,7 +191,7 @@ class Cursor(pyrqlite.Cursor, StandardCursor, OfDriver):  # type: ignore[misc]  
     def _check(self, statement: Statement) -> Flow[bool]:
         """Raise the error of a statement that may not run. Return whether the authorizer hides some of it."""
         connection = self._connection
-        session, checks = connection.session, connection._checks
+        session, checks = connection._session, connection._checks
         if not checks.has_any:
             return False
         is_hidden = yield from checks.check(session, statement)
@@ -210,7 +210,7 @@ class Cursor(pyrqlite.Cursor, StandardCursor, OfDriver):  # type: ignore[misc]  
         if not is_legacy and (connection.in_transaction or not connection.autocommit):
             yield from self._one_by_one(script)
         elif connection._checks.has_any:
-            session, mode = connection.session, connection.session.mode
+            session, mode = connection._session, connection._session.mode
             connection._allow_end("COMMIT")
             yield from commit_open(session)
             session.mode = replace(mode, autocommit=True)

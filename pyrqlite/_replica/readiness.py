@@ -27,7 +27,7 @@ class BaseReplicaStatus:
 
     def _in_use(self) -> ReplicaFreshness:
         """Count a question as a read. Else a program that asks before it reads would never get a file."""
-        session = self._connection.session
+        session = self._connection._session
         replica = freshness_of(session)
         replica.is_used = True
         start_poller(session)
@@ -36,7 +36,7 @@ class BaseReplicaStatus:
     @property
     def is_ready(self) -> bool:
         """Whether the file answers. At the level `none` it may do so despite a `problem`."""
-        return _is_ready(self._connection.session, self._in_use())
+        return _is_ready(self._connection._session, self._in_use())
 
     @property
     def age(self) -> float | None:

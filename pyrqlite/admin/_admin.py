@@ -38,8 +38,8 @@ class Admin:
     """
 
     def __init__(self, connection: Connection) -> None:
-        self._run = connection.run
-        self._session = connection.session
+        self._run = connection._run
+        self._session = connection._session
 
     def nodes(self, *, wait: float = 5.0, timeout: float | None = DEFAULT) -> list[NodeInfo]:
         """Return all nodes, voters or not.

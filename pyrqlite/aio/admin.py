@@ -42,8 +42,8 @@ class AsyncAdmin:
     """
 
     def __init__(self, connection: AsyncConnection) -> None:
-        self._run = connection.run
-        self._session = connection.session
+        self._run = connection._run
+        self._session = connection._session
 
     async def nodes(self, *, wait: float = 5.0, timeout: float | None = DEFAULT) -> list[NodeInfo]:
         """Return all nodes, voters or not.

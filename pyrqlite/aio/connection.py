@@ -94,7 +94,7 @@ class AsyncConnection(BaseConnection[R]):
 
     def __init__(self, options: Options[R]) -> None:
         # The loop that has used it last, and the one that has opened it, whose transport it holds.
-        self.loop = self._first_loop = asyncio.get_running_loop()
+        self._loop = self._first_loop = asyncio.get_running_loop()
         # The flows that are running, and those of them that are part of a transaction.
         self._running: set[Flow[Any]] = set()
         self._alone: set[Flow[Any]] = set()
@@ -114,17 +114,14 @@ class AsyncConnection(BaseConnection[R]):
         return database
 
     def _is_usable(self) -> bool:
-        return not self.loop.is_closed()
+        return not self._loop.is_closed()
 
-    async def run(self, flow: Flow[T], is_logged: bool = False) -> T:
-        """Run one of the driver's flows.
-
-        :meta private:
-        """
+    async def _run(self, flow: Flow[T], is_logged: bool = False) -> T:
+        """Run one of the driver's flows."""
         if (logger.isEnabledFor(INFO) or listeners) and not is_logged:
             with self._logged():
-                return await self.run(flow, True)
-        session = self._session or self.session
+                return await self._run(flow, True)
+        session = self._session_or_none or self._session
         flow = self._with_recovery(session, flow)
         alone = not session.is_shared()
         # The other task may be in another thread. Each enters before it looks, so both cannot miss each other.
@@ -151,7 +148,7 @@ class AsyncConnection(BaseConnection[R]):
 
     def _run_in_loop(self, session: EngineSession, flow: Flow[T]) -> Awaitable[T]:
         """Run a flow with the sockets of the running loop."""
-        self.loop = loop = asyncio.get_running_loop()
+        self._loop = loop = asyncio.get_running_loop()
         if loop is self._first_loop or self.options.is_embedded:
             return run(flow, self._transport.send)
         return self._run_borrowed(session, flow)
@@ -163,13 +160,13 @@ class AsyncConnection(BaseConnection[R]):
     def _read_from_replica(
         self, operation: str | Template, parameters: Parameters | None, options: CallOptions
     ) -> Outcome | None:
-        """Answer a query from the replica without the cost of a flow. Return None if it has to go through `run`."""
-        session = self._session
+        """Answer a query from the replica without the cost of a flow. Return None if it needs `_run`."""
+        session = self._session_or_none
         replica: EngineReplica | None = None if session is None else session.database.replica  # type: ignore[assignment]
         if session is None or replica is None or type(operation) is not str or listeners:
             return None
-        # `run` knows what to do about another task, and about another loop.
-        if self._running or self.loop is not asyncio.get_running_loop():
+        # `_run` knows what to do about another task, and about another loop.
+        if self._running or self._loop is not asyncio.get_running_loop():
             return None
         if self._blocks:
             self._blocks.check()
@@ -213,25 +210,25 @@ class AsyncConnection(BaseConnection[R]):
         `func` is a plain function, not a coroutine function. Afterwards only one task at a time may use the
         connection, even in autocommit mode.
         """
-        self.session.client_state().define("scalar", name, num_params, func, deterministic)
+        self._session.client_state().define("scalar", name, num_params, func, deterministic)
 
     async def create_aggregate(
         self, name: str, n_arg: int, aggregate_class: Callable[[], Any] | None
     ) -> None:
         """Define an aggregate function: see `pyrqlite.Connection.create_aggregate`."""
-        self.session.client_state().define("aggregate", name, n_arg, aggregate_class)
+        self._session.client_state().define("aggregate", name, n_arg, aggregate_class)
 
     async def create_window_function(
         self, name: str, num_params: int, aggregate_class: Callable[[], Any] | None, /
     ) -> None:
         """Define an aggregate window function: see `pyrqlite.Connection.create_window_function`."""
-        self.session.client_state().define("window", name, num_params, aggregate_class)
+        self._session.client_state().define("window", name, num_params, aggregate_class)
 
     async def create_collation(
         self, name: str, callback: Callable[[str, str], int] | None, /
     ) -> None:
         """Define a collation: see `pyrqlite.Connection.create_collation`."""
-        self.session.client_state().define("collation", name, None, callback)
+        self._session.client_state().define("collation", name, None, callback)
 
     def changes(
         self, *, after: str | None = None, tables: Iterable[str] | None = None, follow: bool = True
@@ -255,7 +252,7 @@ class AsyncConnection(BaseConnection[R]):
         The errors of writes in a pipeline, and IntegrityError for a deferred foreign key, are raised here too.
         A repeated commit fails again. After other errors than a conflict, so do statements until `rollback`.
         """
-        await self.run(commit_open(self.session))
+        await self._run(commit_open(self._session))
 
     async def last_write(self) -> int:
         """Return a number for the option `at_least`: with it, reads of any connection see all writes up to now.
@@ -264,12 +261,12 @@ class AsyncConnection(BaseConnection[R]):
 
         Raises OperationalError if the cluster does not answer.
         """
-        return await self.run(last_write(self.session))
+        return await self._run(last_write(self._session))
 
     async def ping(self) -> None:
         """Raise OperationalError if the cluster does not respond. A ping opens no transaction."""
         with fail_if_unreachable():
-            await self.run(ping(self.session, self.defaults))
+            await self._run(ping(self._session, self._defaults))
 
     async def lock(self, name: str, *, wait: bool = True) -> bool:
         """Wait until no other transaction has the lock of this name, and keep it until this transaction ends.
@@ -281,7 +278,7 @@ class AsyncConnection(BaseConnection[R]):
         Raises ProgrammingError in autocommit mode, unless a transaction is open. Raises OperationalError if the
         wait takes more than `lock_timeout` seconds, and SerializationError if it looks like a deadlock.
         """
-        return await self.run(lock_name(self.session, name, wait=wait))
+        return await self._run(lock_name(self._session, name, wait=wait))
 
     async def rollback(self) -> None:
         """Roll back the open transaction, and forget a cancelled write: the next statement does not report it.
@@ -290,19 +287,19 @@ class AsyncConnection(BaseConnection[R]):
         """
         if self._blocks:
             self._blocks.check()
-        self.session.interrupted_writes.clear()  # in a pool, the next statement is another user's
-        self.session.end_unit()
-        rollback(self.session)
+        self._session.interrupted_writes.clear()  # in a pool, the next statement is another user's
+        self._session.end_unit()
+        rollback(self._session)
         await self._release_locks()
 
     def forget_transaction(self) -> None:
         """Roll back without waiting. If other clients wait for its locks, they go on a little later."""
-        rollback(self.session)
+        rollback(self._session)
 
     async def _release_locks(self) -> None:
         """Give back the locks of a transaction that was rolled back, so that others go on."""
         with self._logged():
-            await self._run_in_loop(self.session, release_own_locks(self.session))
+            await self._run_in_loop(self._session, release_own_locks(self._session))
 
     @property
     def admin(self) -> AsyncAdmin:
@@ -334,7 +331,7 @@ class AsyncConnection(BaseConnection[R]):
             raise ProgrammingError(
                 "a transaction is open: await set_autocommit(True), which commits it"
             )
-        self.session.mode = self._mode.with_autocommit(value)
+        self._session.mode = self._mode.with_autocommit(value)
         if value > 0 and self._transaction is not None:
             self._transaction.discard()
 
@@ -346,7 +343,7 @@ class AsyncConnection(BaseConnection[R]):
         self._blocks.check()
         if value > 0 and not self._mode.autocommit:
             await self.commit()
-        self.session.mode = self._mode.with_autocommit(value)
+        self._session.mode = self._mode.with_autocommit(value)
 
     def transaction(self) -> AbstractAsyncContextManager[None]:
         """Return a block that commits at its end, or rolls back after an error.
@@ -368,7 +365,7 @@ class AsyncConnection(BaseConnection[R]):
         Entering it raises ProgrammingError in autocommit mode, unless a transaction is open.
         """
         self._blocks.check()
-        return _Awaited(pipelining(self.session))
+        return _Awaited(pipelining(self._session))
 
     async def close(self) -> None:
         """Close the connection. A second call does nothing.
@@ -389,7 +386,7 @@ class AsyncConnection(BaseConnection[R]):
         )
 
     async def __aenter__(self) -> Self:
-        self.session  # noqa: B018  (raises on a closed connection)
+        self._session  # noqa: B018  (raises on a closed connection)
         return self
 
     async def __aexit__(self, exc_type: type[BaseException] | None, *_: object) -> None:
@@ -409,7 +406,7 @@ class AsyncConnection(BaseConnection[R]):
             await self.rollback()
 
 
-calls.add(AsyncConnection.run.__code__)
+calls.add(AsyncConnection._run.__code__)
 
 
 # The context managers below are classes, not asynchronous generators: a loop that ends closes all generators at
@@ -421,7 +418,7 @@ class _AsyncTransaction(AbstractAsyncContextManager[None]):
 
     def __init__(self, connection: AsyncConnection) -> None:
         self._connection = connection
-        self._session = connection.session
+        self._session = connection._session
 
     async def __aenter__(self) -> None:
         blocks = self._connection._blocks
@@ -440,7 +437,7 @@ class _AsyncTransaction(AbstractAsyncContextManager[None]):
         committed = False
         try:
             if exc_type is None:
-                await self._connection.run(close_block(self._session, self._savepoint))
+                await self._connection._run(close_block(self._session, self._savepoint))
                 committed = True
         finally:
             self._connection._blocks.close(self._block)

@@ -66,7 +66,7 @@ class AsyncCursor(BaseCursor[R]):
                 self._begin(operation, options)
                 self._show(outcome)
                 return self
-        return await connection.run(self._execute(operation, parameters, options))
+        return await connection._run(self._execute(operation, parameters, options))
 
     def stream(
         self,
@@ -98,7 +98,7 @@ class AsyncCursor(BaseCursor[R]):
 
         Raises ProgrammingError for a query. The options and the other errors are those of `execute`.
         """
-        return await self._connection.run(self._executemany(operation, seq_of_parameters, options))
+        return await self._connection._run(self._executemany(operation, seq_of_parameters, options))
 
     async def executescript(self, sql_script: str) -> Self:
         """Run the statements of a script and return this cursor. All are applied, or none.
@@ -108,7 +108,7 @@ class AsyncCursor(BaseCursor[R]):
 
         Raises the error of the first statement that fails, and OutcomeUnknownError if the answer was lost.
         """
-        return await self._connection.run(self._executescript(sql_script))
+        return await self._connection._run(self._executescript(sql_script))
 
     # Without a row factory the result is Any, as in the blocking cursor.
     @overload  # type: ignore[override]
@@ -240,7 +240,7 @@ class AsyncStream(BaseStream[R]):
     async def __anext__(self) -> R:
         if not self._rows:
             await asyncio.sleep(0)  # a batch from a file waits for nothing
-            await self._cursor.connection.run(self._fetch())
+            await self._cursor.connection._run(self._fetch())
             if not self._fill():
                 raise StopAsyncIteration
         return self._rows.popleft()
@@ -250,7 +250,7 @@ class AsyncStream(BaseStream[R]):
 
         Raises DataError if a column has values of several types, and NotSupportedError without pyarrow.
         """
-        run = self._cursor.connection.run
+        run = self._cursor.connection._run
         schema = await run(self._arrow_schema())
         while (batch := await run(self._arrow_batch(schema))) is not None:
             yield batch

@@ -47,7 +47,7 @@ class AsyncFeed(BaseFeed):
         a change; with None it waits without a limit. The connection's own `timeout` limits each request.
         """
         for pause in self._pauses(timeout):
-            session = self._connection.session
+            session = self._connection._session
             await self._run(session, self._read(session, pause))
         return self._take()
 
@@ -56,7 +56,7 @@ class AsyncFeed(BaseFeed):
         self._is_closed = True
 
     async def __aenter__(self) -> Self:
-        session = self._connection.session
+        session = self._connection._session
         await self._run(session, self._begin(session))
         return self
 

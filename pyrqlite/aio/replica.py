@@ -23,4 +23,4 @@ class AsyncReplicaStatus(BaseReplicaStatus):
         Raises AccessDeniedError or InterfaceError if reads would, and OperationalError after the connection's
         `deadline`.
         """
-        return await self._connection.run(wait_until_ready(self._connection.session, timeout))
+        return await self._connection._run(wait_until_ready(self._connection._session, timeout))

@@ -335,7 +335,7 @@ ONE_REQUEST = "exactly_once=false"
 
 def know_versions(connection: AsyncConnection) -> None:
     """Keep the first write from listing the nodes: a scripted server has no answer for that."""
-    connection.session.database.capabilities.next_listing = float("inf")
+    connection._session.database.capabilities.next_listing = float("inf")
 
 
 class TestSharing:
@@ -361,7 +361,7 @@ class TestSharing:
     def test_what_is_known_is_shared_with_the_other_world(self, url: str) -> None:
         async def main() -> None:
             async with aio.connect(url) as connection:
-                assert connection.session.cluster is blocking.session.cluster
+                assert connection._session.cluster is blocking._session.cluster
 
         with pyrqlite.connect(url) as blocking:
             asyncio.run(main())

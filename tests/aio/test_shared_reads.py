@@ -308,7 +308,7 @@ def test_only_equal_timeouts_share_a_load_of_the_schema(
 ) -> None:
     async def test(connection: aio.AsyncConnection) -> None:
         others = [await aio.connect(server.url, autocommit=True, timeout=t) for t in (5, 60, 5)]
-        connection.session.database.expire_schema()
+        connection._session.database.expire_schema()
         await asyncio.gather(*[rows(each, BY_ID, [1]) for each in others])
         assert [each.timeout for each in wire.requests if "strong" in each.target] == [5, 60]
         await asyncio.gather(*[each.close() for each in others])

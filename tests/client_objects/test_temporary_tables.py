@@ -65,7 +65,7 @@ def test_a_conflict_undoes_both_sides(one: Connection, other: Connection) -> Non
 
 def test_a_deferred_foreign_key_stops_both_commits(connect: Connect, other: Connection) -> None:
     one = connect()
-    one.session.state.foreign_keys = True
+    one._session.state.foreign_keys = True
     one.execute(
         "CREATE TEMP TABLE node (id PRIMARY KEY, up REFERENCES node DEFERRABLE INITIALLY DEFERRED)"
     )

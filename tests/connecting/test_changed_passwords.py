@@ -97,7 +97,7 @@ def test_wrong_password_does_not_hide_the_schema(vault: Vault, connect: Connect)
         one.execute("INSERT INTO t (a) VALUES (1)")
     vault.change(new)
     one.execute("INSERT INTO t (a) VALUES (1)")
-    assert one.session.database.schema_cache.schema is not None
+    assert one._session.database.schema_cache.schema is not None
 
 
 def test_function_that_fails(vault: Vault, connect: Connect) -> None:

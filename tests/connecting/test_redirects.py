@@ -109,7 +109,7 @@ def test_own_leader_is_followed(
     connect(rqlited_cluster.leader().url).execute("DROP TABLE IF EXISTS t")
     connection = connect(rqlited_cluster.followers()[0].url, **transport)
     connection.execute("SELECT 1")
-    assert str(connection.session.cluster.nodes.leader) == rqlited_cluster.leader().url
+    assert str(connection._session.cluster.nodes.leader) == rqlited_cluster.leader().url
 
 
 def test_translated_address_is_asked_with_the_password(
@@ -120,4 +120,4 @@ def test_translated_address_is_asked_with_the_password(
         tunnelled.followers()[0].url, translate_address=lambda url: leader, **LOGIN
     )
     connection.execute("SELECT 1")
-    assert str(connection.session.cluster.nodes.leader) == leader
+    assert str(connection._session.cluster.nodes.leader) == leader

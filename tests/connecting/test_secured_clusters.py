@@ -145,7 +145,7 @@ class TestSecured:
         place = secured.followers()[0].http_address
         url = f"https://keeper:{quote(PASSWORD, safe='')}@{place}/?ca_cert={files.ca}"
         connection = connect(url, client_cert=files.client, log_values=True, **transport)
-        said = [repr(connection.options), repr(connection.session.cluster.transport)]
+        said = [repr(connection.options), repr(connection._session.cluster.transport)]
         for call in (
             lambda: connection.execute("CREATE TABLE never (a)"),
             connection.admin.leader,

@@ -34,8 +34,8 @@ Answer = tuple[int, dict[str, str], bytes]
 
 def write(connection: Connection) -> None:
     """Send a write, and nothing else."""
-    connection.run(
-        send_statements(connection.session, EXECUTE, ["DELETE FROM t"], 3.0, RequestKind.WRITE)
+    connection._run(
+        send_statements(connection._session, EXECUTE, ["DELETE FROM t"], 3.0, RequestKind.WRITE)
     )
 
 
@@ -183,7 +183,7 @@ class TestListsOfNodes:
 
     def looked(self, connect: Connect, leader: Liar) -> Cluster:
         connection = connect(f"http://{leader.address}", connect_timeout=0.2)
-        shared = connection.session.cluster
+        shared = connection._session.cluster
         shared.next_update = 0.0
         write(connection)
         write(connection)
@@ -246,8 +246,8 @@ class TestNames:
         connection.execute("CREATE TABLE t (a)")
         connection.execute("INSERT INTO t VALUES (1)")
         assert connection.execute("SELECT a FROM t").fetchone() == (1,)
-        [seed] = connection.session.cluster.nodes.seeds
-        assert connection.session.cluster.nodes.seconds_failing(seed) == 0
+        [seed] = connection._session.cluster.nodes.seeds
+        assert connection._session.cluster.nodes.seconds_failing(seed) == 0
 
 
 def test_ipv6(connect: Connect, transport: dict[str, Any]) -> None:
@@ -255,7 +255,7 @@ def test_ipv6(connect: Connect, transport: dict[str, Any]) -> None:
         connection = connect(f"http://[::1]:{server.port}", **transport)
         connection.execute("CREATE TABLE t (a)")
         assert connection.execute("SELECT count(*) FROM t").fetchone() == (0,)
-        shared = connection.session.cluster
+        shared = connection._session.cluster
         assert run(find_leader(shared), shared.transport.send).leader == Node(
             "http", "::1", server.port
         )

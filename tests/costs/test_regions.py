@@ -105,7 +105,7 @@ def lagging(url: str, leader: Connection, fake_clock: FakeClock) -> Iterator[Con
         connection.execute("DELETE FROM t")  # loads the schema
         connection.rollback()
         send_once(follower.url, "POST", "/db/load", send_once(url, "GET", "/db/backup").body)
-        [node] = copy.session.cluster.nodes.seeds
+        [node] = copy._session.cluster.nodes.seeds
         replace_transport(connection, lambda inner: StoppedFollower(inner, node))
         yield connection
         connection.rollback()

@@ -35,7 +35,7 @@ class Cluster:
     def becomes(self, version: str | None) -> None:
         """Change the second node, and let the time until the next listing pass."""
         self.version = version
-        self.connection.session.database.capabilities.next_listing = 0.0
+        self.connection._session.database.capabilities.next_listing = 0.0
 
     def is_fast(self) -> bool:
         """Return whether many rows with floats travel as one statement."""
@@ -124,11 +124,11 @@ def test_a_reader_gets_the_fast_forms_again(cluster: Cluster) -> None:
     cluster.becomes(NEW)
     for _ in range(2):
         cluster.connection.execute("SELECT 1")
-    assert cluster.connection.session.database.capabilities.has_exact_json_reals
+    assert cluster.connection._session.database.capabilities.has_exact_json_reals
 
 
 def test_a_node_that_was_never_seen_may_be_old(cluster: Cluster) -> None:
-    cluster.connection.session.database.capabilities.record_nodes({"1": NEW})
+    cluster.connection._session.database.capabilities.record_nodes({"1": NEW})
     cluster.becomes(DOWN)
     with pytest.raises(NotSupportedError, match="node other does not tell its version"):
         cluster.connection.execute(NEW_DDL)
@@ -137,7 +137,7 @@ def test_a_node_that_was_never_seen_may_be_old(cluster: Cluster) -> None:
 
 def test_a_node_that_is_down_stops_no_application(cluster: Cluster) -> None:
     connection = cluster.connection
-    connection.session.database.capabilities.record_nodes({"1": NEW})
+    connection._session.database.capabilities.record_nodes({"1": NEW})
     cluster.becomes(DOWN)
     connection.execute("UPDATE t SET doc = json_array_insert(doc, '$[0]', if(x, 1, 2))")
     connection.execute("CREATE TRIGGER g DELETE ON t BEGIN SELECT RAISE(ABORT, 'a' || 1); END")
@@ -156,7 +156,7 @@ def test_one_warning_for_texts_of_floats(cluster: Cluster) -> None:
 
 
 def test_one_version_needs_no_further_list(cluster: Cluster) -> None:
-    capabilities = cluster.connection.session.database.capabilities
+    capabilities = cluster.connection._session.database.capabilities
     listed_at = capabilities.listed_at
     cluster.connection.execute("CREATE INDEX i ON t (x)")
     cluster.connection.execute("UPDATE t SET doc = json_array_insert(doc, '$[0]', 1)")

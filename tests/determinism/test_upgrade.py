@@ -83,7 +83,7 @@ def work(urls: list[str], own: int, folder: Path, stop: Event) -> None:
                 connection.executescript(
                     f"CREATE TABLE t{own}_{n} (a); ALTER TABLE t{own}_{n} ADD b DEFAULT 1"
                 )
-            print(n, connection.session.database.capabilities.has_exact_json_reals, file=noted)
+            print(n, connection._session.database.capabilities.has_exact_json_reals, file=noted)
             if stop.wait(0.05):
                 return
 
@@ -193,7 +193,7 @@ def test_a_restarted_node_is_not_taken_for_down(
         if asker == "nodes":
             assert all(node.reachable for node in connection.admin.nodes())
         else:
-            capabilities = connection.session.database.capabilities
+            capabilities = connection._session.database.capabilities
             capabilities.next_listing = 0.0
             connection.execute("DELETE FROM item")
             assert capabilities.is_mixed

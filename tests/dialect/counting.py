@@ -24,7 +24,7 @@ def driver_connection(engine: Engine) -> Connection:
 @contextmanager
 def requests(engine: Engine) -> Iterator[list[str]]:
     """The targets of the requests that are sent meanwhile."""
-    transport: Any = driver_connection(engine).session.cluster.transport
+    transport: Any = driver_connection(engine)._session.cluster.transport
     send, sent = transport.send, []
 
     def note(node: Any, request: Any) -> Any:

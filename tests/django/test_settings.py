@@ -225,7 +225,7 @@ class TestConnections:
         other = DatabaseWrapper({**connection.settings_dict, "CONN_MAX_AGE": age}, "default")
         with pytest.raises(OperationalError), other.cursor() as cursor:
             cursor.execute("SELECT abs(-9223372036854775807 - 1)")
-        with mock.patch.object(other.connection, "run") as run:
+        with mock.patch.object(other.connection, "_run") as run:
             other.close_if_unusable_or_obsolete()
         assert not run.called
         assert other.connection is None

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import inspect
 import re
 from importlib import import_module
@@ -11,6 +12,7 @@ from pkgutil import resolve_name, walk_packages
 import pytest
 
 import pyrqlite
+from pyrqlite import aio
 
 PAGE = (Path(__file__).parents[2] / "docs/api.md").read_text()
 DOCUMENTED = re.findall(r"^(?:\.\. \w+::| +) (pyrqlite\.[\w.]+)$", PAGE, re.MULTILINE)
@@ -57,3 +59,22 @@ def test_the_page_has_the_names_for_a_framework(framework: str) -> None:
     module = import_module(package)
     own = {name for name in module.__all__ if getattr(module, name).__module__.startswith(package)}
     assert set(re.findall(rf":: {package}\.(\w+)$", PAGE, re.MULTILINE)) == own
+
+
+def test_connections_expose_only_the_documented_api() -> None:
+    def undocumented(connection: object) -> set[str]:
+        names = {name for name in dir(connection) if not name.startswith("_")}
+        members = {name: getattr(type(connection), name, None) for name in names}
+        return {
+            name
+            for name, member in members.items()
+            if member is None or ":meta private:" in (inspect.getdoc(member) or "")
+        } - {"messages", "options", "row_factory"}  # documented by comments in __init__
+
+    async def check() -> None:
+        blocking, awaited = pyrqlite.connect(":memory:"), await aio.connect(":memory:")
+        blocking.close()
+        await awaited.close()
+        assert undocumented(blocking) == undocumented(awaited) == set()
+
+    asyncio.run(check())

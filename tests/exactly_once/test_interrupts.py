@@ -35,7 +35,7 @@ class Interrupting:
     """A block in which KeyboardInterrupt is raised, and ends, at one line of the driver's code.
 
     Python runs the handlers of signals where a function begins, after calls and in loops: so between lines, but
-    neither as a function returns nor as an error leaves `Connection.run`.
+    neither as a function returns nor as an error leaves `Connection._run`.
     """
 
     def __init__(self, number: int) -> None:
@@ -58,7 +58,7 @@ class Interrupting:
     def _trace(self, frame: FrameType, event: str, argument: object) -> Any:
         if not frame.f_code.co_filename.startswith(CODE):
             return None
-        leaving = frame.f_code is Connection.run.__code__ and isinstance(sys.exc_info()[1], Error)
+        leaving = frame.f_code is Connection._run.__code__ and isinstance(sys.exc_info()[1], Error)
         if event == "line" and not leaving:
             self._left -= 1
             if self._left == -1:
@@ -114,7 +114,7 @@ def test_every_point(work: str, exactly_once: bool) -> None:
         while True:
             with Interrupting(number) as interrupting:
                 WORKS[work](connection)
-            rollback(connection.session)  # the method would forget the write
+            rollback(connection._session)  # the method would forget the write
             said = told(connection)
             after = count(connection)  # it is said once
             if not interrupting.happened:
@@ -134,7 +134,7 @@ def test_telling_is_interrupted_itself() -> None:
     with closing(connect(exactly_once=True)) as connection:
         for _ in range(2):
             connection.execute(COUNT)
-        transport: Any = connection.session.cluster.transport
+        transport: Any = connection._session.cluster.transport
         send = transport.send
 
         def interrupted(node: Node, request: Request) -> Response:

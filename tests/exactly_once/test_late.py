@@ -119,7 +119,7 @@ def test_a_clock_that_is_wrong_by_a_month(
     def trim() -> None:
         with monkeypatch.context() as patch:
             patch.setattr(time, "time", lambda: max(now, now + days * 86400))
-            other.session.database.idempotency_keys.expire()
+            other._session.database.idempotency_keys.expire()
             other.execute("UPDATE t SET n = n + 100")
 
     proxy = bank.proxy({APPLY: [around(nothing, drop_answer, trim)]})

@@ -55,7 +55,7 @@ def test_subclasses_of_the_standard_classes(server: RunningServer) -> None:
     class Own(standard.Connection):
         def __init__(self, *arguments: Any, **options: Any) -> None:
             super().__init__(*arguments, **options)
-            self.session = self.options = "mine"
+            self._session = self.options = "mine"
             self.row_factory = standard.Row
 
         def cursor(self, factory: Any = Percent) -> Any:

@@ -44,7 +44,7 @@ def remove(node: RqlitedNode, by: RqlitedNode) -> None:
 
 def look(connection: Connection) -> set[str]:
     """What a connection knows once it has looked around."""
-    shared = connection.session.cluster
+    shared = connection._session.cluster
     run(update_nodes(shared), shared.transport.send)
     return {node.netloc for node in shared.nodes.others(())}
 
@@ -97,7 +97,9 @@ def test_a_removed_node_is_not_read_from(cluster_factory: ClusterFactory) -> Non
             what="the other follower has it",
         )
         # The user's node all the same: it comes back when it is a member again.
-        assert gone.http_address in {node.netloc for node in connection.session.cluster.nodes.known}
+        assert gone.http_address in {
+            node.netloc for node in connection._session.cluster.nodes.known
+        }
 
 
 def test_an_address_that_is_of_another_cluster_by_now(cluster_factory: ClusterFactory) -> None:

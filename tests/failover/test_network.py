@@ -145,14 +145,14 @@ class TestAddressesOfNoUse:
             assert connection.execute("SELECT max(a) FROM t").fetchone() == (4,)
             connection.execute("INSERT INTO t VALUES (5)")
             connection.commit()
-            assert connection.session.cluster.nodes.proxy is not None
+            assert connection._session.cluster.nodes.proxy is not None
         with closing(connecting([hidden.leader().http_address])()) as other:
             assert other.execute("SELECT count(*) FROM t").fetchone() == (6,)
 
     def test_looking_around_harms_nothing(self, hidden: RqlitedCluster) -> None:
         leader = hidden.leader()
         with closing(connecting([leader.http_address])()) as connection:
-            known = connection.session.cluster
+            known = connection._session.cluster
             known.next_update = 0.0
             assert connection.execute("SELECT 1").fetchone() == (1,)
             assert [node.netloc for node in known.nodes.known] == [leader.http_address]

@@ -111,7 +111,7 @@ def test_nor_does_a_view_with_case_sensitive_like(cluster: RqlitedCluster) -> No
             node.kill()
         with pytest.raises(OperationalError):
             connection.execute("SELECT * FROM answer", level="strong", timeout=0.5)
-        connection.session.database.expire_schema()
+        connection._session.database.expire_schema()
         assert connection.execute("SELECT * FROM answer", level="none").fetchone() == (42,)
 
 

@@ -23,14 +23,14 @@ def test_successor_is_gone(cluster: RqlitedCluster, end: str) -> None:
             connection.execute(
                 "DELETE FROM written WHERE client > 100"
             )  # now the driver knows the leader
-            known = connection.session.cluster.nodes.leader
+            known = connection._session.cluster.nodes.leader
             before = cluster.leader()
             assert known is not None
             assert known.netloc == before.http_address
             before.send("POST", "/leader?wait")
             successor = cluster.leader()
             assert successor is not before
-            assert connection.session.cluster.nodes.leader == known
+            assert connection._session.cluster.nodes.leader == known
             getattr(successor, end)()
             with clients.working():
                 clients.hurt(lambda: None, then=6)

@@ -137,7 +137,7 @@ def test_a_renewal_does_not_undo_an_untrack(url: str, connection: Connection) ->
 
     counting(connection).before = untrack
     assert [
-        *capture_triggers.logged_tables(connection.run(renewed_schema(connection.session)))
+        *capture_triggers.logged_tables(connection._run(renewed_schema(connection._session)))
     ] == ["u"]
 
 

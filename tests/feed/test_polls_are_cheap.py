@@ -43,7 +43,9 @@ def instructions(url: str, request: Request) -> int:
 def test_requests_of_polls(url: str, consumer: Consumer) -> None:
     begin(url, consumer, *TABLES)
     connection, position = consumer.connection, FeedPosition.parse(consumer.position or "").log
-    reader = log_reader.LogReader(logged_tables(connection.run(renewed_schema(connection.session))))
+    reader = log_reader.LogReader(
+        logged_tables(connection._run(renewed_schema(connection._session)))
+    )
     sent = counting(connection)
 
     def poll(writes: Sequence[str] = ()) -> list[int]:
@@ -52,7 +54,7 @@ def test_requests_of_polls(url: str, consumer: Consumer) -> None:
         if writes:
             outside(url, *writes)
         sent.requests.clear()
-        page = connection.run(reader.read_page(connection.session, position))
+        page = connection._run(reader.read_page(connection._session, position))
         position = page.position
         assert len(page.changes) == len(writes)
         return [len(statements(each)) for each in sent.requests if each.path == "/db/query"]
@@ -87,7 +89,7 @@ def test_a_page_far_behind(
 
 def test_a_quiet_feed_writes_no_raft_entry(url: str, consumer: Consumer) -> None:
     begin(url, consumer, TABLES[0])
-    if not consumer.connection.session.database.capabilities.has_linearizable_reads:
+    if not consumer.connection._session.database.capabilities.has_linearizable_reads:
         pytest.skip("this rqlite needs a strong read to open a feed")
     sent = counting(consumer.connection)
     assert consumer.read() == []

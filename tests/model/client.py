@@ -33,7 +33,7 @@ class Client:
             options = {"replica": file, "freshness": 1e6, **options}
         self.connection = world.connect(url, exactly_once=program.exactly_once, **options)
         if program.calls_python:
-            state_of(self.connection.session).define("scalar", "py", 1, py, False)
+            state_of(self.connection._session).define("scalar", "py", 1, py, False)
         self.mode = mode
         self.block: ExitStack | None = None
         self._uses_blocks = program.blocks

@@ -68,7 +68,7 @@ class Replica:
             from_file(self._connection, "SELECT 1")  # this also waits for a download
         elif self.mode == "follow":
             self.mode, before = "lag", self.answers
-            self._connection.session.database.record_write(None)
+            self._connection._session.database.record_write(None)
             self._connection.execute("SELECT 1")
             if self.answers > before:
                 self.state = newest

@@ -31,7 +31,7 @@ class Site:
         self.path.parent.mkdir(exist_ok=True)
         self._opened: list[Connection] = []
         self.writer = self.connect(replica=None)
-        self._elsewhere = mock.patch.object(self.writer.session.database, "tell_replicas")
+        self._elsewhere = mock.patch.object(self.writer._session.database, "tell_replicas")
         self._elsewhere.start()
         self.writer.executescript(
             "CREATE TABLE t (id INTEGER PRIMARY KEY, n); INSERT INTO t VALUES (1, 0)"
@@ -78,14 +78,14 @@ class Site:
 
 def replica_of(connection: Connection) -> ReplicaFreshness:
     """Return the state of a connection's replica."""
-    found = connection.session.database.replica
+    found = connection._session.database.replica
     assert isinstance(found, FileReplica)
     return found.freshness
 
 
 def poll_next(connection: Connection) -> None:
     """Have the next read wait for a poll."""
-    connection.session.database.record_write(None)
+    connection._session.database.record_write(None)
 
 
 def from_file(connection: Connection, sql: str = ROWS) -> list[Any]:

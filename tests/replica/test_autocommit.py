@@ -82,7 +82,7 @@ def test_the_file_has_to_reach_an_own_write(connect: Connect, path: str) -> None
     for _ in range(2):
         connection.execute("INSERT INTO t (name) VALUES ('a')")
         clock = query(connect(), "SELECT n FROM _pyrqlite_versions WHERE name = ''")
-        assert clock == [(connection.session.database.clock.latest,)]
+        assert clock == [(connection._session.database.clock.latest,)]
 
 
 VALUES = st.one_of(
@@ -130,7 +130,7 @@ def test_no_read_is_older_than_the_last(connect: Connect, path: str) -> None:
     other.execute("INSERT INTO t (id, name) VALUES (1, 'a')")
     assert from_file(connection)
     other.execute("UPDATE t SET name = 'b' WHERE id = 1")
-    clock = connection.session.database.clock
+    clock = connection._session.database.clock
     before = clock.latest
     assert query(connection, AT_NODE) == [(1,)]
     assert clock.latest > before
@@ -155,7 +155,7 @@ def test_a_leader_that_is_late_is_asked_again(connect: Connect, path: str) -> No
     connection.execute("INSERT INTO t (id) VALUES (1)")
     query(connection, BY_KEY, 1)
     sent = counting(connection)
-    connection.session.database.clock.record(2**60)
+    connection._session.database.clock.record(2**60)
     assert query(connection, AT_NODE) == [(1,)]
     assert ["level=linearizable" in request.target for request in sent.requests] == [False, True]
 

@@ -99,7 +99,7 @@ def test_a_point_read_in_an_event_loop(any_site: Site, monkeypatch: pytest.Monke
             for _ in range(2):
                 await connection.execute(ROWS)
             with monkeypatch.context() as patch:
-                patch.setattr(aio.AsyncConnection, "run", None)  # it needs no flow
+                patch.setattr(aio.AsyncConnection, "_run", None)  # it needs no flow
                 assert await (await connection.execute(ROWS)).fetchall() == [(1, 0)]
             any_site.writer.execute("UPDATE t SET n = 1")
             await connection.execute("INSERT INTO t VALUES (2, 0)")

@@ -241,7 +241,7 @@ def test_the_level_none_needs_no_node(tmp_path: Path, options: dict[str, Any]) -
         assert query(started, ROWS) == query(started, "SELECT * FROM t WHERE id = 1") == [(1, 0)]
         started.commit()
         assert query(started, "PRAGMA foreign_keys") == [(0,)]
-        assert started.session.database.capabilities.sqlite_version
+        assert started._session.database.capabilities.sqlite_version
         with pytest.raises(pyrqlite.OperationalError):
             query(site.connect(retry=NO_RETRY, **options), ROWS)
 
@@ -255,7 +255,7 @@ def test_what_was_read_without_a_node_is_validated(any_site: Site) -> None:
     sent.before = refuse
     any_site.writer.execute("UPDATE t SET n = 10")
     poll_next(first)
-    first.session.database.expire_schema()
+    first._session.database.expire_schema()
     connection = any_site.connect(level="none", autocommit=False)
     assert query(connection, "SELECT n FROM t WHERE id = 1") == [(0,)]
     sent.before = lambda _: None

@@ -127,7 +127,7 @@ def test_only_the_clock_of_the_own_cluster_counts(
 ) -> None:
     copy.execute("UPDATE _pyrqlite_versions SET n = 1 << 60 WHERE name = '' OR NOT ?", (is_own,))
     late.execute(AT_NODE)
-    assert (late.session.database.clock.latest == 1 << 60) is is_own
+    assert (late._session.database.clock.latest == 1 << 60) is is_own
 
 
 # Transactions. The file has the clock of the node and another name, as after a write that this does not count.

@@ -56,7 +56,7 @@ def test_the_leader_confirms_errors_and_answers_under_a_lock(
     site.without_driver("UPDATE t SET id = 2")
     assert query(connection, ROWS) == [(1, 0)]
     connection.execute(begin)
-    connection.session.polled_after = 0.0  # as if the write had come after the poll of the BEGIN
+    connection._session.polled_after = 0.0  # as if the write had come after the poll of the BEGIN
     assert query(connection, sql) == [(2,)]
     connection.commit()
 

@@ -69,7 +69,7 @@ def test_joins_are_validated_by_their_rows(local: Connection, connect: Connect) 
     query(local, join)
     other.execute("UPDATE line SET n = 1 WHERE id = 1")
     local.execute("INSERT INTO line VALUES (101, 1, 0)")
-    transaction = local.session.transaction
+    transaction = local._session.transaction
     assert transaction is not None
     assert transaction.log.has_read_follower, sent.paths
     local.commit()
@@ -80,13 +80,13 @@ def test_joins_are_validated_by_their_rows(local: Connection, connect: Connect) 
         local.execute("UPDATE t SET name = 'c' WHERE id = 2")
         with pytest.raises(SerializationError):
             local.commit()
-        local.session.retry_hints.has_conflicted = False  # else the leader is asked
+        local._session.retry_hints.has_conflicted = False  # else the leader is asked
 
 
 def test_a_write_that_the_file_has_missed(local: Connection, connect: Connect) -> None:
     """The clock of the file is as late as the leader's, but the name of the row is older in it."""
     assert query(local, BY_KEY, 1) == [("a",)]
-    transaction = local.session.transaction
+    transaction = local._session.transaction
     assert transaction is not None
     read_set = transaction.log.read_set
     local.execute("SELECT 1")
@@ -171,8 +171,8 @@ def test_very_many_reads_are_not_kept(
     monkeypatch.setattr(optimistic_reads, limit, 3)
     for number in range(10):
         query(local, BY_KEY, number)
-    assert local.session.transaction is not None
-    reads = local.session.transaction.log.replica_reads
+    assert local._session.transaction is not None
+    reads = local._session.transaction.log.replica_reads
     assert isinstance(reads, optimistic_reads.TransactionReads)
     assert len(reads.waiting) <= 3
     connect().execute("UPDATE t SET name = 'b' WHERE id = 1")

@@ -45,7 +45,7 @@ def isolated() -> Iterator[None]:
     give_transports_back()
     if in_memory := sys.modules.get("django_rqlite.memory_databases"):
         for target, connection in [*in_memory._kept.items()]:
-            if connection.session.database not in of_fixtures:
+            if connection._session.database not in of_fixtures:
                 sys.modules["django.db"].connections.close_all()
                 in_memory.drop_from_memory(target)
     # `with connect()` does not close, and ports are used again for new servers.

@@ -35,7 +35,7 @@ LEAVES = {
     "admin": "admin aio/admin",
     "_facade": "_facade sqlite3",
     "version_2": "dbapi2 connections cursors constants exceptions extensions",
-    "contrib": "contrib migrations",
+    "contrib": "contrib hooks",
     "test_tools": "local_cluster pytest_plugin",
     "_cli": "_cli __main__",
 }

@@ -48,7 +48,7 @@ def recorded_queries(folder: Path) -> list[Query]:
 
 def _definitions(cursor: Cursor[Any], sql: str) -> tuple[str, ...]:
     """Return the tables and indexes of a query; none for another statement, or if the cached schema lacks one."""
-    session = cursor.connection._session
+    session = cursor.connection._session_or_none
     assert session is not None
     statement, schema = parse(sql), session.database.schema_cache.schema
     if schema is None or not statement.is_stateless:

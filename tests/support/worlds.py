@@ -198,7 +198,7 @@ def replace_transport(connection: Connection, transport: Callable[[Transport], T
 
         inner.send = send
     else:
-        cluster = connection.session.cluster
+        cluster = connection._session.cluster
         # The cluster outlives the test if another one has left a connection open.
         _undo.callback(setattr, cluster, "transport", cluster.transport)
         cluster.transport = transport(cluster.transport)

@@ -42,7 +42,7 @@ class Clock:
 
 def keep(connection: Connection) -> None:
     """Run one round of the keeper of this connection's process."""
-    session = connection.session
+    session = connection._session
     flow = _lease_renewal.beat(session, {*session.database.locks.tickets()})
     run(flow, session.cluster.open_transport().send, send_all=_one_by_one)
 

@@ -308,6 +308,12 @@ def test_public_names_serve_the_other_packages(package: str) -> None:
     assert not [module for module in found if module.startswith("pyrqlite._")]
 
 
+@pytest.mark.parametrize("package", ["sqlalchemy_rqlite", "django_rqlite"])
+def test_frameworks_use_hooks_instead_of_connection_internals(package: str) -> None:
+    internals = re.compile(r"\._(session\.|session_or_none|run\b|defaults\b|loop\b)")
+    assert [named(file) for file in files(package) if internals.search(file.read_text())] == []
+
+
 BLOCKED = """
 import sys
 for name in ("orjson", "requests", "apsw", "sqlalchemy", "django", "typing_extensions"):

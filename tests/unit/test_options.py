@@ -441,7 +441,7 @@ class TestSecrets:
         raw = Options(f"http://bob:{SECRET}@h", password=SECRET)
         with pyrqlite.connect(f"http://bob:{SECRET}@h") as connection:
             shown = [repr(found), repr(raw), str(raw), repr(connection), repr(connection.options)]
-            shown.append(repr(connection.session))
+            shown.append(repr(connection._session))
             shown.append(repr(vars(connection)))
         connection.close()
         assert not [text for text in shown if SECRET in text]
@@ -494,7 +494,7 @@ class TestSharing:
     def shared(self, one: dict[str, Any], other: dict[str, Any]) -> bool:
         first, second = pyrqlite.connect(**one), pyrqlite.connect(**other)
         try:
-            return first.session.cluster is second.session.cluster
+            return first._session.cluster is second._session.cluster
         finally:
             first.close()
             second.close()
@@ -533,7 +533,7 @@ class TestSharing:
     def test_it_outlives_the_last_connection(self, monkeypatch: pytest.MonkeyPatch) -> None:
         closed: list[str] = []
         first, second = pyrqlite.connect(host="h3"), pyrqlite.connect(host="h3")
-        shared: Cluster = first.session.cluster
+        shared: Cluster = first._session.cluster
         monkeypatch.setattr(shared.transport, "close", lambda: closed.append("closed"))
         first.close()
         first.close()
@@ -543,7 +543,7 @@ class TestSharing:
         forget_clusters()
         assert closed == ["closed"]
         third = pyrqlite.connect(host="h3")
-        assert third.session.cluster is not shared
+        assert third._session.cluster is not shared
         third.close()
 
 

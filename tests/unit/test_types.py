@@ -145,7 +145,7 @@ class TestAdapt:
         pyrqlite.register_adapter(kind, lambda value: "adapted")
         local = LocalNode()
         connection = pyrqlite.connect(host="192.0.2.1", autocommit=True, retry=attempts(1))
-        connection.session.cluster.transport = LocalTransport(local)
+        connection._session.cluster.transport = LocalTransport(local)
         try:
             assert connection.execute("SELECT ?", (kind(),)).fetchone() == ("adapted",)
         finally:
@@ -249,7 +249,7 @@ class TestConverters:
         connection = pyrqlite.connect(
             host="192.0.2.1", detect_types=3, autocommit=True, retry=attempts(1)
         )
-        connection.session.cluster.transport = LocalTransport(local)
+        connection._session.cluster.transport = LocalTransport(local)
         try:
             for _ in range(3):
                 cursor = connection.execute("SELECT id, p, d FROM t")

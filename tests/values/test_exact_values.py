@@ -37,7 +37,7 @@ def connection(
     if request.param == "taken for old":
         # Other connections of the process share the database, also those of later tests.
         monkeypatch.setattr(
-            made.session.database,
+            made._session.database,
             "capabilities",
             Capabilities((9, 4, 5), next_listing=float("inf")),
         )

@@ -237,7 +237,7 @@ def test_threads_that_commit_and_roll_back(
 def test_other_clients_change_the_schema(server: RunningServer, connect: Connect) -> None:
     """Whatever is remembered of tables must not outlive them."""
     mine, other = connect(server.url), connect(server.url, user="other")
-    assert mine.session.cluster is not other.session.cluster
+    assert mine._session.cluster is not other._session.cluster
     sql = "SELECT * FROM t"
     for columns, row in (
         ("a INTEGER, b TEXT", (1, "x")),

@@ -47,7 +47,7 @@ def _backup(options: argparse.Namespace) -> int:
     # A bar would draw over a pager, and fill the mail of cron.
     shown = step("Copying") if options.file != "-" and sys.stderr.isatty() else nullcontext()
     with connect(options.url) as connection, shown as progress:
-        scheme = connection.session.options.scheme or "http"
+        scheme = connection._session.options.scheme or "http"
         size = connection.admin.backup(
             sys.stdout.buffer if options.file == "-" else options.file,
             fmt=options.format,

@@ -71,7 +71,7 @@ def _status(options: argparse.Namespace) -> None:
 
 def _first_node(connection: Connection) -> str | None:
     """Return the first node of the URL, so that no other one answers in its place."""
-    options = connection.session.options
+    options = connection._session.options
     return None if options.is_embedded else str(options.nodes()[0])
 
 

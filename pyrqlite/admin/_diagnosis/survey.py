@@ -120,7 +120,7 @@ class Survey:
 
     def ask(self, asked: Sequence[tuple[Node, Request]]) -> list[Reply]:
         """Send all requests at once, and return their replies after at most `wait` seconds."""
-        return self.connection.run(_ask(asked, self.wait)) if asked else []
+        return self.connection._run(_ask(asked, self.wait)) if asked else []
 
     def ask_each(
         self, addresses: Sequence[Node], requests: Sequence[Request]
@@ -256,7 +256,7 @@ def _is_blocked(status: Reply, ping: Reply) -> bool:
 
 def _advertised(survey: Survey) -> list[Node]:
     """Return the addresses of the members to which the driver may send the credentials."""
-    cluster = survey.connection.session.cluster
+    cluster = survey.connection._session.cluster
     found = []
     for member in survey.members[:MOST_KNOWN] if cluster.discovery else ():
         with suppress(ValueError):  # the rules report that this node was not examined

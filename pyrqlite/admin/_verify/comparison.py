@@ -142,7 +142,7 @@ def _member(connection: Connection, node: NodeInfo) -> ComparedNode:
         return member
     if connection.options.discovery:
         try:
-            address = connection.session.cluster.node_at(node.api_address)
+            address = connection._session.cluster.node_at(node.api_address)
         except ValueError as error:
             member.problem = str(error)
             return member
@@ -338,9 +338,9 @@ class _Comparison:
             self._apply(f"DROP TABLE IF EXISTS {self._run}{self._copies}")
 
     def _apply(self, *items: Item) -> None:
-        session = self._connection.session
+        session = self._connection._session
         timeout = self._connection.options.timeout
-        answer = self._connection.run(
+        answer = self._connection._run(
             send_statements(session, _ENDPOINT, list(items), timeout, RequestKind.REPEATABLE_WRITE)
         )
         for result in answer.results:

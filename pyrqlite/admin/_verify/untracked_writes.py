@@ -25,8 +25,8 @@ def find_untracked(
     `reader` always asks the same node. The versions are read first and last, so the rows need no snapshot.
     """
     versions = _versions(reader, "none")
-    connection.session.database.expire_schema()
-    schema = connection.run(current_schema(connection.session))
+    connection._session.database.expire_schema()
+    schema = connection._run(current_schema(connection._session))
     if schema is None:
         return None
     keys = {

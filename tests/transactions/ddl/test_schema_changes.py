@@ -47,7 +47,7 @@ def test_definition_after_another_process_has_changed_the_schema(
 ) -> None:
     query(one, "SELECT * FROM t")
     one.rollback()
-    schema = one.session.database.schema_cache
+    schema = one._session.database.schema_cache
     known = schema.schema, schema.time
     other.execute("CREATE TABLE another (a)")
     query(other, "SELECT * FROM another")
@@ -66,7 +66,7 @@ def test_write_to_a_table_that_another_process_has_made_anew(
     other.execute("CREATE TABLE made (a, b)")
     one.execute("INSERT INTO made(a) VALUES (1)")
     one.commit()
-    schema = one.session.database.schema_cache
+    schema = one._session.database.schema_cache
     known = schema.schema, schema.time
     other.execute("DROP TABLE made")
     other.execute(f"CREATE TABLE made ({definition})")

@@ -33,7 +33,7 @@ def plainly(url: str, *statements: str) -> None:
 def test_queued_write_with_an_old_schema(one: Connection, other: Connection) -> None:
     other.execute("INSERT INTO t VALUES (1, 10, '')")
     query(other, "SELECT * FROM t")
-    schema = one.session.database.schema_cache
+    schema = one._session.database.schema_cache
     known = schema.schema, schema.time
     other.execute("CREATE TABLE another (a)")
     [(found,)] = query(one, "SELECT a FROM t")
@@ -48,7 +48,7 @@ def test_queued_write_with_an_old_schema(one: Connection, other: Connection) -> 
 def test_first_write_to_a_database_is_queued(server: RunningServer, one: Connection) -> None:
     fresh(server.url)
     plainly(server.url, "CREATE TABLE made (a)")
-    one.session.database.expire_schema()
+    one._session.database.expire_schema()
     one.autocommit = True
     write_by_queue(one, "INSERT INTO made VALUES (1)")
     assert one.last_write() > 0

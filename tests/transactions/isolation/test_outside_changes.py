@@ -169,7 +169,7 @@ def test_any_name_has_a_fingerprint(name: str, connect: Connect, shell: PlainCli
 @pytest.mark.usefixtures("each_age")
 def test_other_tables_and_statistics_are_no_conflict(one: Connection, shell: PlainClient) -> None:
     one.execute("INSERT INTO t (a) VALUES (1)")
-    transaction = one.session.transaction
+    transaction = one._session.transaction
     assert transaction is not None
     run(shell, "CREATE TABLE new (x); ANALYZE")
     one.commit()

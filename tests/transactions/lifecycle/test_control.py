@@ -412,7 +412,7 @@ def test_smuggled_words_commit_no_dry_run(
     for text in (sql, f"{sql} "):
         error = failure(lambda text=text: prepared.execute(text))  # type: ignore[misc]
         assert "may have been applied" not in str(error)
-        assert prepared.in_transaction is (prepared.session.transaction is not None)
+        assert prepared.in_transaction is (prepared._session.transaction is not None)
         assert ids(other) == []
     prepared.rollback()
     assert ids(other) == []

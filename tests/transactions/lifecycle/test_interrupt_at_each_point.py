@@ -155,7 +155,7 @@ def check_recovery(url: str, task: Callable[[Connection], None], stride: int) ->
             except type(error):
                 connection.rollback()
             assert not connection.in_transaction
-            assert not connection.session.database.locks.has_tickets()
+            assert not connection._session.database.locks.has_tickets()
             with connection.transaction():
                 query = f"SELECT sum(balance), (SELECT count(*) FROM {QUEUE}) FROM account"
                 [(total, tickets)] = connection.execute(query)

@@ -146,7 +146,7 @@ def test_refused_commit_fails_until_the_next_transaction(
             one.commit()
     one.execute(first)
     one.execute("INSERT INTO plain VALUES (7, 0)")
-    transaction = one.session.transaction
+    transaction = one._session.transaction
     assert transaction is not None
     assert transaction.log.writes[0].is_local  # a conflict is no reason for dry runs
     one.commit()

@@ -169,7 +169,7 @@ def test_a_take_that_is_sent_twice_takes_once(one: Connection, other: Connection
     one.lock("b")
     for _ in range(2):
         items = lock_tickets.take_free(5, ["lock b", "lock c", "lock a"], 1, ())
-        other.run(send_repeatable(other.session, items))
+        other._run(send_repeatable(other._session, items))
     assert query(other, f"SELECT name FROM {QUEUE} WHERE ticket = 5") == [("lock c",)]
 
 

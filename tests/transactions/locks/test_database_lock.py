@@ -147,9 +147,9 @@ def test_a_refused_writer_goes_before_the_next_lock(
 
     def once() -> None:
         # The writer sleeps further up in this thread, so the test answers for it.
-        answer = lock_tickets.beat(each.id for each in writer.session.database.locks.tickets())
+        answer = lock_tickets.beat(each.id for each in writer._session.database.locks.tickets())
         helper = connect()
-        clock.each_round = lambda: helper.run(send_repeatable(helper.session, [answer]))
+        clock.each_round = lambda: helper._run(send_repeatable(helper._session, [answer]))
         lock_again()
 
     clock.each_round = once
@@ -159,7 +159,7 @@ def test_a_refused_writer_goes_before_the_next_lock(
 
 def test_refused_writers_do_not_stop_other_writers(holder: Connection, other: Connection) -> None:
     """Else under load each writer would take a ticket, for good."""
-    other.run(send_repeatable(other.session, [lock_tickets.take(7, lock_tickets.ONE_WRITE)]))
+    other._run(send_repeatable(other._session, [lock_tickets.take(7, lock_tickets.ONE_WRITE)]))
     holder.commit()
     assert gate(other) == 0
 
@@ -199,7 +199,7 @@ def test_a_node_that_refuses_the_commit_opens_the_gate_too(
 
 
 def test_a_refused_commit_is_first_again(holder: Connection, other: Connection) -> None:
-    other.run(send_repeatable(other.session, [lock_tickets.take(7, lock_tickets.WHOLE_DATABASE)]))
+    other._run(send_repeatable(other._session, [lock_tickets.take(7, lock_tickets.WHOLE_DATABASE)]))
     sent = counting(holder)
 
     def touch_the_row(request: Request) -> None:
@@ -231,7 +231,7 @@ def test_an_evicted_transaction_waits_for_the_one_that_has_the_lock_now(
 def test_a_commit_goes_on_if_a_restore_has_taken_the_queue(
     holder: Connection, other: Connection
 ) -> None:
-    other.run(send_repeatable(other.session, [f"DROP TABLE {QUEUE}"]))
+    other._run(send_repeatable(other._session, [f"DROP TABLE {QUEUE}"]))
     holder.commit()
     assert (query(other, "SELECT a FROM t"), gate(other)) == ([(90,)], 0)
 

@@ -67,7 +67,7 @@ def test_a_waiter_of_another_process_backs_off(
 ) -> None:
     one.lock("report")
     one.rollback()
-    other.run(send_repeatable(other.session, [lock_tickets.take(7, ["lock report"])]))
+    other._run(send_repeatable(other._session, [lock_tickets.take(7, ["lock report"])]))
 
     def release_after_a_second(_: Request) -> None:
         if sum(sleeps) >= 1:

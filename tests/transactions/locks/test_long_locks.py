@@ -73,7 +73,7 @@ def test_many_dead_are_evicted_together(
 ) -> None:
     one.lock("report")
     dead = [lock_tickets.take(each, lock_tickets.WHOLE_DATABASE) for each in range(20)]
-    one.run(send_repeatable(one.session, [*dead, lock_tickets.SET_GATE]))
+    one._run(send_repeatable(one._session, [*dead, lock_tickets.SET_GATE]))
     connect(isolation_level=level).execute(INSERT)
     assert clock.now == 4
 
@@ -148,7 +148,7 @@ def test_a_closed_event_loop_loses_its_lock(
 @pytest.mark.skipif(not hasattr(os, "fork"), reason="needs fork")
 def test_a_forked_process_neither_keeps_nor_ends_the_lock_of_its_parent(one: Connection) -> None:
     one.lock("report")
-    session = one.session
+    session = one._session
     assert session.transaction is not None
     if not (child := os.fork()):
         session.transaction.rollback()
@@ -162,7 +162,7 @@ def test_the_lock_after_a_conflict_keeps_nobody_waiting_for_long(
 ) -> None:
     idle, waiter = connect(), connect(max_redirects=process)
     clock.each_round = lambda: keep(idle)
-    idle.session.retry_hints.contended_names = lock_tickets.named_lock("report")
+    idle._session.retry_hints.contended_names = lock_tickets.named_lock("report")
     idle.execute("SELECT * FROM t")
     waiter.lock("report")
     assert 2 <= clock.now <= 3
@@ -176,7 +176,7 @@ def test_the_lock_after_a_conflict_is_not_worth_a_long_wait(
     clock.each_round = lambda: keep(holder)
     holder.lock("report")
     before = query(other, f"SELECT ticket, number FROM {QUEUE}")
-    reader.session.retry_hints.contended_names = lock_tickets.named_lock("report")
+    reader._session.retry_hints.contended_names = lock_tickets.named_lock("report")
     reader.execute("SELECT * FROM t")
     assert 3 <= clock.now < 4
     keep(holder)
@@ -187,7 +187,7 @@ def test_a_write_makes_the_lock_after_a_conflict_one_to_keep(
     connect: Connect, clock: Clock
 ) -> None:
     holder = connect(isolation_level="")
-    holder.session.retry_hints.has_conflicted = True
+    holder._session.retry_hints.has_conflicted = True
     holder.execute("BEGIN")
     holder.execute("SELECT * FROM t")
     holder.execute(INSERT)
@@ -200,7 +200,7 @@ def test_a_write_waits_if_the_lock_after_a_conflict_was_overtaken(
     process: int, connect: Connect, clock: Clock
 ) -> None:
     idle = connect(isolation_level="", lock_timeout=5)
-    idle.session.retry_hints.has_conflicted = True
+    idle._session.retry_hints.has_conflicted = True
     idle.execute("BEGIN")
     idle.execute("SELECT * FROM t")
     holder = connect(isolation_level="IMMEDIATE", max_redirects=process)
@@ -214,7 +214,7 @@ def test_an_old_lock_after_a_conflict_is_kept_if_nobody_has_overtaken_it(
     connect: Connect, other: Connection, clock: Clock
 ) -> None:
     holder = connect(isolation_level="")
-    holder.session.retry_hints.has_conflicted = True
+    holder._session.retry_hints.has_conflicted = True
     holder.execute("BEGIN")
     holder.execute("SELECT * FROM t")
     before = query(other, f"SELECT ticket, number FROM {QUEUE}")
@@ -228,7 +228,7 @@ def test_the_lock_after_a_conflict_does_not_replace_a_named_one(
 ) -> None:
     holder, waiter = connect(), connect(lock_timeout=1)
     holder.lock("report")
-    waiter.session.retry_hints.contended_names = lock_tickets.named_lock("another")
+    waiter._session.retry_hints.contended_names = lock_tickets.named_lock("another")
     waiter.execute("SELECT * FROM t")
     with pytest.raises(OperationalError, match="database is locked"):
         waiter.lock("report")
@@ -245,7 +245,7 @@ def test_a_beat_deletes_the_forgotten_tickets_of_its_process_only(
         lock_tickets.take(old, lock_tickets.WHOLE_DATABASE),
         lock_tickets.take(7, ["foreign"]),
     ]
-    other.run(send_repeatable(other.session, [*restored, lock_tickets.SET_GATE]))
+    other._run(send_repeatable(other._session, [*restored, lock_tickets.SET_GATE]))
     keep(one)
     found = query(other, f"SELECT name FROM {QUEUE} ORDER BY name")
     assert found == [("foreign",), ("lock report",)]
@@ -254,9 +254,9 @@ def test_a_beat_deletes_the_forgotten_tickets_of_its_process_only(
 
 
 def test_a_late_beat_deletes_no_later_ticket(one: Connection, other: Connection) -> None:
-    late = one.session.database.locks.forget()
+    late = one._session.database.locks.forget()
     one.lock("report")
-    other.run(send_repeatable(other.session, [late]))
+    other._run(send_repeatable(other._session, [late]))
     assert query(other, f"SELECT name FROM {QUEUE}") == [("lock report",)]
 
 

@@ -41,7 +41,7 @@ def test_a_writer_waits_for_a_long_migration(
     writer.execute(INSERT)
     assert clock.now == 12
     assert query(writer, "SELECT a, c FROM t") == [(1, 1), (1, None)]
-    assert not one.session.database.locks.tickets()
+    assert not one._session.database.locks.tickets()
 
 
 @pytest.mark.parametrize("exactly_once", [False, True])
@@ -67,7 +67,7 @@ def test_a_writer_gives_up_after_its_lock_timeout(
 def test_the_lock_of_a_dead_migration_ends(
     one: Connection, connect: Connect, clock: Clock, ahead: int
 ) -> None:
-    one.session.database.clock.latest = time.time_ns() // 1000 + ahead * 1_000_000
+    one._session.database.clock.latest = time.time_ns() // 1000 + ahead * 1_000_000
     fill(one)
     connect(autocommit=True, max_redirects=8).execute(INSERT)
     assert clock.now == 3
@@ -90,7 +90,7 @@ def test_a_writer_waits_for_a_migration_that_has_checked_all_keys(
 def test_the_first_migration_of_a_database_has_the_lock_too(
     one: Connection, connect: Connect, clock: Clock
 ) -> None:
-    one.run(send_repeatable(one.session, [f"DROP TABLE {VERSIONS}"]))
+    one._run(send_repeatable(one._session, [f"DROP TABLE {VERSIONS}"]))
     migrator = connect(max_redirects=7)
     with migrator.migration():
         migrator.execute("CREATE TABLE child (t REFERENCES t)")
@@ -165,7 +165,7 @@ def test_a_commit_looks_for_writes_of_other_programs_after_its_wait(
 
     def write_without_note() -> None:
         if clock.now == 1:
-            one.run(send_repeatable(one.session, ["UPDATE u SET n = 150 WHERE id = 77"]))
+            one._run(send_repeatable(one._session, ["UPDATE u SET n = 150 WHERE id = 77"]))
             one.rollback()
 
     clock.each_round = write_without_note
@@ -184,7 +184,7 @@ def test_a_migration_that_cannot_commit_any_more_is_not_kept(
     monkeypatch.setattr("pyrqlite._transaction.statements.dispatch.write_in", press_ctrl_c)
     with pytest.raises(KeyboardInterrupt):
         one.execute(INSERT)
-    assert not one.session.database.locks.tickets()
+    assert not one._session.database.locks.tickets()
     one.rollback()
     assert not query(one, TICKETS)
 
@@ -218,4 +218,4 @@ def test_a_migration_does_not_take_its_own_lock_for_a_rival(one: Connection) -> 
         one.execute(f"CREATE TABLE new_{name} AS SELECT * FROM t")
         query(one, "SELECT name FROM sqlite_schema")
         one.commit()
-        assert not one.session.retry_hints.contended_names
+        assert not one._session.retry_hints.contended_names

@@ -82,10 +82,10 @@ def test_one_side_of_a_deadlock_ends(
     two = connect(max_redirects=process, lock_timeout=5)
     one.lock(wants)
     two.lock(has)
-    one.run(send_repeatable(one.session, [lock_tickets.take(7, lock_tickets.named_lock(has))]))
+    one._run(send_repeatable(one._session, [lock_tickets.take(7, lock_tickets.named_lock(has))]))
     clock.each_round = lambda: keep(one)
     with pytest.raises(OperationalError, match="database is locked") as caught:
         two.lock(wants)
     assert (isinstance(caught.value, SerializationError), clock.now) == (ends, 2 if ends else 5)
-    assert two.session.transaction is not None
-    assert two.session.transaction.lock.is_taken is not ends
+    assert two._session.transaction is not None
+    assert two._session.transaction.lock.is_taken is not ends

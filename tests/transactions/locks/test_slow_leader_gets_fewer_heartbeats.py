@@ -54,7 +54,7 @@ def test_one_round(
         return results
 
     one.lock("report")
-    session, proxy = one.session, SimpleNamespace(node=LEADER) if is_proxy else None
+    session, proxy = one._session, SimpleNamespace(node=LEADER) if is_proxy else None
     nodes = SimpleNamespace(proxy=proxy, known=NODES, choose=lambda _: LEADER)
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(session.cluster, "nodes", nodes)

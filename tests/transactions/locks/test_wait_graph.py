@@ -136,7 +136,7 @@ def test_a_long_wait_is_not_a_deadlock(one: Connection, connect: Connect, clock:
     two = connect(max_redirects=8, lock_timeout=4)
     query(one, ROW, 1)
     query(two, ROW, 2)
-    waiters = two.session.database.locks
+    waiters = two._session.database.locks
     waiter = waiters.join(waiters.tickets()[0].names)
     clock.each_round = lambda: keep(one)
     with pytest.raises(OperationalError, match="database is locked"):

@@ -20,7 +20,7 @@ COUNTERS = f"SELECT ticket, beats FROM {QUEUE} ORDER BY number"
 
 
 def send(connection: Connection, *items: Item) -> None:
-    connection.run(send_repeatable(connection.session, items))
+    connection._run(send_repeatable(connection._session, items))
 
 
 def line_up(connection: Connection, count: int) -> None:

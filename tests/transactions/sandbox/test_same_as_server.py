@@ -89,7 +89,6 @@ def test_dry_runs_only_where_needed(one: Connection, is_old: bool) -> None:
         return told == "dry"
 
     one.execute("SELECT * FROM part")
-    assert one._session
     capabilities = one._session.database.capabilities
     capabilities.next_listing = float("inf")
     with mock.patch.object(capabilities, "has_exact_json_reals", not is_old):

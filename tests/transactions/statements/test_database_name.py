@@ -36,8 +36,8 @@ WRITES: dict[str, Callable[[Connection], Any]] = {
 def no_trusted_names(server: RunningServer) -> None:
     """A connection that an earlier test has left open keeps what the process knows of the server."""
     with closing(pyrqlite.connect(server.url)) as connection:
-        connection.session.database.checked_names.clear()
-        connection.session.database.recorded_names.clear()
+        connection._session.database.checked_names.clear()
+        connection._session.database.recorded_names.clear()
 
 
 @pytest.mark.parametrize("exactly_once", [False, True])

@@ -59,7 +59,7 @@ def split(
     after_query: Callable[[], object] = lambda: None,
     options: CallOptions = CallOptions(),  # noqa: B008
 ) -> Outcome:
-    session, statement = connection.session, parse(sql)
+    session, statement = connection._session, parse(sql)
 
     def run(half: Statement, values: Rows) -> Flow[Outcome]:
         outcome = yield from execute_with_state(session, half, values, options)
@@ -68,7 +68,7 @@ def split(
         return outcome
 
     given = [adapt_row(statement, each) for each in rows or [()]]
-    return connection.run(write_split(session, statement, given, options, run))
+    return connection._run(write_split(session, statement, given, options, run))
 
 
 def contents(connection: Any) -> str:

@@ -99,7 +99,7 @@ class Stopping:
 
 def connection(transport: Stopping, **options: Any) -> pyrqlite.Connection:
     made = pyrqlite.connect(host="192.0.2.1", autocommit=True, retry=attempts(1), **options)
-    made.session.cluster.transport = transport
+    made._session.cluster.transport = transport
     return made
 
 
@@ -107,7 +107,7 @@ def test_interrupted_write_is_told_of_once() -> None:
     made = connection(Stopping("/db/execute"), exactly_once=False)
     with pytest.raises(KeyboardInterrupt):
         made.execute("DELETE FROM t")
-    made.session.cluster.transport = Stopping("/nowhere")
+    made._session.cluster.transport = Stopping("/nowhere")
     with pytest.raises(OutcomeUnknownError, match="was interrupted") as caught:
         made.execute("DELETE FROM t")
     assert not caught.value.applied
@@ -119,7 +119,7 @@ def test_interrupted_read_is_nothing_to_tell() -> None:
     made = connection(Stopping("/db/query"))
     with pytest.raises(KeyboardInterrupt):
         made.execute("SELECT 1")
-    made.session.cluster.transport = Stopping("/nowhere")
+    made._session.cluster.transport = Stopping("/nowhere")
     assert made.execute("DELETE FROM t").rowcount == 1
     made.close()
 
@@ -140,7 +140,7 @@ def test_error_that_is_not_the_drivers_is_an_interruption() -> None:
     made = connection(Limited("/db/execute"), exactly_once=False)
     with pytest.raises(TimeLimit):
         made.execute("DELETE FROM t")
-    made.session.cluster.transport = Stopping("/nowhere")
+    made._session.cluster.transport = Stopping("/nowhere")
     with pytest.raises(OutcomeUnknownError, match="was interrupted"):
         made.execute("DELETE FROM t")
     made.close()

@@ -20,7 +20,7 @@ def test_long_statements_are_forgotten() -> None:
     """Texts with their values in them seldom come back, and their tokens take megabytes."""
     connection = pyrqlite.connect(host="192.0.2.1", autocommit=True, retry=attempts(1))
     local = LocalNode("CREATE TABLE t (a)", "INSERT INTO t VALUES (1)")
-    connection.session.cluster.transport = LocalTransport(local)
+    connection._session.cluster.transport = LocalTransport(local)
     before = alive()
     for number in range(4):
         values = ", ".join(str(number * 10_000 + each) for each in range(9_000))

@@ -1,0 +1,143 @@
+"""Hooks for framework integrations, such as the SQLAlchemy dialect and the Django backend.
+
+Integrations call these functions instead of using a connection's private attributes. The hooks
+are not intended for applications and may change in any release. Only `fetch_page` and
+`close_soon` cause network I/O.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable
+from typing import TYPE_CHECKING, Any, TypeVar
+
+from pyrqlite._connection_base import BaseConnection
+from pyrqlite._cursor_base import BaseCursor
+from pyrqlite._sql.table_clauses import TableClauses, has_collation, parse_clauses
+from pyrqlite._sql.type_changes import conversion_sql
+
+if TYPE_CHECKING:
+    from pyrqlite.aio.connection import AsyncConnection
+
+__all__ = [
+    "TableClauses",
+    "affected_foreign_keys",
+    "begin_unit_of_work",
+    "close_soon",
+    "conversion_sql",
+    "create_cursor",
+    "database_key",
+    "enable_streaming",
+    "fetch_page",
+    "has_collation",
+    "has_private_tables",
+    "has_responded_within",
+    "keep_snapshot",
+    "parse_clauses",
+    "set_gapless_keys",
+    "set_lock_timeout",
+    "use_sqlite3_interface",
+]
+
+C = TypeVar("C", bound=BaseCursor[Any])
+
+
+def begin_unit_of_work(connection: BaseConnection[Any]) -> None:
+    """Make later replica reads see every commit so far. Call this for each request or checkout."""
+    connection._session.begin_unit()
+
+
+def keep_snapshot(connection: BaseConnection[Any]) -> None:
+    """Make an implicit transaction read from one replica snapshot, like an explicit transaction."""
+    connection._session.ask_for_snapshot()
+
+
+def set_gapless_keys(connection: BaseConnection[Any], enabled: bool) -> None:
+    """Choose whether new rows get SQLite's next primary key instead of a reserved key.
+
+    This is intended for tests, because it makes concurrent INSERTs conflict.
+    """
+    connection._session.gapless_keys = enabled
+
+
+def set_lock_timeout(connection: BaseConnection[Any], seconds: float) -> None:
+    """Set how long the connection waits for a lock. Pass `math.inf` to wait indefinitely."""
+    connection._session.state.lock_timeout = seconds
+
+
+def use_sqlite3_interface(connection: BaseConnection[Any]) -> None:
+    """Follow `sqlite3` for foreign keys (off), ATTACH, functions, `lastrowid` and type codes."""
+    connection._use_sqlite3_interface()
+
+
+def database_key(connection: BaseConnection[Any]) -> object:
+    """Return an opaque key for caching facts about the database in a `WeakKeyDictionary`."""
+    return connection._session.database
+
+
+def has_private_tables(connection: BaseConnection[Any]) -> bool:
+    """Return whether the connection has TEMP objects or attached files."""
+    client = connection._session.client
+    return client is not None and client.has_tables
+
+
+def has_responded_within(connection: BaseConnection[Any], seconds: float) -> bool:
+    """Return whether a node responded in the last `seconds` and a socket is still open.
+
+    The result is False if the transport does not track this, as with a custom HTTP session.
+    """
+    check = getattr(connection._session.cluster.transport, "has_answered_within", None)
+    return check is not None and bool(check(seconds))
+
+
+def affected_foreign_keys(
+    connection: BaseConnection[Any], *, min_rows: int
+) -> list[tuple[str, str, str, str]] | None:
+    """Return the foreign keys from and to the tables that the open transaction has written.
+
+    Returns:
+        A `(child table, column, parent table, parent column)` tuple for each key, or None if the
+        caller should use `PRAGMA foreign_key_check` instead. That is the case if the transaction
+        wrote fewer than `min_rows` rows, changed the schema or cannot be queried locally, or if
+        a key is composite or has no parent table.
+    """
+    transaction = connection._session.transaction
+    schema = connection._session.database.schema_cache.schema
+    if transaction is None or schema is None or transaction.log.changes_schema:
+        return None
+    writes = transaction.log.writes
+    if sum(max(write.rowcount, 1) for write in writes) < min_rows:
+        return None
+    if not all(write.is_local and write.has_known_tables for write in writes):
+        return None  # A query would need a dry run, just like the PRAGMA.
+    written = set[str]().union(*{write.rw_sets.written for write in writes})
+    keys = []
+    for child in sorted(written.union(*map(schema.children_of, written)) & schema.tables.keys()):
+        for key in schema.tables[child].foreign_keys:
+            if child not in written and key.parent not in written:
+                continue
+            if len(key.parent_columns) != 1 or key.parent not in schema.tables:
+                return None
+            keys.append((child, key.columns[0], key.parent, key.parent_columns[0]))
+    return keys
+
+
+def create_cursor(connection: BaseConnection[Any], cursor_class: type[C], **options: Any) -> C:
+    """Create a cursor of a custom class, with the statement options that `cursor()` accepts."""
+    return cursor_class(connection, connection._defaults.replace(**options))
+
+
+def enable_streaming(cursor: C) -> C:
+    """Make the cursor fetch query results in batches, and return the cursor."""
+    return cursor._with_streams()
+
+
+def fetch_page(connection: AsyncConnection[Any], batches: Any) -> Awaitable[None]:
+    """Fetch the next page of the `batches` passed to a streaming cursor's `_wait_for_batch`."""
+    return connection._run(batches.fetch())
+
+
+def close_soon(connection: AsyncConnection[Any]) -> None:
+    """Schedule `close()` from any thread. Do nothing if the connection's event loop is closed."""
+    loop = connection._loop
+    if not loop.is_closed():
+        loop.call_soon_threadsafe(lambda: loop.create_task(connection.close()))
