@@ -132,151 +132,159 @@ class Options(Generic[R]):
     target: str | None = field(
         default=None,
         metadata={
-            "doc": "A URL `http(s)://user:password@host:4001,host2:4001/?level=...`, or a server in "
-            "this process: `:memory:`, `:memory:NAME` or `file:PATH`.",
+            "doc": "A cluster URL such as "
+            "`http(s)://user:password@host:4001,host2:4001/?level=...`, or an embedded "
+            "database: `:memory:`, `:memory:NAME` or `file:PATH`.",
             "parse": None,
             "cluster": True,
         },
         repr=False,  # it may hold a password
     )
     scheme: str | None = _cluster_option(
-        "`http` or `https`. None: `https` if an option of TLS is given, else `http`.",
+        "`http` or `https`. Defaults to `https` if any TLS option is set, and `http` otherwise.",
         None,
     )
     host: str = _cluster_option(
-        "The host of a node, or several as `host:port,host:port`.", "localhost"
+        "A host name, or a node list in the form `host:port,host:port`.", "localhost"
     )
     port: int = _cluster_option(
-        "The HTTP port of each node for which `host` gives no port.", DEFAULT_PORT
+        "The HTTP port for nodes listed in `host` without a port.", DEFAULT_PORT
     )
     user: str | None = _cluster_option("The user name for HTTP basic authentication.", None)
     password: str | Callable[[], str] | None = _cluster_option(
-        "The password of this user, or a function that returns it. That is called again after a 401.",
+        "The password, or a function that returns it. The function is called again after an HTTP "
+        "401 response.",
         None,
         secret=True,
     )
     name: str | None = _option(
-        "A name for the one database of the cluster. The first write records it; another name is then an error.",
+        "A name for the cluster's database. The first write records it, after which using a "
+        "different name is an error.",
         None,
         str,
     )
     level: str | None = _option(
-        "The read level: none, weak, linearizable, strong or auto. The default of the server is weak.",
+        "The read consistency level: `none`, `weak`, `linearizable`, `strong` or `auto`. The "
+        "server's default is `weak`.",
         None,
         str,
     )
     freshness: str | float | None = _option(
-        "At the level none: the maximum time since the node last heard from the leader, "
-        "in seconds or as `1.5s`. With `replica`: the age up to which the file answers without a request.",
+        "The maximum staleness, in seconds or as a string such as `1.5s`. At level `none`, it "
+        "limits the time since the node last heard from the leader. With `replica`, it limits how"
+        " long the replica serves reads without contacting the cluster.",
         None,
         _freshness,
     )
     freshness_strict: bool = _option(
-        "With freshness: also limit the age of the node's data.", False, _boolean
+        "Also apply the `freshness` limit to the age of the node's data.", False, _boolean
     )
     at_least: int | None = _option(
-        "A number that `last_write()` of any connection has returned: reads see that write.",
+        "A value returned by `last_write()` on any connection. Reads are guaranteed to see that "
+        "write.",
         None,
         int,
     )
     read_from: str | NodeSelector = _cluster_option(
-        "Which node answers reads at the levels none and auto: nearest, leader, "
-        "round_robin, random, or your own selector (pyrqlite.selectors).",
+        "The node that serves reads at levels `none` and `auto`: `nearest`, `leader`, "
+        "`round_robin`, `random`, or a custom selector (see `pyrqlite.selectors`).",
         "nearest",
         str,
     )
     replica: str | os.PathLike[str] | None = _cluster_option(
-        "The path of a file in which the driver keeps a copy of the database, which then answers reads. "
-        "It installs triggers on the cluster's tables.",
+        "The path of a local replica file, which the driver keeps up to date and uses for reads. "
+        "This installs triggers on the cluster's tables.",
         None,
         str,
     )
     timeout: float | None = _option(
-        "How many seconds each attempt waits for a response; None waits forever.", 60.0, _seconds
+        "Seconds to wait for a response, per attempt. `None` waits forever.", 60.0, _seconds
     )
     deadline: float | None = _option(
-        "How many seconds a call may take in total, with all its attempts; None sets no limit.",
+        "The total time limit for a call in seconds, including retries. `None` means no limit.",
         None,
         _seconds,
     )
     lock_timeout: float | None = _option(
-        "How many seconds to wait for a lock or a migration; None: as many as `timeout`.",
+        "Seconds to wait for a lock or a migration. Defaults to `timeout`.",
         None,
         _seconds,
     )
     connect_timeout: float | None = _cluster_option(
-        "How many seconds to wait for a new connection to a node; None waits forever.",
+        "Seconds to wait when connecting to a node. `None` waits forever.",
         5.0,
         _seconds,
     )
     autocommit: bool | int = _option(
-        "Apply each statement at once. If False, commit() applies the transaction. "
-        "`sqlite3.LEGACY_TRANSACTION_CONTROL`: as isolation_level says.",
+        "If true, apply each statement immediately. If false, changes require `commit()`. With "
+        "`sqlite3.LEGACY_TRANSACTION_CONTROL`, `isolation_level` decides.",
         False,
         _boolean,
     )
     detect_types: int = _option(
-        "Use converters for result columns: `PARSE_DECLTYPES`, `PARSE_COLNAMES`, both, or"
-        " 0 for none.",
+        "How converters are selected for result columns: `PARSE_DECLTYPES`, `PARSE_COLNAMES`, "
+        "both, or 0 to disable them.",
         0,
         int,
     )
     isolation_level: str | None = _option(
-        "SERIALIZABLE, READ COMMITTED or AUTOCOMMIT. AUTOCOMMIT is the same as autocommit=True. "
-        "The levels of `sqlite3` choose its transactions: an empty text, DEFERRED, IMMEDIATE, EXCLUSIVE or None.",
+        "`SERIALIZABLE`, `READ COMMITTED` or `AUTOCOMMIT` (equivalent to `autocommit=True`). An "
+        "empty string, `DEFERRED`, `IMMEDIATE`, `EXCLUSIVE` or `None` selects the transaction "
+        "behaviour of `sqlite3`.",
         "SERIALIZABLE",
         str,
     )
     exactly_once: bool = _option(
-        "If the response to a write or commit is lost, send it again, and make sure that "
-        "it is applied only once.",
+        "Resend a write or commit whose response was lost, and ensure that it is applied only "
+        "once.",
         True,
         _boolean,
     )
     clock: Callable[[], float] | None = _option(
-        "A function that returns the time that writes store as the current one, in place of time.time.",
+        "A function to use instead of `time.time` for the current time in writes.",
         None,
     )
     max_redirects: int = _cluster_option(
-        "How many redirects to the leader to follow for each request; -1 sets no limit.",
+        "The maximum number of leader redirects per request, or -1 for no limit.",
         UNLIMITED_REDIRECTS,
         int,
     )
     max_request_bytes: int = _option(
-        "The maximum size of an executemany() in bytes. A larger one raises an error.",
+        "The maximum size of an `executemany()` request in bytes. Larger requests raise an error.",
         256 * 1024 * 1024,
         int,
     )
     ca_cert: str | os.PathLike[str] | None = _cluster_option(
-        "A PEM file with the certificates to trust, in place of those of the system.", None, str
+        "A PEM file of CA certificates to trust instead of the system certificates.", None, str
     )
     client_cert: str | os.PathLike[str] | None = _cluster_option(
-        "A PEM file with the client's certificate.", None, str
+        "A PEM file containing the client certificate.", None, str
     )
     client_key: str | os.PathLike[str] | None = _cluster_option(
-        "A PEM file with the private key, if it is not in client_cert.", None, str
+        "A PEM file containing the private key, if it is not in `client_cert`.", None, str
     )
     insecure: bool = _cluster_option(
-        "Do not check the certificates of the nodes. Use it only for tests.", False, _boolean
+        "Skip TLS certificate verification. Use this only for testing.", False, _boolean
     )
     ssl_context: ssl.SSLContext | None = _cluster_option(
-        "Your own ssl.SSLContext, in place of the four options above.", None
+        "A custom `ssl.SSLContext` to use instead of the other TLS options.", None
     )
     session: requests.Session | None = _cluster_option(
-        "Your own requests.Session, which then sends all requests.", None
+        "A custom `requests.Session` to use for all requests.", None
     )
     discovery: bool = _cluster_option(
-        "Ask the cluster for its nodes, and use those that can be reached. False: use only the named nodes.",
+        "Discover the cluster's other nodes and use any that are reachable. If false, use only "
+        "the listed nodes.",
         True,
         _boolean,
     )
     translate_address: Callable[[str], str | None] | None = _cluster_option(
-        "A function that maps the address that a node advertises to the address to use, "
-        "or to None to ignore the node.",
+        "A function that takes a node's advertised address and returns the address to connect to,"
+        " or `None` to ignore the node.",
         None,
     )
     embedded: Mapping[str, Any] | None = _option(
-        "Options of the server in this process, such as `{'fk': True}`: the keywords of "
+        "Embedded server options, such as `{'fk': True}`, passed as keyword arguments to "
         "`rqlite_embedded.open_database`.",
         None,
     )
@@ -286,17 +294,17 @@ class Options(Generic[R]):
         None,
     )
     exactly_once_retry: tenacity.Retrying | None = _cluster_option(
-        "A tenacity policy for sending a write again with exactly_once. By default, the "
-        "driver tries for about 10 seconds in total.",
+        "A tenacity policy for resending writes when `exactly_once` is enabled. By default, the "
+        "driver retries for about 10 seconds in total.",
         None,
     )
     row_factory: RowFactory[R] | None = _option(
-        "What makes the rows: `Row`, `dict_row`, `namedtuple_row`, `scalar_row`, `class_row(YourClass)`, or your "
-        "own function of the cursor and the tuple of values.",
+        "The factory for result rows: `Row`, `dict_row`, `namedtuple_row`, `scalar_row`, "
+        "`class_row(YourClass)`, or a function that takes the cursor and a tuple of values.",
         None,
     )
     log_values: bool = _cluster_option(
-        "Log SQL statements and their values at the level DEBUG.", False, _boolean
+        "Log SQL statements and their parameter values at `DEBUG` level.", False, _boolean
     )
 
     def __post_init__(self) -> None:
