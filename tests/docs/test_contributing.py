@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from configparser import ConfigParser
 from pathlib import Path
 
@@ -22,3 +23,15 @@ def test_folder_is_listed(folder: str) -> None:
     config = ConfigParser()
     config.read(ROOT / "setup.cfg")
     assert (folder in config["tool:pytest"]["testpaths"].split()) is (folder not in SUITES)
+
+
+def test_framework_patches_are_listed_with_existing_tests() -> None:
+    page = (ROOT / "CONTRIBUTING.md").read_text()
+    section = page.split("## Framework patches and stack inspection")[1].split("\n## ")[0]
+    patch = re.compile(r"_getframe|currentframe|walk_stack|inspect\.stack|\n *[A-Z]\w+\.\w+ = ")
+    modules = [file for file in ROOT.glob("*_rqlite/*.py") if patch.search(file.read_text())]
+    assert modules
+    for module in modules:
+        assert f"| `{module.relative_to(ROOT).as_posix()}` |" in section
+    for file, test in re.findall(r"`(tests/[\w/.]+)(?:::(\w+))?`", section):
+        assert f"def {test or 'test_'}" in (ROOT / file).read_text()

@@ -1,0 +1,48 @@
+"""Check the assumptions about Django's `migrate` command that CONTRIBUTING.md lists."""
+
+from __future__ import annotations
+
+from contextlib import closing
+from functools import partial
+from typing import Any
+
+import pytest
+from django.core.management import call_command
+from django.core.management.commands.migrate import Command
+from django.db import OperationalError
+from django.db.migrations.executor import MigrationExecutor
+from django.db.migrations.recorder import MigrationRecorder
+
+import pyrqlite
+from django_rqlite import migrate_command
+
+
+@pytest.mark.parametrize("late_import", [False, True])
+def test_migrate_holds_the_lock(
+    shop: Any, url: str, monkeypatch: pytest.MonkeyPatch, late_import: bool
+) -> None:
+    if late_import:  # The command started before the backend could wrap it.
+        monkeypatch.setattr(Command, "handle", migrate_command._django_handle)
+    else:  # Disable the fallback, which would hide a broken patch.
+        monkeypatch.setattr(type(shop), "prepare_database", lambda self: None)
+
+    class Checked(Exception):
+        pass
+
+    def check_lock(*args: object, **kwargs: object) -> None:
+        other = pyrqlite.connect(url, autocommit=False, lock_timeout=0)
+        with closing(other), pytest.raises(pyrqlite.OperationalError, match="lock"):
+            other.lock(migrate_command.LOCK_NAME)
+        raise Checked
+
+    monkeypatch.setattr(MigrationExecutor, "migrate", check_lock)
+    with pytest.raises(Checked):
+        call_command("migrate", "sessions", verbosity=0)
+
+
+def test_duplicate_migration_record_is_detected(shop: Any) -> None:
+    recorder = MigrationRecorder(shop)
+    recorder.record_applied("shop", "0001_initial")
+    wrapper = partial(migrate_command._record_once, set())
+    with shop.execute_wrapper(wrapper), pytest.raises(OperationalError, match="0001_initial"):
+        recorder.record_applied("shop", "0001_initial")
