@@ -30,11 +30,11 @@ from django_rqlite.constraint_check import passes_quick_check
 from django_rqlite.creation import DatabaseCreation
 from django_rqlite.errors import ErrorWrapper
 from django_rqlite.features import DatabaseFeatures
+from django_rqlite.internal_atomics import InternalAtomic, internal_atomic
 from django_rqlite.introspection import DatabaseIntrospection
 from django_rqlite.memory_databases import keep_in_memory
 from django_rqlite.migrate_command import lock_running_command
 from django_rqlite.operations import DatabaseOperations
-from django_rqlite.own_blocks import OwnBlock, own_block
 from django_rqlite.schema import DatabaseSchemaEditor
 from django_rqlite.settings import connection_parameters, transaction_mode, with_secrets
 from django_rqlite.trials import UsableFunctions
@@ -195,7 +195,7 @@ class DatabaseWrapper(SQLiteWrapper):
     validation_class = DatabaseValidation
 
     # The outermost block, if Django has opened it by itself.
-    own_block: OwnBlock | None = None
+    internal_atomic: InternalAtomic | None = None
     _waits_for_restart = False
 
     def get_connection_params(self) -> dict[str, Any]:
@@ -297,7 +297,7 @@ class DatabaseWrapper(SQLiteWrapper):
         in_test_case = bool(self.atomic_blocks) and self.atomic_blocks[0]._from_testcase
         hooks.set_gapless_keys(self.connection, in_test_case or self.creation.is_creating)
         cursor = Cursor(self.connection)
-        cursor.before_statement = self._begin_own_block
+        cursor.before_statement = self._begin_internal_atomic
         return hooks.enable_streaming(cursor) if name else cursor
 
     @async_unsafe
@@ -323,7 +323,7 @@ class DatabaseWrapper(SQLiteWrapper):
             driver.rollback()  # the next request must not hear of a write that was interrupted
         if not (driver is None or driver.closed):
             # Another machine may have served the user's last request.
-            hooks.begin_unit_of_work(driver)
+            hooks.begin_consistency_scope(driver)
         super().close_if_unusable_or_obsolete()
 
     def is_usable(self) -> bool:
@@ -350,7 +350,7 @@ class DatabaseWrapper(SQLiteWrapper):
         return BaseDatabaseWrapper._savepoint_allowed(self)
 
     def _set_autocommit(self, autocommit: bool) -> None:
-        self.own_block = None
+        self.internal_atomic = None
         with self.wrap_database_errors:
             self.connection.autocommit = autocommit
 
@@ -360,19 +360,19 @@ class DatabaseWrapper(SQLiteWrapper):
             if self.connection.in_transaction:
                 raise OperationalError("cannot start a transaction within a transaction")
             mode = self.transaction_mode or "DEFERRED"
-            block = own_block() if mode == "DEFERRED" else None
+            block = internal_atomic() if mode == "DEFERRED" else None
             if block is None:
                 # Only an explicit transaction validates each result before it shows it.
                 with self.wrap_database_errors:
                     self.connection.execute(f"BEGIN {mode}")
-            self._set_autocommit(block is OwnBlock.SHOWS)
-            self.own_block = block
+            self._set_autocommit(block is InternalAtomic.SHOWS)
+            self.internal_atomic = block
 
-    def _begin_own_block(self, sql: str) -> None:
+    def _begin_internal_atomic(self, sql: str) -> None:
         """Begin the transaction of a block that Django has opened, if this statement is the first to need it."""
-        if self.own_block is None or self.connection.in_transaction:
+        if self.internal_atomic is None or self.connection.in_transaction:
             return
-        if begin := self.own_block.begin_before(sql):
+        if begin := self.internal_atomic.begin_before(sql):
             self.connection.execute(begin)
             self.connection.autocommit = False
 

@@ -13,7 +13,6 @@ from django.db.models.lookups import Regex
 from django.db.models.sql import compiler
 from django.db.utils import NotSupportedError
 
-from django_rqlite.bindings import Place, has_bindings, has_subquery, inline
 from django_rqlite.functions import (
     AGGREGATES,
     RANDOM,
@@ -25,6 +24,7 @@ from django_rqlite.functions import (
     reverse_without_loop,
     template_of,
 )
+from django_rqlite.let_expressions import Place, has_let_expressions, has_subquery, inline
 
 # SQLite does not enforce max_length, and a function may make a text longer.
 _SPARE_CHARACTERS = 64
@@ -40,8 +40,8 @@ class SQLCompiler(compiler.SQLCompiler):
 
     def compile(self, node: Any) -> Any:
         """Return the SQL of an expression, and its parameters."""
-        sql, params = self._compile_with_bindings(node)
-        if has_bindings(sql):
+        sql, params = self._compile_with_let_expressions(node)
+        if has_let_expressions(sql):
             sql, params = inline(sql, params, self._place(node))
         if (
             has_subquery(sql)
@@ -55,7 +55,7 @@ class SQLCompiler(compiler.SQLCompiler):
                 self._correlates_random = False
         return sql, params
 
-    def _compile_with_bindings(self, node: Any) -> Any:
+    def _compile_with_let_expressions(self, node: Any) -> Any:
         if isinstance(node, Func):
             name = _name(node)
             if name in TEMPLATES:

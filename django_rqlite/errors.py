@@ -7,7 +7,7 @@ from types import TracebackType
 from django.db.utils import DatabaseError, DatabaseErrorWrapper, IntegrityError, OperationalError
 
 import pyrqlite
-from django_rqlite.own_blocks import OwnBlock
+from django_rqlite.internal_atomics import InternalAtomic
 
 
 class SerializationError(OperationalError):
@@ -38,7 +38,10 @@ class ErrorWrapper(DatabaseErrorWrapper):
             return
         known: type[DatabaseError] | None = _class_of(exc_value)
         shown = exc_value
-        if known is UniqueConflictError and self.wrapper.own_block is OwnBlock.MAY_ONLY_INSERT:
+        if (
+            known is UniqueConflictError
+            and self.wrapper.internal_atomic is InternalAtomic.MAY_ONLY_INSERT
+        ):
             # The program has seen nothing of the block, which is as if it began now.
             known, shown = IntegrityError, exc_value.__cause__ or exc_value
         if known is None:

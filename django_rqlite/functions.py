@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from django.db.utils import NotSupportedError
 
-from django_rqlite.bindings import bind
+from django_rqlite.let_expressions import bind
 
 _LIST = "json_group_array(%(distinct)s%(expressions)s)"
 

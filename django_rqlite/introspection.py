@@ -9,7 +9,7 @@ from typing import Any
 from django.db.backends.base.introspection import TableInfo
 from django.db.backends.sqlite3.introspection import DatabaseIntrospection as SQLiteIntrospection
 
-from django_rqlite.bindings import TOKEN
+from django_rqlite.let_expressions import TOKEN
 from pyrqlite import INTERNAL_PREFIX
 
 

@@ -13,7 +13,7 @@ from typing import NamedTuple
 from django.db.backends.utils import split_tzname_delta
 from django.db.utils import OperationalError
 
-from django_rqlite.bindings import bind
+from django_rqlite.let_expressions import bind
 from django_rqlite.zones import wall_offset_sql, zone
 
 Sql = tuple[str, tuple[object, ...]]

@@ -27,7 +27,7 @@ _DAYS_BEFORE = (0, 31, 59, 90, 120, 151, 181, 212, 243, 273, 304, 334)
 
 
 @dataclass(frozen=True)
-class Turn:
+class Transition:
     """When the clocks change each year: a day, and the seconds after its midnight in UTC.
 
     `day` is `MM-DD`, to which SQLite's `modifiers` are applied.
@@ -53,8 +53,8 @@ class Rule:
 
     standard: int
     daylight: int | None = None
-    start: Turn | None = None
-    end: Turn | None = None
+    start: Transition | None = None
+    end: Transition | None = None
 
     def sql(self, value: str) -> str:
         """Return the SQL for the offset at `value`, a moment in UTC."""
@@ -139,8 +139,8 @@ def _wall_rule_sql(rule: Rule, value: str) -> str:
     if rule.start is None or rule.end is None or rule.daylight is None:
         return rule.sql(value)
     ahead = max(rule.standard, rule.daylight)
-    start = Turn(rule.start.day, rule.start.modifiers, rule.start.seconds + ahead)
-    end = Turn(rule.end.day, rule.end.modifiers, rule.end.seconds + ahead)
+    start = Transition(rule.start.day, rule.start.modifiers, rule.start.seconds + ahead)
+    end = Transition(rule.end.day, rule.end.modifiers, rule.end.seconds + ahead)
     return Rule(rule.standard, rule.daylight, start, end).sql(value)
 
 
@@ -187,7 +187,9 @@ def _rule(text: str) -> Rule:
     if match[3] is None:
         return Rule(standard)
     daylight = -_seconds(match[2]) if match[2] else standard + 3600
-    return Rule(standard, daylight, _turn(match[3], standard), _turn(match[4], daylight))
+    return Rule(
+        standard, daylight, _transition(match[3], standard), _transition(match[4], daylight)
+    )
 
 
 def _seconds(clock: str) -> int:
@@ -196,22 +198,22 @@ def _seconds(clock: str) -> int:
     return sign * sum(part * unit for part, unit in zip(parts, (3600, 60, 1), strict=False))
 
 
-def _turn(text: str, offset: int) -> Turn:
+def _transition(text: str, offset: int) -> Transition:
     """Return when the clocks change from `offset`."""
     day, _, clock = text.partition("/")
     seconds = (_seconds(clock) if clock else 7200) - offset
     if day.startswith("M"):
         month, week, weekday = map(int, day[1:].split("."))
         if week < 5:
-            return Turn(f"{month:02d}-{7 * week - 6:02d}", (f"weekday {weekday}",), seconds)
+            return Transition(f"{month:02d}-{7 * week - 6:02d}", (f"weekday {weekday}",), seconds)
         if month == 12:
-            return Turn("12-25", (f"weekday {weekday}",), seconds)
-        return Turn(f"{month + 1:02d}-01", ("-7 days", f"weekday {weekday}"), seconds)
+            return Transition("12-25", (f"weekday {weekday}",), seconds)
+        return Transition(f"{month + 1:02d}-01", ("-7 days", f"weekday {weekday}"), seconds)
     if day.startswith("J"):  # it never counts February 29
         number = int(day[1:])
         month = bisect.bisect_left(_DAYS_BEFORE, number)
-        return Turn(f"{month:02d}-{number - _DAYS_BEFORE[month - 1]:02d}", (), seconds)
-    return Turn("01-01", (f"{int(day)} days",), seconds)
+        return Transition(f"{month:02d}-{number - _DAYS_BEFORE[month - 1]:02d}", (), seconds)
+    return Transition("01-01", (f"{int(day)} days",), seconds)
 
 
 def _shortened(moments: list[int], offsets: list[int], rule: Rule) -> Zone:
@@ -250,7 +252,7 @@ def _moments_of(rule: Rule, last: int) -> list[int]:
     if rule.start is None or rule.end is None:
         return []
     years = range(_FIRST_YEAR, _year(last) + 2)
-    return [_moment(turn, year) for year in years for turn in (rule.start, rule.end)]
+    return [_moment(transition, year) for year in years for transition in (rule.start, rule.end)]
 
 
 def _offset_at(rule: Rule, moment: int) -> int:
@@ -267,13 +269,13 @@ def _year(moment: int) -> int:
     return (_EPOCH + datetime.timedelta(seconds=moment)).year
 
 
-def _moment(turn: Turn, year: int) -> int:
+def _moment(transition: Transition, year: int) -> int:
     """Return when the clocks change in a year, in seconds since 1970."""
-    day = datetime.date.fromisoformat(f"{year}-{turn.day}")
-    for modifier in turn.modifiers:
+    day = datetime.date.fromisoformat(f"{year}-{transition.day}")
+    for modifier in transition.modifiers:
         number = int(modifier.removeprefix("weekday ").removesuffix(" days"))
         if modifier.startswith("weekday"):
             day += datetime.timedelta((number - day.isoweekday()) % 7)
         else:
             day += datetime.timedelta(number)
-    return (day - _EPOCH.date()).days * 86_400 + turn.seconds
+    return (day - _EPOCH.date()).days * 86_400 + transition.seconds

@@ -188,7 +188,7 @@ class BaseConnection(Generic[R]):
 
     def _use_sqlite3_interface(self) -> None:
         """Have foreign keys off, ATTACH, and the functions, the `lastrowid` and the type codes of `sqlite3`."""
-        self._session.conventions = SQLITE3
+        self._session.compatibility = SQLITE3
         self._session.state.foreign_keys = False
         self._session.client_state()
 

@@ -15,8 +15,8 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, Generic, overload
 
 from pyrqlite._cache import sized_cache
-from pyrqlite._database.state.outcome import ConnectionState, PendingRowid
-from pyrqlite._database.state.session import CallOptions, Outcome, pending_writes
+from pyrqlite._database.state.cursor_result import ConnectionState, PendingRowid
+from pyrqlite._database.state.session import CallOptions, CursorResult, pending_writes
 from pyrqlite._database.state.session import StatementOptions as StatementOptions
 from pyrqlite._database.state.transaction_mode import PEP_249
 from pyrqlite._engine.execute import execute, execute_many
@@ -54,7 +54,7 @@ class BaseCursor(Generic[R]):
         self._defaults = options or connection._defaults
         self._closed = False
         session = connection._session_or_none
-        self._conventions = PEP_249 if session is None else session.conventions
+        self._compatibility = PEP_249 if session is None else session.compatibility
         self._rows: Sequence[Any] | None = None
         self._position = 0
         # The length of `_rows` if that is a `RowWindow`, whose `len` is too slow to call for every row; else 0.
@@ -87,12 +87,12 @@ class BaseCursor(Generic[R]):
         if session.streams:
             yield from read_ahead(session, operation)
         if options_of_call.batch_rows:
-            outcome, self._batches = yield from open_stream(
+            cursor_result, self._batches = yield from open_stream(
                 session, operation, parameters, options_of_call
             )
         else:
-            outcome = yield from execute(session, operation, parameters, options_of_call)
-        self._show(outcome)
+            cursor_result = yield from execute(session, operation, parameters, options_of_call)
+        self._show(cursor_result)
         return self
 
     def _executemany(
@@ -103,8 +103,8 @@ class BaseCursor(Generic[R]):
         session = self._connection._session
         if session.streams:
             yield from read_ahead(session, operation)
-        outcome = yield from execute_many(session, operation, rows, options_of_call)
-        self._set_result(outcome)
+        cursor_result = yield from execute_many(session, operation, rows, options_of_call)
+        self._set_result(cursor_result)
         return self
 
     def _executescript(self, script: str) -> Flow[Self]:
@@ -124,7 +124,7 @@ class BaseCursor(Generic[R]):
             record_statement(operation)
         options_of_call = self._defaults.replace(**options) if options else self._defaults
         self._rows, self._position, self._length, self.rowcount = None, 0, 0, -1
-        if not self._conventions.connection_lastrowid:
+        if not self._compatibility.connection_lastrowid:
             self._rowid = None
         if (session := self._connection._session_or_none) is not None:
             self._has_raw_texts = self._connection.text_factory is not str
@@ -181,7 +181,7 @@ class BaseCursor(Generic[R]):
         """
         if self._description is None and self._columns is not None:
             self._description = _describe(
-                tuple(self._columns), self._detect_types, not self._conventions.hides_type_codes
+                tuple(self._columns), self._detect_types, not self._compatibility.hides_type_codes
             )
         return self._description
 
@@ -345,7 +345,7 @@ class BaseCursor(Generic[R]):
         raise ProgrammingError("the result of this cursor is a stream: iterate over that")
 
     def _convert_batch(self, rows: Sequence[tuple[Any, ...]]) -> list[tuple[Any, ...]]:
-        return list(self._convert(Outcome(self._columns, rows)))
+        return list(self._convert(CursorResult(self._columns, rows)))
 
     def _declared_types(self) -> list[tuple[str, str | None]]:
         """Return the name of each column, and its declared type or None."""
@@ -364,37 +364,41 @@ class BaseCursor(Generic[R]):
             )
         return self._rows
 
-    def _show(self, outcome: Outcome) -> None:
+    def _show(self, cursor_result: CursorResult) -> None:
         """Show the outcome of `execute`. In `sqlite3` only that sets `lastrowid`, to the last of the connection."""
-        if self._conventions.connection_lastrowid and not self._connection.closed:
+        if self._compatibility.connection_lastrowid and not self._connection.closed:
             state = self._connection._session.state
-            self._rowid, self._state = outcome.pending_rowid or outcome.lastrowid, None
+            self._rowid, self._state = cursor_result.pending_rowid or cursor_result.lastrowid, None
             if state.pending_rowid is not None:
                 self._state = copy(state)
             elif self._rowid is None:
                 self._rowid = state.last_insert_rowid
-        self._set_result(outcome)
+        self._set_result(cursor_result)
 
-    def _set_result(self, outcome: Outcome) -> None:
+    def _set_result(self, cursor_result: CursorResult) -> None:
         """Show the count and the rows of a statement."""
-        self.rowcount = outcome.rowcount
-        if not self._conventions.connection_lastrowid:
-            self._rowid = outcome.pending_rowid or outcome.lastrowid
-        if outcome.columns is None:
+        self.rowcount = cursor_result.rowcount
+        if not self._compatibility.connection_lastrowid:
+            self._rowid = cursor_result.pending_rowid or cursor_result.lastrowid
+        if cursor_result.columns is None:
             return
         detect_types = self._connection.options.detect_types
-        self._columns, self._detect_types = outcome.columns, detect_types
+        self._columns, self._detect_types = cursor_result.columns, detect_types
         try:
-            rows = self._rows = self._convert(outcome)
+            rows = self._rows = self._convert(cursor_result)
         except Exception:
             pending_writes.set(())  # a converter failed: nothing was interrupted
             raise
         if type(rows) is SpooledRows:
             self._rows, self._length = RowWindow(rows), len(rows)
 
-    def _convert(self, outcome: Outcome) -> Sequence[tuple[Any, ...]]:
+    def _convert(self, cursor_result: CursorResult) -> Sequence[tuple[Any, ...]]:
         """Return the rows of an outcome, with the values that the converters make."""
-        return _converted(outcome, self._detect_types) if self._detect_types else outcome.rows
+        return (
+            _converted(cursor_result, self._detect_types)
+            if self._detect_types
+            else cursor_result.rows
+        )
 
     def _converters(self) -> Sequence[Converter | None]:
         """Return the converter of each column, or None."""
@@ -448,16 +452,17 @@ def _describe(
     )
 
 
-def _converted(outcome: Outcome, detect_types: int) -> Sequence[tuple[Any, ...]]:
+def _converted(cursor_result: CursorResult, detect_types: int) -> Sequence[tuple[Any, ...]]:
     found: list[Converter | None] = [
-        converter_for(name, declared, detect_types) for name, declared in outcome.columns or ()
+        converter_for(name, declared, detect_types)
+        for name, declared in cursor_result.columns or ()
     ]
     if not any(found):
-        return outcome.rows
+        return cursor_result.rows
     return [
         tuple(
             value if converter is None else convert(value, converter)
             for value, converter in zip(row, found, strict=True)
         )
-        for row in outcome.rows
+        for row in cursor_result.rows
     ]

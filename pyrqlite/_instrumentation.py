@@ -27,19 +27,19 @@ def observed(flow: Flow[T], nodes: NodePool) -> Flow[T]:
     began = time.monotonic()
     running_call.set(call)
     try:
-        step = next(flow)
+        io_operation = next(flow)
         while True:
             sent_at = time.monotonic()
             try:
-                answer: Any = yield step
+                io_result: Any = yield io_operation
             except GeneratorExit:
                 raise
             except BaseException as error:
-                call.requests += _requests(step, error, time.monotonic() - sent_at)
-                step = flow.throw(error)
+                call.requests += _requests(io_operation, error, time.monotonic() - sent_at)
+                io_operation = flow.throw(error)
             else:
-                call.requests += _requests(step, answer, time.monotonic() - sent_at)
-                step = flow.send(answer)
+                call.requests += _requests(io_operation, io_result, time.monotonic() - sent_at)
+                io_operation = flow.send(io_result)
     except StopIteration as stop:
         return stop.value  # type: ignore[no-any-return]
     except BaseException as error:
@@ -57,16 +57,18 @@ def observed(flow: Flow[T], nodes: NodePool) -> Flow[T]:
             _report(call)
 
 
-def _requests(step: Send | Sleep | SendAll, outcome: Any, seconds: float) -> Iterator[SentRequest]:
+def _requests(
+    io_operation: Send | Sleep | SendAll, outcome: Any, seconds: float
+) -> Iterator[SentRequest]:
     """Return the requests of a step with what became of them."""
     results: list[tuple[Send, Any, float]] = []
-    if isinstance(step, Send):
-        results = [(step, outcome, seconds)]
-    elif isinstance(step, SendAll):
+    if isinstance(io_operation, Send):
+        results = [(io_operation, outcome, seconds)]
+    elif isinstance(io_operation, SendAll):
         found: dict[object, SendResult] = (
             {result.node: result for result in outcome} if isinstance(outcome, list) else {}
         )
-        for send in step.sends:
+        for send in io_operation.sends:
             result = found.get(send.node)
             results.append((send, result and result.outcome, result.seconds if result else seconds))
     now = time.time()

@@ -26,7 +26,7 @@ from pyrqlite._engine.engine_session import EngineSession
 from pyrqlite._fork_safety import start_thread
 from pyrqlite._logging import logger
 from pyrqlite._protocol.endpoints import EXECUTE, parameters_of
-from pyrqlite._protocol.messages import Item, dumps, parse_answer
+from pyrqlite._protocol.messages import WireStatement, dumps, parse_batch_result
 from pyrqlite._runner import run
 from pyrqlite._transport.sans_io import (
     Flow,
@@ -98,14 +98,16 @@ def beat(session: Session, known: Set[Ticket]) -> Flow[None]:
     if not (kept or had_forgotten):
         return
     if (
-        yield from _send(session, [lock_tickets.beat(kept), queue.forget(), lock_tickets.SET_GATE])
+        yield from _send(
+            session, [lock_tickets.beat(kept), queue.forget(), lock_tickets.SET_LOCK_COUNTER]
+        )
     ):
-        queue.record_answer()
+        queue.record_response()
     else:
         queue.has_forgotten |= had_forgotten
 
 
-def _send(session: Session, items: Sequence[Item]) -> Flow[bool]:
+def _send(session: Session, wire_statements: Sequence[WireStatement]) -> Flow[bool]:
     """Send statements, and return whether they arrived.
 
     They go to the leader, and after BEAT_SECONDS to all other nodes, which forward them. The usual failover would
@@ -116,7 +118,7 @@ def _send(session: Session, items: Sequence[Item]) -> Flow[bool]:
     it would get slower still. The statements are in its log ahead of any later eviction.
     """
     kind, nodes = RequestKind.REPEATABLE_WRITE, session.cluster.nodes
-    body, parameters = dumps(items), parameters_of(EXECUTE)
+    body, parameters = dumps(wire_statements), parameters_of(EXECUTE)
     request = Request("POST", EXECUTE.path, body, kind, _TIMEOUT_SECONDS, parameters)
     # Requests that wait for a slow leader must not use up the sockets of the program.
     request = request._replace(has_own_socket=True)
@@ -141,6 +143,6 @@ def _has_arrived(results: Sequence[SendResult]) -> bool:
     for _, outcome, _ in results:
         if isinstance(outcome, Response) and outcome.status == 200:
             with suppress(InternalError):  # it is not an answer of rqlite
-                if parse_answer(outcome.body).error is None:
+                if parse_batch_result(outcome.body).error is None:
                     return True
     return False

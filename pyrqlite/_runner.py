@@ -46,33 +46,33 @@ def run(
     barrier = fork_barrier()
     try:
         with barrier:
-            step = next(flow)
+            io_operation = next(flow)
         while True:
-            answer: Response | list[SendResult] | None = None
+            io_result: Response | list[SendResult] | None = None
             try:
-                if isinstance(step, Send):
-                    request = step.request
-                    if step.watch is not None:
-                        request.watch = partial(_watch, step.watch, send, sleep, send_all)
+                if isinstance(io_operation, Send):
+                    request = io_operation.request
+                    if io_operation.watch is not None:
+                        request.watch = partial(_watch, io_operation.watch, send, sleep, send_all)
                     if request.part is None:
-                        answer = send(step.node, request)
+                        io_result = send(io_operation.node, request)
                     else:
-                        answer = send_in_group(step.node, request, send)
-                elif isinstance(step, Sleep) and step.wakeup is not None:
-                    futures.wait([step.wakeup], step.seconds)
-                elif isinstance(step, Sleep):
-                    sleep(step.seconds)
+                        io_result = send_in_group(io_operation.node, request, send)
+                elif isinstance(io_operation, Sleep) and io_operation.wakeup is not None:
+                    futures.wait([io_operation.wakeup], io_operation.seconds)
+                elif isinstance(io_operation, Sleep):
+                    sleep(io_operation.seconds)
                 else:
-                    answer = (send_all or send_in_threads)(step, send)
+                    io_result = (send_all or send_in_threads)(io_operation, send)
             except TransportError as error:
                 with barrier:
-                    step = flow.throw(error)
+                    io_operation = flow.throw(error)
             except BaseException as cause:
-                interrupt(flow, step, cause)
+                interrupt(flow, io_operation, cause)
                 raise
             else:
                 with barrier:
-                    step = flow.send(answer)
+                    io_operation = flow.send(io_result)
     except StopIteration as stop:
         return stop.value  # type: ignore[no-any-return]
     finally:
@@ -88,30 +88,30 @@ def _watch(
     return run(watch(), send, sleep, send_all)
 
 
-def send_in_threads(step: SendAll, send: Sender) -> list[SendResult]:
+def send_in_threads(io_operation: SendAll, send: Sender) -> list[SendResult]:
     """Send all requests at once, each in a thread, and return the results that came in time."""
     arrived: queue.SimpleQueue[SendResult] = queue.SimpleQueue()
-    for one in step.sends:
+    for one in io_operation.sends:
         if not start_thread("pyrqlite", _send_timed, one, send, arrived):
             _send_timed(one, send, arrived)
-    deadline = time.monotonic() + step.seconds
+    deadline = time.monotonic() + io_operation.seconds
     found: list[SendResult] = []
-    while len(found) < len(step.sends):
+    while len(found) < len(io_operation.sends):
         try:
             found.append(arrived.get(timeout=max(0.0, deadline - time.monotonic())))
         except queue.Empty:
             break
-        if step.enough(found):
+        if io_operation.enough(found):
             break
     return found
 
 
-def _send_timed(step: Send, send: Sender, arrived: queue.SimpleQueue[SendResult]) -> None:
+def _send_timed(io_operation: Send, send: Sender, arrived: queue.SimpleQueue[SendResult]) -> None:
     began = time.monotonic()
     try:
-        outcome: Response | TransportError = send(step.node, step.request)
+        outcome: Response | TransportError = send(io_operation.node, io_operation.request)
     except TransportError as error:
         outcome = error
     except Exception as error:  # nobody can catch it in this thread
         outcome = NotSent(str(error))
-    arrived.put(SendResult(step.node, outcome, time.monotonic() - began))
+    arrived.put(SendResult(io_operation.node, outcome, time.monotonic() - began))

@@ -17,7 +17,7 @@ from pyrqlite._connection_base import BaseConnection, open_replica
 from pyrqlite._database.delivery.retry_guard import Attempts
 from pyrqlite._database.reads.query import last_write
 from pyrqlite._database.state.database import Database, acquire, release
-from pyrqlite._database.state.session import CallOptions, Outcome, Replica, pending_writes
+from pyrqlite._database.state.session import CallOptions, CursorResult, Replica, pending_writes
 from pyrqlite._engine.cluster_switch import release_own_locks
 from pyrqlite._engine.engine_session import EngineReplica
 from pyrqlite._engine.execute import ping
@@ -117,7 +117,7 @@ class Connection(BaseConnection[R]):
 
     def _read_from_replica(
         self, operation: str | Template, parameters: Parameters | None, options: CallOptions
-    ) -> Outcome | None:
+    ) -> CursorResult | None:
         """Answer a query from the replica without the cost of a flow. Return None if it needs `_run`."""
         session = self._session_or_none
         replica: EngineReplica | None = None if session is None else session.database.replica  # type: ignore[assignment]
@@ -309,7 +309,7 @@ class Connection(BaseConnection[R]):
         """
         with self._logged(), self._lock:
             self._session.interrupted_writes.clear()  # in a pool, the next statement is another user's
-            self._session.end_unit()
+            self._session.end_consistency_scope()
             rollback(self._session)
             self._release_locks()
 

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING, Any
 
 from pyrqlite._cursor_base import BaseCursor, StatementOptions
-from pyrqlite._database.state.outcome import PendingRowid
+from pyrqlite._database.state.cursor_result import PendingRowid
 from pyrqlite._engine.stream import BATCH_ROWS, Batches
 from pyrqlite._sql.parameters import Parameters
 from pyrqlite._sql.template import Template
@@ -70,10 +70,10 @@ class Cursor(BaseCursor[R]):
             and self._uses_replica_fast_path
             and not (options or self._closed)
         ):
-            outcome = connection._read_from_replica(operation, parameters, self._defaults)
-            if outcome is not None:
+            cursor_result = connection._read_from_replica(operation, parameters, self._defaults)
+            if cursor_result is not None:
                 self._begin(operation, options)
-                self._show(outcome)
+                self._show(cursor_result)
                 return self
         return connection._run(self._execute(operation, parameters, options))
 

@@ -14,7 +14,7 @@ from pyrqlite.errors import NotSupportedError, ProgrammingError, warn
 from pyrqlite.extensions import column_converter
 
 if TYPE_CHECKING:
-    from pyrqlite._database.state.session import CallOptions, Outcome
+    from pyrqlite._database.state.session import CallOptions, CursorResult
     from pyrqlite.connection import Connection
 
 
@@ -121,28 +121,30 @@ class Cursor(cursor.Cursor):
         self._rowid = lastrowid
         return options_of_call
 
-    def _set_result(self, outcome: Outcome) -> None:
+    def _set_result(self, cursor_result: CursorResult) -> None:
         lastrowid = self._rowid
-        super()._set_result(outcome)
+        super()._set_result(cursor_result)
         if self._rowid is None:
             self._rowid = lastrowid
-        self._names = tuple(name for name, _ in outcome.columns or ())  # with their [type]
+        self._names = tuple(name for name, _ in cursor_result.columns or ())  # with their [type]
 
     def _with_texts(self, rows: list[Any]) -> list[Any]:
         if self._has_raw_texts:  # version 2 did not look at `text_factory`
             check_texts(rows, self.column_names)
         return rows
 
-    def _convert(self, outcome: Outcome) -> Sequence[tuple[Any, ...]]:
-        found = [column_converter(*column, self._detect_types) for column in outcome.columns or ()]
+    def _convert(self, cursor_result: CursorResult) -> Sequence[tuple[Any, ...]]:
+        found = [
+            column_converter(*column, self._detect_types) for column in cursor_result.columns or ()
+        ]
         if not any(found):
-            return outcome.rows
+            return cursor_result.rows
         return [
             tuple(
                 value if convert is None or value is None else convert(value)
                 for convert, value in zip(found, values, strict=True)
             )
-            for values in outcome.rows
+            for values in cursor_result.rows
         ]
 
 
@@ -158,5 +160,5 @@ def _values(parameters: Any) -> Any:
 
 def _has_only_writes(script: str) -> bool:
     """Return whether all statements are writes without a result: a script would drop their rows."""
-    kinds = (StatementKind.WRITE, StatementKind.DEFINITION)
+    kinds = (StatementKind.WRITE, StatementKind.DDL)
     return all(each.kind in kinds and not each.has_returning for each in map(parse, split(script)))

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 __all__ = [
     "TableClauses",
     "affected_foreign_keys",
-    "begin_unit_of_work",
+    "begin_consistency_scope",
     "close_soon",
     "conversion_sql",
     "create_cursor",
@@ -41,9 +41,9 @@ __all__ = [
 C = TypeVar("C", bound=BaseCursor[Any])
 
 
-def begin_unit_of_work(connection: BaseConnection[Any]) -> None:
+def begin_consistency_scope(connection: BaseConnection[Any]) -> None:
     """Make later replica reads see every commit so far. Call this for each request or checkout."""
-    connection._session.begin_unit()
+    connection._session.begin_consistency_scope()
 
 
 def keep_snapshot(connection: BaseConnection[Any]) -> None:

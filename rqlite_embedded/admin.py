@@ -10,10 +10,10 @@ from typing import TYPE_CHECKING, Any
 from . import backups
 from . import status as state
 from .body import Statement
-from .exchange import JSON, TEXT, Outcome, Request, Response, error
+from .exchange import JSON, TEXT, PendingResponse, Request, Response, error
 from .execution import Call, CallError, run_executes
 from .results import encode_response, finish
-from .statements import NOT_UTF8, Answer, submit
+from .statements import NOT_UTF8, ResponseBuilder, submit
 from .writer import Job
 
 if TYPE_CHECKING:
@@ -122,20 +122,20 @@ def backup(service: Service, request: Request) -> Response:
     return Response(200, kind, pieces=backups.compress(data) if "compress" in params else data)
 
 
-def load(service: Service, request: Request) -> Outcome:
+def load(service: Service, request: Request) -> PendingResponse:
     """POST /db/load: a whole database, or SQL text."""
     if backups.looks_like_sqlite(request.peek(backups.HEADER_SIZE)):
         body = finish(encode_response(), pretty=request.params.pretty)
         return _replace(service, request, Response(200, TEXT, body, service.node.served_by))
     # The answer is no more associative, and has no more of an index, than a script's is.
-    answer = Answer(service, request, script=True)
+    builder = ResponseBuilder(service, request, script=True)
     text = request.peek(_LARGEST_TEXT + 1)
     if len(text) > _LARGEST_TEXT:
         return error(413, "the SQL text is too large: load a database file")
     try:
         sql = text.decode()
     except UnicodeDecodeError:
-        return answer.failed(NOT_UTF8)
+        return builder.failed(NOT_UTF8)
     call = Call(
         [Statement(sql)],
         timed=request.params.timings,
@@ -144,7 +144,7 @@ def load(service: Service, request: Request) -> Outcome:
         time_limit=service.time_limit,
         is_gone=request.is_gone,
     )
-    return submit(service, answer, Job(call, run_executes, shareable=False))
+    return submit(service, builder, Job(call, run_executes, shareable=False))
 
 
 def boot(service: Service, request: Request) -> Response:

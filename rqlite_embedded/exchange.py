@@ -70,12 +70,13 @@ class Response:
     pieces: Pieces | None = None
 
 
-Outcome = Response | Callable[[], Response]  # a function waits for a write that is submitted
+# a function waits for a write that is submitted
+PendingResponse = Response | Callable[[], Response]
 
 
-def complete(outcome: Outcome) -> Response:
+def complete(pending_response: PendingResponse) -> Response:
     """Return the response, after waiting for it if necessary."""
-    return outcome() if callable(outcome) else outcome
+    return pending_response() if callable(pending_response) else pending_response
 
 
 def error(status: int, message: str) -> Response:

@@ -173,7 +173,7 @@ class Message:
         self.method = ""
         self.target = b""
         self.headers: dict[str, str] = {}
-        self.outcome: Request | Response | None = None  # None until the head is complete
+        self.pending_response: Request | Response | None = None  # None until the head is complete
         self.body = bytearray()
         self.size = self.content_length = 0
         self.head_size = 0  # or, after a part of the body, the size of the trailers
@@ -248,8 +248,8 @@ class Connection:
         except Exception:
             logger.exception("response broken off")
         finally:
-            if self._message is not None and isinstance(self._message.outcome, Request):
-                self._message.outcome.close()
+            if self._message is not None and isinstance(self._message.pending_response, Request):
+                self._message.pending_response.close()
             self._server.forget(self)
             self._socket.close()
             del self._parser  # a cycle would keep the bodies in memory
@@ -268,7 +268,7 @@ class Connection:
         if data:
             self.deadline = min(self.deadline, monotonic() + _PATIENCE) + len(data) / _SLOWEST
         elif self._server.stopping:
-            self._answer(Message(), error(503, "leader not found"))
+            self._send_response(Message(), error(503, "leader not found"))
         return bool(data)
 
     def _feed(self, data: bytes) -> None:
@@ -303,10 +303,10 @@ class Connection:
     def _refuse(self, status: int, reason: str) -> None:
         """Answer what cannot be read to its end, and nothing after it."""
         message = self._message or Message()
-        if isinstance(message.outcome, Request):
-            message.outcome.close()
-        if not isinstance(message.outcome, Response):
-            message.outcome = error(status, reason)
+        if isinstance(message.pending_response, Request):
+            message.pending_response.close()
+        if not isinstance(message.pending_response, Response):
+            message.pending_response = error(status, reason)
         message.keep_alive = False
         self._complete.append(message)
 
@@ -336,13 +336,15 @@ class Connection:
         if "://" in target.partition("?")[0]:  # as clients of a proxy write it
             target = "/" + target.partition("://")[2].partition("/")[2]
         message.old = self._parser.get_http_version() == "1.0"
-        outcome = service.refuse_site(message.headers) or service.admit(
+        pending_response = service.refuse_site(message.headers) or service.admit(
             message.method, target, message.headers
         )
-        message.outcome = outcome
-        if isinstance(outcome, Request):
-            outcome.is_gone = self.is_gone
-            message.limit = MAX_UPLOAD if service.takes_files(outcome) else self._server.max_body
+        message.pending_response = pending_response
+        if isinstance(pending_response, Request):
+            pending_response.is_gone = self.is_gone
+            message.limit = (
+                MAX_UPLOAD if service.takes_files(pending_response) else self._server.max_body
+            )
             if message.headers.get("expect", "").lower() == "100-continue":
                 self._socket.sendall(b"HTTP/1.1 100 Continue\r\n\r\n")
         message.content_length = int(message.headers.get("content-length", 0))
@@ -353,17 +355,17 @@ class Connection:
         """Keep a part of the body, unless the request is refused."""
         message = self._message
         assert message is not None
-        outcome = message.outcome
+        pending_response = message.pending_response
         message.size += len(data)
         message.head_size = -_PIECE
-        if isinstance(outcome, Response) or message.size > message.limit:
+        if isinstance(pending_response, Response) or message.size > message.limit:
             return
         if message.size <= _IN_MEMORY:
             message.body += data
-        elif isinstance(outcome, Request):
-            if outcome.upload is None:
-                outcome.upload = TemporaryFile()  # noqa: SIM115 - Request.close
-            outcome.upload.write(data)
+        elif isinstance(pending_response, Request):
+            if pending_response.upload is None:
+                pending_response.upload = TemporaryFile()  # noqa: SIM115 - Request.close
+            pending_response.upload.write(data)
 
     def on_message_complete(self) -> None:
         """Leave the request to be served."""
@@ -380,21 +382,21 @@ class Connection:
 
     def _serve(self, message: Message) -> Generator[None, None, bool]:
         """Serve one request; return whether another one may follow."""
-        outcome = message.outcome
-        assert outcome is not None
-        if isinstance(outcome, Request):
+        pending_response = message.pending_response
+        assert pending_response is not None
+        if isinstance(pending_response, Request):
             # Only now: a client that does not read its refusals must not keep its place.
             self.since, self.busy, self.deadline = monotonic(), True, inf
             yield  # a step is faster if it is done for all clients in a row
-            outcome = yield from self._work(outcome, message)
+            pending_response = yield from self._work(pending_response, message)
             if self._server.interrupting:
                 return False  # the client must not take this for an error of its statement
             yield
-        keep_alive = self._answer(message, outcome)
+        keep_alive = self._send_response(message, pending_response)
         self.since, self.busy = monotonic(), False
         return keep_alive
 
-    def _answer(self, message: Message, response: Response) -> bool:
+    def _send_response(self, message: Message, response: Response) -> bool:
         keep_alive = message.keep_alive and not self._server.stopping
         version = "1.0" if message.old else "1.1"
         lines = [
@@ -420,10 +422,10 @@ class Connection:
         service = self._server.service
         try:
             if request.upload is None:
-                outcome = service.respond(request)
-                if callable(outcome):
+                pending_response = service.respond(request)
+                if callable(pending_response):
                     yield  # other writes join this one, and share its commit
-                return complete(outcome)
+                return complete(pending_response)
             request.upload.seek(0)
             if service.takes_files(request):
                 return complete(service.respond(request))

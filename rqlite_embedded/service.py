@@ -14,7 +14,7 @@ from . import admin, statements
 from .auth import Credentials
 from .body import BodyError, Statement
 from .database import Database
-from .exchange import JSON, Outcome, Request, Response, complete, error
+from .exchange import JSON, PendingResponse, Request, Response, complete, error
 from .execution import Call, CallError, run_executes
 from .params import ParameterError, parse_params, unescape
 from .queued import Settings, WriteQueue
@@ -59,17 +59,24 @@ class Service:
     ) -> tuple[int, dict[str, str], Pieces]:
         """Answer one request in the calling thread; ``upload`` is read after ``body``."""
         lowered = {name.lower(): value for name, value in headers.items()}
-        outcome = self.admit(method, target, lowered)
-        if isinstance(outcome, Request):
-            outcome.body, outcome.upload = body, upload
-            outcome.is_gone, outcome.is_direct = is_gone, True
-            if upload is not None and not self.takes_files(outcome):
-                outcome.body, outcome.upload = b"".join(outcome.pieces()), None
-            outcome = complete(self.respond(outcome))
-        sent = {**self.headers, **outcome.headers}
-        if outcome.content_type:
-            sent["Content-Type"] = outcome.content_type
-        return outcome.status, sent, outcome.pieces or (piece for piece in [outcome.body])
+        pending_response = self.admit(method, target, lowered)
+        if isinstance(pending_response, Request):
+            pending_response.body, pending_response.upload = body, upload
+            pending_response.is_gone, pending_response.is_direct = is_gone, True
+            if upload is not None and not self.takes_files(pending_response):
+                pending_response.body, pending_response.upload = (
+                    b"".join(pending_response.pieces()),
+                    None,
+                )
+            pending_response = complete(self.respond(pending_response))
+        sent = {**self.headers, **pending_response.headers}
+        if pending_response.content_type:
+            sent["Content-Type"] = pending_response.content_type
+        return (
+            pending_response.status,
+            sent,
+            pending_response.pieces or (piece for piece in [pending_response.body]),
+        )
 
     def refuse_site(self, headers: Mapping[str, str]) -> Response | None:
         """Return a refusal if a web page of another site may have sent these headers.
@@ -115,7 +122,7 @@ class Service:
             return Response(405, route.content_type)
         return Request(method, path, params, headers)
 
-    def respond(self, request: Request) -> Outcome:
+    def respond(self, request: Request) -> PendingResponse:
         """Do what an admitted request asks for, in the calling thread."""
         route = _find_route(request.path)
         assert route is not None
@@ -175,7 +182,7 @@ def _name(address: str) -> str:
 class Route:
     """One endpoint. The content type is the one of its refusals, too; no methods means all."""
 
-    handler: Callable[[Service, Request], Outcome]
+    handler: Callable[[Service, Request], PendingResponse]
     permissions: tuple[str, ...] = ()
     methods: frozenset[str] | None = frozenset(("GET",))
     content_type: str = ""

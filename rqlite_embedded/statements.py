@@ -6,7 +6,7 @@ from time import perf_counter
 from typing import TYPE_CHECKING
 
 from .body import BodyError, NoStatements, Statement, TooLarge, parse_body
-from .exchange import JSON, TEXT, Outcome, Request, Response, error
+from .exchange import JSON, TEXT, PendingResponse, Request, Response, error
 from .execution import Call, CallError, Runner, run_executes, run_mixed, run_queries
 from .plans import is_plain
 from .queued import Entry
@@ -29,7 +29,7 @@ _NOT_JSON = "json: error calling MarshalJSON for type *http.DBResults"
 NOT_UTF8 = "string field contains invalid UTF-8"
 
 
-def execute(service: Service, request: Request) -> Outcome:
+def execute(service: Service, request: Request) -> PendingResponse:
     """POST /db/execute: writes, at once or through the queue."""
     if "queue" in request.params:
         service.counters.add("queued_executions")
@@ -40,7 +40,7 @@ def execute(service: Service, request: Request) -> Outcome:
         if request.is_text:
             request.body.decode()
     except UnicodeDecodeError:
-        return Answer(service, request).failed(NOT_UTF8)
+        return ResponseBuilder(service, request).failed(NOT_UTF8)
     return _write(service, request, statements, run_executes)
 
 
@@ -51,7 +51,7 @@ def query(service: Service, request: Request) -> Response:
     return _read(service, request, statements, logged=_is_strong(service, request))
 
 
-def request(service: Service, request: Request) -> Outcome:
+def request(service: Service, request: Request) -> PendingResponse:
     """POST /db/request: reads and writes in one list."""
     service.counters.add("requests")
     statements = parse_body(request.body, service.max_statements)
@@ -121,35 +121,37 @@ def _read(
     service: Service, request: Request, statements: list[Statement], *, logged: bool
 ) -> Response:
     call = _call(service, request, statements)
-    answer = Answer(service, request)
+    builder = ResponseBuilder(service, request)
     database = service.database
     try:
         call.check()
         with database.reader() as session:
             results = run_queries(session, call)
     except CallError as exc:
-        return answer.failed(str(exc))
-    return answer.succeeded(results, database.next_index() if logged else 0)
+        return builder.failed(str(exc))
+    return builder.succeeded(results, database.next_index() if logged else 0)
 
 
-def _write(service: Service, request: Request, statements: list[Statement], run: Runner) -> Outcome:
+def _write(
+    service: Service, request: Request, statements: list[Statement], run: Runner
+) -> PendingResponse:
     call = _call(service, request, statements)
-    answer = Answer(service, request)
+    builder = ResponseBuilder(service, request)
     shareable = not call.db_timeout and all(is_plain(s.sql) for s in statements)
-    return submit(service, answer, Job(call, run, shareable=shareable))
+    return submit(service, builder, Job(call, run, shareable=shareable))
 
 
-def submit(service: Service, answer: Answer, job: Job) -> Outcome:
-    """Give a job to the writer; ``answer`` makes its response."""
+def submit(service: Service, builder: ResponseBuilder, job: Job) -> PendingResponse:
+    """Give a job to the writer; ``builder`` makes its response."""
     try:
         job.call.check()
     except CallError as exc:
-        return answer.failed(str(exc))
+        return builder.failed(str(exc))
     service.database.writer.submit(job)
 
     def wait() -> Response:
         service.database.writer.wait(job)
-        return answer.failed(job.error) if job.error else answer.succeeded(job.results, job.index)
+        return builder.failed(job.error) if job.error else builder.succeeded(job.results, job.index)
 
     return wait
 
@@ -163,14 +165,14 @@ def _enqueue(service: Service, request: Request) -> Response:
             raise
         statements = []  # other bodies are accepted and dropped
     entry = Entry(statements, len(request.body) + sum(200 + 40 * len(s.args) for s in statements))
-    answer = Answer(service, request)
+    builder = ResponseBuilder(service, request)
     service.queue.put(entry)
     if wait and not service.queue.wait(entry, request.params.duration("timeout", 30.0)):
         return error(408, "queue wait timeout")
-    return answer.queued(entry.sequence_number)
+    return builder.queued(entry.sequence_number)
 
 
-class Answer:
+class ResponseBuilder:
     """Makes the response to one request from what its statements gave."""
 
     def __init__(self, service: Service, request: Request, *, script: bool = False) -> None:

@@ -301,7 +301,7 @@ class RqliteDialect(Reflection):
     @classmethod
     def engine_created(cls, engine: Engine) -> None:
         """Have each checkout begin a unit of work, and `Engine.dispose()` close a database in memory."""
-        event.listen(engine, "checkout", _begin_unit)
+        event.listen(engine, "checkout", _begin_consistency_scope)
         if engine.url.database == MEMORY:
             event.listen(engine, "engine_disposed", _close_memory)
 
@@ -457,11 +457,11 @@ def _regexp(pattern: str, text: str | None) -> bool | None:
     return None if text is None else re.search(pattern, text) is not None
 
 
-def _begin_unit(connection: Any, *_: object) -> None:
+def _begin_consistency_scope(connection: Any, *_: object) -> None:
     """Have reads from a replica see all commits before this checkout, also if the pool never rolls back."""
     driver = getattr(connection, "driver_connection", connection)
     if not driver.closed:  # else its first use tells the pool
-        hooks.begin_unit_of_work(driver)
+        hooks.begin_consistency_scope(driver)
 
 
 def _close_memory(engine: Engine) -> None:

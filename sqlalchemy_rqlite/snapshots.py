@@ -21,10 +21,10 @@ _begun_by_sessions: WeakSet[RootTransaction] = WeakSet()
 @functools.cache  # not at the import, since a listener slows down all sessions a little
 def watch_sessions() -> None:
     """From now on, note which transactions belong to a `Session.begin()`."""
-    event.listen(Session, "after_begin", _note_origin)
+    event.listen(Session, "after_begin", _record_origin)
 
 
-def _note_origin(_: Session, transaction: SessionTransaction, connection: Connection) -> None:
+def _record_origin(_: Session, transaction: SessionTransaction, connection: Connection) -> None:
     root = connection.get_transaction()
     if root is not None and transaction.origin is SessionTransactionOrigin.BEGIN:
         _begun_by_sessions.add(root)

@@ -44,12 +44,12 @@ def round_trips(work: Work) -> int:
     polls = 0
     ask = ReplicaFreshness.ask
 
-    def note_wait(replica: ReplicaFreshness, *arguments: Any) -> Future[bool]:
+    def record_wait(replica: ReplicaFreshness, *arguments: Any) -> Future[bool]:
         with replica._lock:  # the follower begins its round after this
             awaited[replica] = ask(replica, *arguments)
             return awaited[replica]
 
-    def note_poll(session: Session, *arguments: Any) -> Any:
+    def record_poll(session: Session, *arguments: Any) -> Any:
         nonlocal polls
         future = awaited.get(session.database.replica.freshness)
         polls += future is not None and not future.done()
@@ -58,8 +58,8 @@ def round_trips(work: Work) -> int:
     listeners.append(calls.append)
     try:
         with (
-            mock.patch.object(ReplicaFreshness, "ask", note_wait),
-            mock.patch.object(log_reader, "send_query", note_poll),
+            mock.patch.object(ReplicaFreshness, "ask", record_wait),
+            mock.patch.object(log_reader, "send_query", record_poll),
         ):
             work()
     finally:

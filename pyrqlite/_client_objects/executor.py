@@ -36,11 +36,11 @@ from pyrqlite._client_objects.split_executor import write_split
 from pyrqlite._client_objects.stable_column_names import add_value, arranged, rewrite, with_numbers
 from pyrqlite._database.prepare import Rows
 from pyrqlite._database.schema_loader import current_schema
-from pyrqlite._database.state.session import CallOptions, Outcome
+from pyrqlite._database.state.session import CallOptions, CursorResult
 from pyrqlite._database.writes.multi_row_insert import as_written
 from pyrqlite._engine.engine_session import EngineSession, Server
 from pyrqlite._engine.implicit_transaction import in_own_transaction
-from pyrqlite._plan.binding.statement_shape import begins_with_common_tables
+from pyrqlite._plan.binding.statement_shape import begins_with_cte
 from pyrqlite._plan.conflicts.predicate import Layout, Row
 from pyrqlite._plan.determinism.freeze import unknown_state
 from pyrqlite._plan.effects.change_counters import NO_ROWID
@@ -55,7 +55,7 @@ from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement, StatementKind, parse_once
 from pyrqlite._sql.text_edits import Edit
 from pyrqlite._transaction.statements.claim import warn_of_wait
-from pyrqlite._transaction.statements.split_write import add_outcome
+from pyrqlite._transaction.statements.split_write import add_cursor_result
 from pyrqlite._transaction.workspace.predicate_queries import fetch_statement, rows_in_value
 from pyrqlite._transport.sans_io import Flow
 from pyrqlite.errors import (
@@ -83,7 +83,7 @@ class ClientRunError(OperationalError, NotSupportedError):
 
 def execute_anywhere(
     session: EngineSession, statement: Statement, rows: Rows, options: CallOptions, server: Server
-) -> Flow[Outcome]:
+) -> Flow[CursorResult]:
     """Run a statement of a connection that may have something of its own. Raises ClientRunError."""
     client = state_of(session)
     while True:
@@ -104,7 +104,7 @@ def execute_anywhere(
             # Only the server knows whether an extension has given it the functions that `sqlite3` has.
             missing = _MISSING_FUNCTION.match(str(error).lower())
             if not (
-                session.conventions.emulates_math
+                session.compatibility.emulates_math
                 and missing
                 and missing[1] in MATH_FUNCTIONS - client.names
             ):
@@ -119,7 +119,7 @@ class _ClientRun:
         self._session, self._client, self._server = session, state_of(session), server
         self._options = options.replace(batch_rows=0)
 
-    def execute(self, statement: Statement, rows: Rows, cause: str) -> Flow[Outcome]:
+    def execute(self, statement: Statement, rows: Rows, cause: str) -> Flow[CursorResult]:
         """Return the outcome for these rows of values. The server cannot do what `cause` says."""
         session = self._session
         if self._options.queue:
@@ -151,7 +151,7 @@ class _ClientRun:
         """Whether a function of the program runs this statement."""
         return self._client.sandbox is not None and self._client.sandbox.is_busy
 
-    def _run(self, statement: Statement, rows: Rows) -> Flow[Outcome]:
+    def _run(self, statement: Statement, rows: Rows) -> Flow[CursorResult]:
         session, root = self._session, statement.tree
         if isinstance(root, tree.Unknown):
             raise NeedsServer("the driver cannot read its syntax")
@@ -162,18 +162,18 @@ class _ClientRun:
             bind_stored(rows[0])  # for its errors
         if statement.kind is StatementKind.ATTACHMENT:
             attach(self._client, self._client.open(session), statement, rows[0])
-            return Outcome()
+            return CursorResult()
         if placement.target is not None or _sets_value(statement):
             return (yield from self._write_private(with_numbers(statement), rows, placement))
         if statement.is_dml:
             return (yield from write_split(session, statement, rows, self._options, self._run_part))
         if isinstance(root, tree.CreateTableAs):
             return (yield from self._as_one(lambda: self._create_shared(statement, rows[0])))
-        if statement.kind is StatementKind.DEFINITION:
+        if statement.kind is StatementKind.DDL:
             raise NeedsServer("each node has to compute it for each later write")
         return (yield from self._query(statement, [*rows[0]]))
 
-    def _run_part(self, statement: Statement, rows: Rows) -> Flow[Outcome]:
+    def _run_part(self, statement: Statement, rows: Rows) -> Flow[CursorResult]:
         """Run the query of a split write, or its write of constants."""
         cause = yield from client_cause(self._session, statement, self._options)
         if cause is None:
@@ -182,14 +182,16 @@ class _ClientRun:
             raise NeedsServer("a trigger, a definition, ON CONFLICT or RETURNING needs that")
         return (yield from self._query(statement, [*rows[0]]))
 
-    def _send(self, query: Statement, values: Sequence[Value], locking: str = "") -> Flow[Outcome]:
+    def _send(
+        self, query: Statement, values: Sequence[Value], locking: str = ""
+    ) -> Flow[CursorResult]:
         if locking:
             query = parse_once(f"{query.text}{locking}")
         return self._server(self._session, query, [arranged(query, values)], self._options)
 
     # Queries
 
-    def _query(self, given: Statement, values: list[Value]) -> Flow[Outcome]:
+    def _query(self, given: Statement, values: list[Value]) -> Flow[CursorResult]:
         session, client = self._session, self._client
         query = with_numbers(given)
         if client.authorizer is None and query.kind is StatementKind.READ:
@@ -199,11 +201,11 @@ class _ClientRun:
         placement = yield from place(session, client, query)
         schema = yield from self._schema_for(placement)
         if schema is not None and not given.locks:
-            outcome = yield from push_down(
+            cursor_result = yield from push_down(
                 session, query, values, placement, schema, self._options, self._send
             )
-            if outcome is not None:
-                return outcome
+            if cursor_result is not None:
+                return cursor_result
         if given.locking.wait_policy:
             warn_of_wait(
                 session, given, self._options, "it uses something that only this connection has"
@@ -221,7 +223,7 @@ class _ClientRun:
             columns, result = sandbox.execute(
                 query, arranged(query, values), client.must_stop, client.authorizer
             )
-        return Outcome(columns or None, result, len(result))
+        return CursorResult(columns or None, result, len(result))
 
     def _schema_for(self, placement: Placement) -> Flow[Schema | None]:
         """Return the schema if a statement may use the cluster. Else it sends nothing."""
@@ -324,7 +326,7 @@ class _ClientRun:
 
     # Writes
 
-    def _as_one(self, write: Callable[[], Flow[Outcome]]) -> Flow[Outcome]:
+    def _as_one(self, write: Callable[[], Flow[CursorResult]]) -> Flow[CursorResult]:
         """Run a write of several steps, all or nothing."""
         transaction = self._session.for_statement(writes=False)
         if transaction is None:
@@ -332,14 +334,14 @@ class _ClientRun:
         with transaction.all_or_nothing():
             return (yield from write())
 
-    def _create_shared(self, given: Statement, values: Row) -> Flow[Outcome]:
+    def _create_shared(self, given: Statement, values: Row) -> Flow[CursorResult]:
         """Have the sandbox tell the columns, and send the server a table with these, and its rows."""
         session, create = self._session, with_numbers(given)
         root = create.tree
         assert isinstance(root, tree.CreateTableAs)
         schema = yield from schema_of(session, is_confirmed=True)
         if root.if_not_exists and root.name.folded in schema.objects:
-            return Outcome()
+            return CursorResult()
         rows = (yield from self._query(parse_once(create.text_of(root.query)), [*values])).rows
         placement, sandbox = (
             (yield from place(session, self._client, create)),
@@ -358,9 +360,11 @@ class _ClientRun:
             )
             yield from self._server(session, insert, list(rows), self._options)
         vars(session.state).update(vars(state))  # SQLite does not count these rows
-        return Outcome()
+        return CursorResult()
 
-    def _write_private(self, write: Statement, rows: Rows, placement: Placement) -> Flow[Outcome]:
+    def _write_private(
+        self, write: Statement, rows: Rows, placement: Placement
+    ) -> Flow[CursorResult]:
         """Write to TEMP or to an attached file, in the transaction of the connection if it has one."""
         session, sandbox = self._session, self._client.open(self._session)
         self._check_writable(write, placement, sandbox)
@@ -371,15 +375,15 @@ class _ClientRun:
         if write.kind is StatementKind.MAINTENANCE:
             with sandbox.opening_files():
                 sandbox.execute(write, rows[0], self._client.must_stop)
-            return Outcome()
+            return CursorResult()
         yield from self._follow_foreign_keys(sandbox)
         is_first = session.transaction is None
         writes = write.is_dml and not (
-            session.mode.rules.begins_at_first_write and begins_with_common_tables(write)
+            session.mode.locking_policy.begins_at_first_write and begins_with_cte(write)
         )
         transaction = session.for_statement(writes=writes)
         try:
-            outcome = yield from self._write_rows(write, rows, sandbox)
+            cursor_result = yield from self._write_rows(write, rows, sandbox)
         except Error as error:
             if write.is_dml and not isinstance(error, InvalidStatementError):
                 session.state.changes = 0
@@ -389,8 +393,8 @@ class _ClientRun:
                 transaction.discard()  # SQLite would not have begun it
             raise
         if write.is_dml and rows:
-            session.state.record(outcome)
-        return outcome
+            session.state.record(cursor_result)
+        return cursor_result
 
     def _check_writable(
         self, write: Statement, placement: Placement, sandbox: ConnectionSandbox
@@ -420,16 +424,16 @@ class _ClientRun:
 
     def _write_each(
         self, write: Statement, rows: Rows, sandbox: ConnectionSandbox
-    ) -> Flow[Outcome]:
+    ) -> Flow[CursorResult]:
         """Fetch and write for one row after the other. What one writes may lead the next to other rows."""
-        total = Outcome(rowcount=0, total_changes=0, is_complete=True)
+        total = CursorResult(rowcount=0, total_changes=0, is_complete=True)
         for row in rows:
-            add_outcome(total, (yield from self._write_rows(write, [row], sandbox)))
+            add_cursor_result(total, (yield from self._write_rows(write, [row], sandbox)))
         return total
 
     def _write_rows(
         self, write: Statement, rows: Rows, sandbox: ConnectionSandbox
-    ) -> Flow[Outcome]:
+    ) -> Flow[CursorResult]:
         """Run a write once for each row, all or nothing. The cluster is read first, since that takes time."""
         session, placement = self._session, (yield from place(self._session, self._client, write))
         schema = yield from self._schema_for(placement)
@@ -452,7 +456,7 @@ class _ClientRun:
 
     def _source_on_server(
         self, write: Statement, rows: Rows, placement: Placement, schema: Schema | None
-    ) -> Flow[Outcome | None]:
+    ) -> Flow[CursorResult | None]:
         """Return the rows that a write copies, if the server can run its query. That has no limits."""
         match write.tree:
             case (
@@ -475,8 +479,8 @@ class _ClientRun:
         return None
 
     def _copy(
-        self, write: Statement, values: Row, source: Outcome, sandbox: ConnectionSandbox
-    ) -> Outcome:
+        self, write: Statement, values: Row, source: CursorResult, sandbox: ConnectionSandbox
+    ) -> CursorResult:
         root = write.tree
         assert isinstance(root, tree.Insert | tree.CreateTableAs)
         assert root.query is not None
@@ -490,25 +494,25 @@ class _ClientRun:
         sandbox.execute(_without_rows(write), values)
         table = write.text_of(root.name)  # without a database, TEMP comes first
         sandbox.execute(parse_once(f"INSERT INTO {table} {staged}"), ())
-        return Outcome()
+        return CursorResult()
 
-    def _count(self, write: Statement, rows: Rows, sandbox: ConnectionSandbox) -> Outcome:
+    def _count(self, write: Statement, rows: Rows, sandbox: ConnectionSandbox) -> CursorResult:
         """Run a write in the sandbox, and return its outcome with all counts."""
-        sqlite, outcome = sandbox.sqlite, Outcome(is_complete=True)
+        sqlite, cursor_result = sandbox.sqlite, CursorResult(is_complete=True)
         self._set_rowid(sandbox, write)
         total, rowid = sqlite.total_changes(), sqlite.last_insert_rowid()
         if len(rows) == 1:
-            columns, outcome.rows = sandbox.execute(write, rows[0], self._client.must_stop)
-            outcome.columns, count = columns or None, sqlite.changes()
+            columns, cursor_result.rows = sandbox.execute(write, rows[0], self._client.must_stop)
+            cursor_result.columns, count = columns or None, sqlite.changes()
         else:
             count = sandbox.execute_many(write, rows, self._client.must_stop)
         if write.is_dml:
-            outcome.rowcount, outcome.changes = count, sqlite.changes()
-            outcome.total_changes = sqlite.total_changes() - total
+            cursor_result.rowcount, cursor_result.changes = count, sqlite.changes()
+            cursor_result.total_changes = sqlite.total_changes() - total
             is_inserted = rowid != NO_ROWID and count and isinstance(write.tree, tree.Insert)
             if is_inserted or sqlite.last_insert_rowid() != rowid:
-                outcome.lastrowid = sqlite.last_insert_rowid()
-        return outcome
+                cursor_result.lastrowid = sqlite.last_insert_rowid()
+        return cursor_result
 
 
 def _sets_value(statement: Statement) -> bool:

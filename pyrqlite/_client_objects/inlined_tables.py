@@ -44,7 +44,7 @@ def inline_tables(
     renamed = {each.name.folded: f"{INTERNAL_PREFIX}temp{n}" for n, each in enumerate(uses)}
     if (
         {*placement.private.values()} != {TEMP}
-        or any(each.name.folded in renamed for each in root.walk(tree.CommonTable))
+        or any(each.name.folded in renamed for each in root.walk(tree.CTE))
         # The affinity of a compound subquery depends on the plan.
         or any(each.operators for each in root.walk(tree.Query) if each is not root)
         or any(
@@ -59,7 +59,7 @@ def inline_tables(
         or any("NATURAL" in each.join for each in root.walk(tree.Source))
         or any(each not in aliases for each in uses)  # x IN table
     )
-    common, scanned = [], _scanned_columns(root)
+    ctes, scanned = [], _scanned_columns(root)
     for name, new in renamed.items():
         table = sandbox.table(TEMP, name)
         if table is None or table.definition.has(tree.Generated):  # it may have a JSON subtype
@@ -70,9 +70,9 @@ def inline_tables(
         if any(fold(each.name) in scanned for each in columns) and sandbox.is_indexed(TEMP, name):
             most = min(most, _MOST_SCANNED_ROWS)
         rows = _as_query(table, columns, most, values, sandbox)
-        common.append(f"{new} AS MATERIALIZED ({rows})")
+        ctes.append(f"{new} AS MATERIALIZED ({rows})")
     start = root.with_.tables[0].start if root.with_ else root.start
-    edits = [Edit(start, start, ("{}, " if root.with_ else "WITH {} ").format(", ".join(common)))]
+    edits = [Edit(start, start, ("{}, " if root.with_ else "WITH {} ").format(", ".join(ctes)))]
     for use in uses:
         needs_alias = use in aliases and aliases[use] is None
         alias = f" AS {quote_name(use.name.name.text)}" if needs_alias else ""

@@ -104,7 +104,7 @@ class Placement:
         self._add_tables(root)
 
     def _add_tables(self, root: tree.Node) -> None:
-        common = {each.name.folded for each in root.walk(tree.CommonTable)}
+        ctes = {each.name.folded for each in root.walk(tree.CTE)}
         for table in root.walk(tree.Table):
             name, database = table.name.folded, _database(table.name)
             if name.startswith("pragma_") and name[7:] in _OF_OBJECT | _LISTS:
@@ -117,15 +117,13 @@ class Placement:
                 self.catalogs.add(table)
                 self.shows_schema = True
             elif table.arguments is None or name not in JSON_TABLES:
-                self._use(table, table.name, is_common=name in common)
+                self._use(table, table.name, is_cte=name in ctes)
 
-    def _use(
-        self, node: tree.Node, name: tree.ObjectName, *, is_common: bool = False
-    ) -> str | None:
+    def _use(self, node: tree.Node, name: tree.ObjectName, *, is_cte: bool = False) -> str | None:
         """Record the database of a name, and return it if it is private."""
         database = self.database_of(name.folded, _database(name))
         if database is None:
-            if not is_common or self._schema is None or name.folded in self._schema.objects:
+            if not is_cte or self._schema is None or name.folded in self._schema.objects:
                 self.shared.add(name.folded)
             return None
         self._mark(node, database, name.name.text)

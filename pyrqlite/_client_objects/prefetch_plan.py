@@ -17,7 +17,12 @@ from typing import Any
 from pyrqlite._client_objects.name_resolution import TEMP, Placement
 from pyrqlite._client_objects.stable_column_names import add_value
 from pyrqlite._plan.binding.column_values import Operand
-from pyrqlite._plan.binding.where_terms import Cell, Scope, ScopeEntry, compare_like_parameter
+from pyrqlite._plan.binding.where_terms import (
+    ResolvedColumn,
+    Scope,
+    ScopeEntry,
+    compare_like_parameter,
+)
 from pyrqlite._plan.conflicts.predicate import Layout, Predicate, layouts_of
 from pyrqlite._plan.fallback import NeedsServer
 from pyrqlite._plan.replaced_builtins import operations_in
@@ -174,7 +179,7 @@ class _QueryScans(Scans):
             self.all += type(self)(view.definition, view.sql, self._schema, self._layout).all
         elif (
             database
-            and name not in self._common
+            and name not in self._cte_names
             and (table := self.places.objects.table(database, name))
         ):
             with suppress(NeedsServer):
@@ -196,7 +201,10 @@ class _QueryScans(Scans):
                 operand,
                 False,
                 tree.Subquery(tree.Query(with_=None, select=tree.Select() as select)),
-            ) if isinstance(cell := scope.resolve(operand), Cell) and cell.entry is source:
+            ) if (
+                isinstance(column_ref := scope.resolve(operand), ResolvedColumn)
+                and column_ref.entry is source
+            ):
                 match select:
                     case tree.Select(
                         columns=[tree.ResultColumn(value)],
@@ -207,20 +215,20 @@ class _QueryScans(Scans):
                         inner = self._private_entry(table, (alias or table.name).folded)
                         other, scan = Scope([inner]).resolve(value), self._scan_of.get(inner)
                         if (
-                            isinstance(other, Cell)
+                            isinstance(other, ResolvedColumn)
                             and isinstance(scan, _PrivateScan)
                             and compare_like_parameter(
-                                cell.table, cell.column, other.table, other.column
+                                column_ref.table, column_ref.column, other.table, other.column
                             )
                         ):
                             if (own := self._scan_of.get(source)) is not None:
                                 link = Link(scan, fold(other.column.name))
-                                own.terms.setdefault(fold(cell.column.name), link)
+                                own.terms.setdefault(fold(column_ref.column.name), link)
                             listed = scan.listed(other.column.name, self.places, self.given)
                             return (
                                 None
                                 if listed is None
-                                else f"{quote_name(cell.column.name)} IN ({listed})"
+                                else f"{quote_name(column_ref.column.name)} IN ({listed})"
                             )
         return None
 

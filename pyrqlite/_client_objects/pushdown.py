@@ -15,7 +15,7 @@ from pyrqlite._client_objects.prefetch_plan import is_fetched_by_keys, uses_time
 from pyrqlite._client_objects.projection import CannotPushDown, Projection
 from pyrqlite._client_objects.routing import client_cause, operations_of
 from pyrqlite._client_objects.stable_column_names import arranged
-from pyrqlite._database.state.session import CallOptions, Outcome
+from pyrqlite._database.state.session import CallOptions, CursorResult
 from pyrqlite._engine.engine_session import EngineSession
 from pyrqlite._plan.binding.used_tables import views_in
 from pyrqlite._plan.packing.packed_query import check_texts
@@ -35,8 +35,8 @@ def push_down(
     placement: Placement,
     schema: Schema,
     options: CallOptions,
-    send: Callable[[Statement, Sequence[Value]], Flow[Outcome]],
-) -> Flow[Outcome | None]:
+    send: Callable[[Statement, Sequence[Value]], Flow[CursorResult]],
+) -> Flow[CursorResult | None]:
     """Return the result of a query with numbered placeholders; None if the sandbox has to run it."""
     client, values = state_of(session), [*given]
     roots = [query.tree, *(view.definition for view in views_in([query.tree], schema))]
@@ -61,7 +61,7 @@ def push_down(
             return None
         with sandbox.with_tables(schema, placement.shared):
             columns = sandbox.compile(query)
-        outcome = yield from send(sent, values)
+        cursor_result = yield from send(sent, values)
     except (CannotPushDown, NotSupportedError):
         return None
     except DatabaseError as error:
@@ -69,19 +69,22 @@ def push_down(
             raise
         return None  # the server may lack a function, or fail on an input that CASE would skip
     if projection is not None:
-        outcome = _project(session, projection, outcome, values)
-    if len(outcome.columns or ()) != len(columns):
+        cursor_result = _project(session, projection, cursor_result, values)
+    if len(cursor_result.columns or ()) != len(columns):
         return None  # another client has just changed what `*` means
-    return Outcome(columns, outcome.rows, len(outcome.rows))
+    return CursorResult(columns, cursor_result.rows, len(cursor_result.rows))
 
 
 def _project(
-    session: EngineSession, projection: Projection, answer: Outcome, values: Sequence[Value]
-) -> Outcome:
+    session: EngineSession,
+    projection: Projection,
+    server_result: CursorResult,
+    values: Sequence[Value],
+) -> CursorResult:
     """Compute the client's results for each row of the server's answer."""
-    client, described = state_of(session), answer.columns or []
+    client, described = state_of(session), server_result.columns or []
     places = [*map([name for name, _ in described].index, projection.input_names)]
-    inputs = [[row[place] for place in places] for row in answer.rows]
+    inputs = [[row[place] for place in places] for row in server_result.rows]
     if session.has_text_factory:
         check_texts(inputs)  # the client's SQLite cannot get them
     sandbox = client.open(session)
@@ -91,6 +94,6 @@ def _project(
         columns, results = sandbox.execute(query, arranged(query, values), client.must_stop)
     rows = [
         tuple(projection.merge(row, places, result))
-        for row, result in zip(answer.rows, results, strict=True)
+        for row, result in zip(server_result.rows, results, strict=True)
     ]
-    return Outcome(projection.merge(described, places, columns), rows)
+    return CursorResult(projection.merge(described, places, columns), rows)

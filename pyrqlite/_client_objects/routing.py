@@ -26,7 +26,7 @@ from pyrqlite._sql.statement import Statement, StatementKind
 from pyrqlite._transport.sans_io import Flow
 from pyrqlite.errors import NotSupportedError
 
-_WITH_FUNCTIONS = (StatementKind.READ, StatementKind.WRITE, StatementKind.DEFINITION)
+_WITH_FUNCTIONS = (StatementKind.READ, StatementKind.WRITE, StatementKind.DDL)
 _NEVER = (StatementKind.CONTROL, StatementKind.EMPTY, StatementKind.UNKNOWN)
 _OF_CONNECTION = (PragmaKind.CONNECTION, PragmaKind.TRANSACTION)
 
@@ -34,7 +34,7 @@ _OF_CONNECTION = (PragmaKind.CONNECTION, PragmaKind.TRANSACTION)
 def schema_of(session: EngineSession, *, is_confirmed: bool = False) -> Flow[Schema]:
     """Return the schema that the next statement meets. If it `is_confirmed`, a request has compared it."""
     if is_confirmed and not has_own_ddl(session):
-        session.database.schema_cache.doubt()
+        session.database.schema_cache.mark_possibly_stale()
     schema = yield from schema_if_allowed(session)
     if schema is None:
         raise NotSupportedError("this needs the schema, and so the permission query")
@@ -70,7 +70,7 @@ def client_cause(
     """Return why the server cannot run a statement, as a part of a sentence; None if it can."""
     client, kind = state_of(session), statement.kind
     if kind is StatementKind.ATTACHMENT:
-        return "open a local file" if session.conventions.allows_attach else None
+        return "open a local file" if session.compatibility.allows_attach else None
     if kind in _NEVER or (
         kind is StatementKind.PRAGMA and pragma_kind(statement) in _OF_CONNECTION
     ):
@@ -117,7 +117,7 @@ def _refuse_broken_link(session: EngineSession, statement: Statement, placement:
 def _used_function(
     session: EngineSession, names: frozenset[str], statement: Statement, options: CallOptions
 ) -> Flow[str | None]:
-    if statement.kind is StatementKind.DEFINITION:
+    if statement.kind is StatementKind.DDL:
         is_stored = isinstance(statement.tree, tree.CreateView | tree.CreateTrigger)
         return None if is_stored else min(names & operations_in(statement.tree), default=None)
     if statement.kind is StatementKind.READ and not (
@@ -173,7 +173,7 @@ def may_need_client(
     """Return whether a statement has to run by itself, and not in a script or as the pages of a stream."""
     client = state_of(session)
     # A view or a trigger that it makes may bring a function to a later statement.
-    names = client.names | MATH_FUNCTIONS if session.conventions.emulates_math else client.names
+    names = client.names | MATH_FUNCTIONS if session.compatibility.emulates_math else client.names
     if names and not names.isdisjoint(operations_in(statement.tree)):
         return True
     return (yield from client_cause(session, statement, options)) is not None

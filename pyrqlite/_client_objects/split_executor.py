@@ -12,11 +12,11 @@ from collections.abc import Callable
 from pyrqlite._client_objects.client_state import state_of
 from pyrqlite._client_objects.routing import has_own_ddl, schema_if_allowed
 from pyrqlite._database.prepare import Rows
-from pyrqlite._database.state.session import CallOptions, Outcome
+from pyrqlite._database.state.session import CallOptions, CursorResult
 from pyrqlite._database.system_tables.lock_tickets import WHOLE_DATABASE
 from pyrqlite._engine.engine_session import EngineSession
 from pyrqlite._engine.implicit_transaction import as_first_statement, in_own_transaction
-from pyrqlite._plan.binding.statement_shape import begins_with_common_tables
+from pyrqlite._plan.binding.statement_shape import begins_with_cte
 from pyrqlite._plan.effects.pragma_effects import RECURSION, with_recursion
 from pyrqlite._plan.fallback import NeedsServer
 from pyrqlite._plan.write_splitting import Split
@@ -34,8 +34,8 @@ def write_split(
     statement: Statement,
     rows: Rows,
     options: CallOptions,
-    run: Callable[[Statement, Rows], Flow[Outcome]],
-) -> Flow[Outcome]:
+    run: Callable[[Statement, Rows], Flow[CursorResult]],
+) -> Flow[CursorResult]:
     """Run an INSERT, REPLACE, UPDATE or DELETE once for each of the `rows`: for all of them, or for none.
 
     `run` runs a statement in the transaction of the session, or at once if that has none. It gets each query, and
@@ -50,14 +50,14 @@ def write_split(
     session.drop_refused()
     split = yield from _split_of(session, statement)
     was_open = session.transaction is not None and session.transaction.is_open
-    rules = session.mode.rules
+    locking_policy = session.mode.locking_policy
 
-    def attempt(transaction: Transaction) -> Flow[Outcome]:
+    def attempt(transaction: Transaction) -> Flow[CursorResult]:
         transaction.check_usable()
-        if rules.writers_lock:  # the query has to see what the last holder has written
+        if locking_policy.writers_lock:  # the query has to see what the last holder has written
             yield from transaction.abort_on_conflict(transaction.lock.acquire(WHOLE_DATABASE))
         used = yield from _split_of(session, statement)
-        outcome = yield from run_split(session, transaction, used, rows, run)
+        cursor_result = yield from run_split(session, transaction, used, rows, run)
         # The answers may have shown that the schema was old.
         now = yield from _split_of(session, statement)
         if now.key != used.key or now.allows_one_row > used.allows_one_row:
@@ -66,20 +66,20 @@ def write_split(
             )
             yield from transaction.abort(error)
             raise error
-        return outcome
+        return cursor_result
 
     # `sqlite3` begins a transaction only if the statement begins with the verb.
     transaction = session.for_statement(
-        writes=not (rules.begins_at_first_write and begins_with_common_tables(statement))
+        writes=not (locking_policy.begins_at_first_write and begins_with_cte(statement))
     )
     if not rows:
-        return Outcome(rowcount=0)
+        return CursorResult(rowcount=0)
     if transaction is None and split.is_of_values:
         return (yield from run_split(session, None, split, rows, run))
     if transaction is None:
         return (yield from in_own_transaction(session, attempt))
     flow = attempt(transaction)
-    if rules.begins_at_first_write and not was_open:
+    if locking_policy.begins_at_first_write and not was_open:
         flow = as_first_statement(session, transaction, flow)
     return (yield from flow)
 

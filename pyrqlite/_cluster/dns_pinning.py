@@ -84,7 +84,7 @@ class Names:
         self._is_bound = pins is not None
         self._identity = Identity()
         self._lookups: dict[Node, Lookup] = {}
-        self._answers: Pins = {}
+        self._resolved: Pins = {}
         self._unsure_since: dict[Target, float] = {}
         self._checked_at = self._due_at = -math.inf
         self._in_child()
@@ -118,42 +118,45 @@ class Names:
     def pinned(self, flow: Flow[T]) -> Flow[T]:
         """Run `flow` with the pinned addresses. After a move, its requests and pauses raise ClusterMovedError."""
         try:
-            step = next(flow)
+            io_operation = next(flow)
             while True:
                 try:
-                    answer = yield from (
-                        self._send(step) if isinstance(step, Send) else self._wait(step)
+                    io_result = yield from (
+                        self._send(io_operation)
+                        if isinstance(io_operation, Send)
+                        else self._wait(io_operation)
                     )
                 except GeneratorExit:
                     raise
                 except BaseException as error:
-                    step = flow.throw(error)
+                    io_operation = flow.throw(error)
                 else:
-                    step = flow.send(answer)
+                    io_operation = flow.send(io_result)
         except StopIteration as stop:
             return stop.value  # type: ignore[no-any-return]
         finally:
             flow.close()
 
-    def _wait(self, step: Sleep | SendAll) -> Flow[Any]:
-        if isinstance(step, SendAll):
-            return (yield from self._send_all(step))
+    def _wait(self, io_operation: Sleep | SendAll) -> Flow[Any]:
+        if isinstance(io_operation, SendAll):
+            return (yield from self._send_all(io_operation))
         if self.has_moved:
             raise ClusterMovedError
-        return (yield step)
+        return (yield io_operation)
 
-    def _send(self, step: Send) -> Flow[Response]:
-        node, watch = step.node, step.watch
+    def _send(self, io_operation: Send) -> Flow[Response]:
+        node, watch = io_operation.node, io_operation.watch
         if watch is None:
-            step = Send(node, step.request._replace())  # other flows may send the same request
+            # other flows may send the same request
+            io_operation = Send(node, io_operation.request._replace())
         else:
-            step.watch = lambda: self.pinned(watch())
+            io_operation.watch = lambda: self.pinned(watch())
         seconds = self._connect_timeout or math.inf
         failed: NotSent | None = None
         tried = self._pins.get(node)
         if tried or not has_name(node):
             try:
-                return (yield from self._send_to(step, tried))
+                return (yield from self._send_to(io_operation, tried))
             except NotSent as error:
                 if tried is None or isinstance(error, DeadlineExceeded):
                     raise
@@ -161,25 +164,25 @@ class Names:
         yield from self._find([node], seconds)
         addresses = self._pins.get(node)
         if self.has_moved or (addresses and addresses != tried):
-            return (yield from self._send_to(step, addresses))
+            return (yield from self._send_to(io_operation, addresses))
         raise failed or self._no_address(node)
 
-    def _send_to(self, step: Send, addresses: tuple[Address, ...] | None) -> Flow[Response]:
+    def _send_to(self, io_operation: Send, addresses: tuple[Address, ...] | None) -> Flow[Response]:
         if self.has_moved:
             raise ClusterMovedError
         try:
-            step.request.addresses = addresses
-            response: Response = yield step
+            io_operation.request.addresses = addresses
+            response: Response = yield io_operation
         except TransportError:
             self._check_soon()
             raise
         self._is_bound = True
-        if self.has_moved and step.request.kind.repeatable:
+        if self.has_moved and io_operation.request.kind.repeatable:
             raise ClusterMovedError  # nothing of the old cluster may be learnt again
         return response
 
-    def _send_all(self, step: SendAll) -> Flow[list[SendResult]]:
-        nodes = [send.node for send in step.sends]
+    def _send_all(self, io_operation: SendAll) -> Flow[list[SendResult]]:
+        nodes = [send.node for send in io_operation.sends]
         missing = [node for node in nodes if has_name(node) and node not in self._pins]
         if missing or time.monotonic() >= self._due_at:
             is_needed = len(missing) == len(nodes)
@@ -191,9 +194,9 @@ class Names:
             Send(each.node, each.request._replace(addresses=self._pins.get(each.node, ())))
             if has_name(each.node)
             else Send(each.node, each.request)
-            for each in step.sends
+            for each in io_operation.sends
         ]
-        results: list[SendResult] = yield step._replace(sends=sends)
+        results: list[SendResult] = yield io_operation._replace(sends=sends)
         answered = sum(isinstance(result.outcome, Response) for result in results)
         self._is_bound |= answered > 0
         if answered < len(results) or not results:
@@ -220,15 +223,15 @@ class Names:
         free = first if self._is_bound else nodes
         yield from self._resolve(free, seconds)
         for node in free:
-            if node in self._answers and not (self._is_bound and node in self._pins):
-                self._pins[node] = self._answers[node]
+            if node in self._resolved and not (self._is_bound and node in self._pins):
+                self._pins[node] = self._resolved[node]
         if free and not self._identity.is_known:
             yield from self._ask_witnesses([])
 
     def _resolve(self, nodes: Iterable[Node], seconds: float) -> Flow[None]:
         """Look up these names. A lookup that is older than `seconds` is not waited for: a later call takes it."""
         nodes = list(nodes)
-        self._take_answers()
+        self._take_resolved()
         lookups = {node: look_up(node) for node in nodes}
         self._lookups.update(lookups)
         with suppress(OperationalError):  # the deadline
@@ -238,12 +241,12 @@ class Names:
                 if left > 0 and not lookup.done.done():
                     yield Sleep(left, lookup.done)
                     seconds = 0.0 if not lookup.done.done() else seconds
-        self._take_answers()
+        self._take_resolved()
 
-    def _take_answers(self) -> None:
+    def _take_resolved(self) -> None:
         for node, lookup in [*self._lookups.items()]:
             if lookup.addresses:
-                self._answers[node] = lookup.addresses
+                self._resolved[node] = lookup.addresses
 
     def _compare(self, seconds: float) -> Flow[None]:
         """Look up all names, and pin the new addresses of this cluster. Move if the seeds lead to another one."""
@@ -255,10 +258,10 @@ class Names:
                 del self._pins[node]
         names = [node for node in dict.fromkeys((*nodes.seeds, *self._pins)) if has_name(node)]
         yield from self._resolve(names, seconds)
-        answers = {node: self._answers[node] for node in names if node in self._answers}
+        resolved = {node: self._resolved[node] for node in names if node in self._resolved}
         new = [
             Target(node, address)
-            for node, addresses in answers.items()
+            for node, addresses in resolved.items()
             for address in addresses
             if address not in self._pins.get(node, ())
         ][:MOST_ASKED]
@@ -268,7 +271,7 @@ class Names:
             verdicts, ours = yield from self._judge(new)
         self._checked_at = time.monotonic()
         self._due_at = self._checked_at + CHECK_SECONDS
-        self._repin(answers, verdicts, ours)
+        self._repin(resolved, verdicts, ours)
 
     def _ask_witnesses(self, new: list[Target]) -> Flow[dict[Target, Evidence]]:
         """Ask the known nodes and the `new` ones at once, and remember what the known ones say."""
@@ -306,10 +309,10 @@ class Names:
                     verdicts[target] = Verdict.OTHER
         return verdicts, {target.node for target in witnesses}
 
-    def _repin(self, answers: Pins, verdicts: Mapping[Target, Verdict], alive: set[Node]) -> None:
+    def _repin(self, resolved: Pins, verdicts: Mapping[Target, Verdict], alive: set[Node]) -> None:
         """Pin the addresses of this cluster. A name that has none of them keeps its old ones."""
         elsewhere: Pins = {}
-        for node, addresses in answers.items():
+        for node, addresses in resolved.items():
             judged = {each: verdicts.get(Target(node, each)) for each in addresses}
             pinned = self._pins.get(node, ())
             if same := [each for each in judged if each in pinned or judged[each] is Verdict.SAME]:

@@ -32,7 +32,7 @@ from typing import Any, NoReturn
 
 from pyrqlite._fork_safety import start_thread, with_lock
 from pyrqlite._transport import reason
-from pyrqlite._transport.sans_io import AnswerLost, NotSent, Request, Response, Split
+from pyrqlite._transport.sans_io import NotSent, Request, Response, ResponseLost, Split
 from pyrqlite.node import Node
 
 # A request keeps the turn for at most this many seconds. After that, the next group goes while it is still under
@@ -133,19 +133,19 @@ class Group:
         waiting = [each for each in self.members if not each.is_done]
         return max(waiting, key=lambda each: each.end, default=None)
 
-    def answer(self, response: Response) -> None:
+    def distribute(self, response: Response) -> None:
         """Give each member its share of the response."""
         try:
             shares = [response] if self._split is None else self._split(response)
         except (ValueError, TypeError, LookupError, AttributeError) as error:
-            raise AnswerLost(f"the answer to a group is not rqlite's: {error}") from error
+            raise ResponseLost(f"the answer to a group is not rqlite's: {error}") from error
         for member, share in zip(self.members, shares, strict=True):
             member.finish(share)
 
     def fail(self, error: BaseException) -> None:
         """Give each member that still waits its own copy of the error that has ended the request."""
         if not isinstance(error, Exception):  # only the flusher was cancelled
-            kind = NotSent if isinstance(error.__cause__, NotSent) else AnswerLost
+            kind = NotSent if isinstance(error.__cause__, NotSent) else ResponseLost
             error = kind(f"the request of a group has ended: {reason(error)}")
         for member in self.members:
             copy = type(error).__new__(type(error), *error.args)
@@ -157,10 +157,10 @@ class Group:
 class _Queue:
     """Who has the turn, since when, and who waits."""
 
-    __slots__ = ("is_exclusive", "since", "turn", "waiting")
+    __slots__ = ("is_exclusive", "owner", "since", "waiting")
 
-    def __init__(self, turn: object, *, is_exclusive: bool = True) -> None:
-        self.turn, self.since = turn, monotonic()
+    def __init__(self, owner: object, *, is_exclusive: bool = True) -> None:
+        self.owner, self.since = owner, monotonic()
         # A group keeps the turn while it is under way.
         self.is_exclusive = is_exclusive
         self.waiting: list[Member] = []
@@ -200,7 +200,7 @@ class GroupQueues:
             queue = self._queues.get(member.queue_key)
             if queue is None:
                 queue = _Queue(object(), is_exclusive=False)
-                if not self._start(partial(self._next_group, member.queue_key, queue.turn)):
+                if not self._start(partial(self._next_group, member.queue_key, queue.owner)):
                     member.is_done = True
                     return
                 self._queues[member.queue_key] = queue
@@ -216,14 +216,14 @@ class GroupQueues:
             if member.is_taken:
                 if now >= member.end:
                     late = reason(TimeoutError(), "answer", member.request.timeout)
-                    member.outcome, member.is_done = AnswerLost(late, timed_out=True), True
+                    member.outcome, member.is_done = ResponseLost(late, timed_out=True), True
                 seconds = member.end - now
             elif (queue := self._queues.get(member.queue_key)) is None:
                 member.is_done = True  # a signal handler has forked
                 return None
             else:
                 if queue.is_slow():
-                    flusher = self._pass_turn(member.queue_key, queue)
+                    flusher = self._hand_over(member.queue_key, queue)
                 seconds = max(queue.since + PATIENCE - now, PATIENCE / 10)
         self._start_flusher(flusher)
         return None if member.is_done else min(seconds, threading.TIMEOUT_MAX)
@@ -239,30 +239,30 @@ class GroupQueues:
                 return
             if member in queue.waiting:
                 queue.waiting.remove(member)
-            flusher = self._pass_turn(member.queue_key, queue) if queue.turn is member else None
+            flusher = self._hand_over(member.queue_key, queue) if queue.owner is member else None
         self._start_flusher(flusher)
 
-    def _pass_turn(self, key: Hashable, queue: _Queue) -> NextGroup | None:
+    def _hand_over(self, key: Hashable, queue: _Queue) -> NextGroup | None:
         """Give the turn to the waiting members. Return the argument for `_start_flusher`."""
         if not queue.waiting:
             del self._queues[key]
             return None
-        queue.turn, queue.since = object(), monotonic()
+        queue.owner, queue.since = object(), monotonic()
         if queue.is_exclusive and len(queue.waiting) == 1:
-            queue.turn = member = queue.waiting.pop()
+            queue.owner = member = queue.waiting.pop()
             member.finish(None)
             return None
-        return partial(self._next_group, key, queue.turn)
+        return partial(self._next_group, key, queue.owner)
 
     def _start_flusher(self, next_group: NextGroup | None) -> None:
         # Not under the lock: the start waits for the new thread, in which a finalizer may send a request first.
         if next_group is not None and not self._start(next_group):
             dismiss(next_group)
 
-    def _next_group(self, key: Hashable, turn: object) -> Group | None:
+    def _next_group(self, key: Hashable, owner: object) -> Group | None:
         with self._lock:
             queue = self._queues.get(key)
-            if queue is None or queue.turn is not turn:
+            if queue is None or queue.owner is not owner:
                 return None
             if not queue.waiting:
                 del self._queues[key]
@@ -276,7 +276,7 @@ class GroupQueues:
             queue.since = monotonic()
             # A full group need not wait for the one before.
             is_passed = bool(queue.waiting) or not queue.is_exclusive
-            flusher = self._pass_turn(key, queue) if is_passed else None
+            flusher = self._hand_over(key, queue) if is_passed else None
         self._start_flusher(flusher)
         return group
 
@@ -346,7 +346,7 @@ def _flush(next_group: NextGroup) -> None:
     _thread.is_in_queue = True
     while group := next_group():
         try:
-            group.answer(group.send(group.node, group.request(partial(_watch, group))))
+            group.distribute(group.send(group.node, group.request(partial(_watch, group))))
         except Exception as error:
             group.fail(error)
 

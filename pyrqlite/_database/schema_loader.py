@@ -20,7 +20,7 @@ from pyrqlite._database.state.session import (
     send_repeatable,
 )
 from pyrqlite._database.system_tables import capture_triggers, tracked_tables, version_table
-from pyrqlite._plan.conflicts.read_write_sets import DEFINITION
+from pyrqlite._plan.conflicts.read_write_sets import DDL
 from pyrqlite._plan.conflicts.schema_fingerprint import Fingerprint, fingerprint
 from pyrqlite._protocol.capabilities import CAPABILITIES_QUERY
 from pyrqlite._protocol.endpoints import (
@@ -28,7 +28,7 @@ from pyrqlite._protocol.endpoints import (
     Pragmas,
     as_transaction,
 )
-from pyrqlite._protocol.messages import Answer, Item, Result, dumps, first_error
+from pyrqlite._protocol.messages import BatchResult, WireResult, WireStatement, dumps, first_error
 from pyrqlite._sql.identifiers import quote_name
 from pyrqlite._sql.planner_statistics import STATISTICS_QUERIES, Statistics
 from pyrqlite._sql.schema import INTERNAL_PREFIX, Column, Schema, Table, View
@@ -98,7 +98,7 @@ def _confirm(session: Session) -> Flow[bool]:
     fetches all definitions: the server sends them faster than it computes checksums.
     """
     cache = session.database.schema_cache
-    if _monotonic.now() >= cache.doubted_until or (schema := cache.schema) is None:
+    if _monotonic.now() >= cache.possibly_stale_until or (schema := cache.schema) is None:
         return False
     results = (yield from send_query(session, SCHEMA_QUERIES[:2])).results
     if first_error(results) is None:
@@ -106,34 +106,40 @@ def _confirm(session: Session) -> Flow[bool]:
         digest = hash((objects, header))
         if digest == cache.digest or describes(objects, header, schema):
             cache.digest = digest
-            cache.expires_at = cache.doubted_until  # 0 if it has expired meanwhile
+            cache.expires_at = cache.possibly_stale_until  # 0 if it has expired meanwhile
     return cache.is_fresh()
 
 
-def _load(session: Session, level: str) -> Flow[list[Item]]:
+def _load(session: Session, level: str) -> Flow[list[WireStatement]]:
     """Put the schema in the cache. Return the statements that renew the triggers of tracked tables."""
     cache = session.database.schema_cache
     changes = Changes(cache.schema)
-    items: list[Item] = [changes.item, tracked_tables.CLOCK_AND_NAMES, *STATISTICS_QUERIES]
+    wire_statements: list[WireStatement] = [
+        changes.wire_statement,
+        tracked_tables.CLOCK_AND_NAMES,
+        *STATISTICS_QUERIES,
+    ]
     follows_own_ddl, cache.own_ddl_until = _monotonic.now() < cache.own_ddl_until, 0.0
     needs_settings = not follows_own_ddl or _monotonic.now() >= cache.settings_until
     if needs_settings:
-        items.append(CAPABILITIES_QUERY)
+        wire_statements.append(CAPABILITIES_QUERY)
     try:
         if follows_own_ddl:
-            answer = yield from send_query(session, items)
+            batch_result = yield from send_query(session, wire_statements)
         else:
             # All threads miss the schema at the same time, and each of these reads is an entry of the Raft log.
-            share = coalesce_identical(session, dumps(items)) if level == "strong" else None
-            answer = yield from send_query(session, items, level, share)
+            share = (
+                coalesce_identical(session, dumps(wire_statements)) if level == "strong" else None
+            )
+            batch_result = yield from send_query(session, wire_statements, level, share)
     except AccessDeniedError:
         cache.put(None)
         raise
-    described, clock, *statistics = answer.results
+    described, clock, *statistics = batch_result.results
     if needs_settings:
         session.database.capabilities.record_result(statistics.pop())
     # Hundreds of tasks may have waited for this answer. Each would build a schema, and plan anew for it.
-    digest, loaded = hash((*changes.item, *described.check().values[0])), cache.loaded
+    digest, loaded = hash((*changes.wire_statement, *described.check().values[0])), cache.loaded
     if loaded is None or loaded[0] != digest:
         loaded = cache.loaded = digest, schema_in(changes, described)
     schema, tracked = loaded[1], tracked_tables.TrackedNames.read(clock)
@@ -148,7 +154,7 @@ def _load(session: Session, level: str) -> Flow[list[Item]]:
     return tracked_tables.renewal(schema, tracked)
 
 
-def _statistics_in(results: Sequence[Result], known: Statistics | None) -> Statistics | None:
+def _statistics_in(results: Sequence[WireResult], known: Statistics | None) -> Statistics | None:
     """Return the statistics in the results of `STATISTICS_QUERIES`; `known` itself if they are unchanged."""
     found = Statistics(*("[]" if each.error else each.values[0][0] for each in results))
     if found == Statistics():
@@ -164,11 +170,15 @@ def _load_and_renew(session: Session, level: str = "strong") -> Flow[DatabaseErr
                 return None
             # Other programs may have written while the triggers were missing.
             clock = session.database.clock
-            watermark, note = version_table.watermark_and_record(clock, DEFINITION.write_set)
-            items = [watermark, *renewal, note]
-            answer = yield from send_repeatable(session, items, as_transaction(EXECUTE), note=note)
-            error = first_error(answer.results)
-            if error is not None and not version_table.is_old_schema(answer.results[-1].error):
+            watermark, version_bump = version_table.watermark_and_record(clock, DDL.write_set)
+            wire_statements = [watermark, *renewal, version_bump]
+            batch_result = yield from send_repeatable(
+                session, wire_statements, as_transaction(EXECUTE), version_bump=version_bump
+            )
+            error = first_error(batch_result.results)
+            if error is not None and not version_table.is_old_schema(
+                batch_result.results[-1].error
+            ):
                 return error
     except AccessDeniedError as denied:
         return denied
@@ -202,7 +212,7 @@ def check_version(session: Session, version: int, *, is_of_leader: bool) -> None
         cache.expire()
     elif version not in cache.other_versions:  # it may lag, or count in its own way
         cache.other_versions.add(version)
-        cache.doubt()
+        cache.mark_possibly_stale()
 
 
 def expected_definitions(schema: Schema | None, names: frozenset[str]) -> Fingerprint | None:
@@ -214,28 +224,34 @@ def has_changed(session: Session, expected: Fingerprint | None) -> Flow[bool]:
     """Return whether the leader's definitions differ from the `expected` ones. False if none are expected."""
     if expected is None:
         return False
-    answer = yield from send_query(session, [[f"SELECT {expected.differs}", *expected.values]])
-    return bool(answer.results[0].check().values[0][0])
+    batch_result = yield from send_query(
+        session, [[f"SELECT {expected.differs}", *expected.values]]
+    )
+    return bool(batch_result.results[0].check().values[0][0])
 
 
-def schema_in(changes: Changes, result: Result) -> Schema:
-    """Return the schema from the `result` of the query `changes.item`. Raises the query's error."""
+def schema_in(changes: Changes, result: WireResult) -> Schema:
+    """Return the schema from the `result` of the query `changes.wire_statement`. Raises the query's error."""
     return changes.schema(result.check().values[0])
 
 
-def schema_at_node(send: Callable[[Sequence[Item]], Flow[Answer]], known: Schema) -> Flow[Schema]:
+def schema_at_node(
+    send: Callable[[Sequence[WireStatement]], Flow[BatchResult]], known: Schema
+) -> Flow[Schema]:
     """Return the schema of the node that `send` asks. That needs no leader, and may be too old for the cache."""
     changes = Changes(known)
-    [result] = (yield from send([changes.item])).results
+    [result] = (yield from send([changes.wire_statement])).results
     found = schema_in(changes, result)
     return known if found.objects == known.objects else found  # nodes count versions differently
 
 
-def schema_after(session: Session, items: Sequence[Item], *, pragmas: Pragmas) -> Flow[Schema]:
+def schema_after(
+    session: Session, wire_statements: Sequence[WireStatement], *, pragmas: Pragmas
+) -> Flow[Schema]:
     """Return the schema as it would be after these statements, by a dry run."""
     request, changes = SqlRequest(), Changes(session.database.schema_cache.schema)
-    given, described = request.extend(items), request.add(changes.item)
-    _, results = yield from dry_run(session, request.items, pragmas=pragmas)
+    given, described = request.extend(wire_statements), request.add(changes.wire_statement)
+    _, results = yield from dry_run(session, request.wire_statements, pragmas=pragmas)
     error = first_error(results[given])
     if error is not None:
         raise error
@@ -249,9 +265,12 @@ def learn_columns(session: Session, schema: Schema, view: View | Table) -> Flow[
     """
     if view in schema.described:
         return
-    items: list[Item] = [_RELOAD_SCHEMA, f"SELECT * FROM {quote_name(view.name)} LIMIT 0"]
-    answer = yield from send_query(session, items, "strong")
-    result = answer.results[-1]
+    wire_statements: list[WireStatement] = [
+        _RELOAD_SCHEMA,
+        f"SELECT * FROM {quote_name(view.name)} LIMIT 0",
+    ]
+    batch_result = yield from send_query(session, wire_statements, "strong")
+    result = batch_result.results[-1]
     columns = [
         Column(name, declared, False, None, 0, 0)
         for name, declared in zip(result.columns or (), result.types, strict=True)

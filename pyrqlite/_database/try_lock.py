@@ -22,14 +22,14 @@ from pyrqlite._database.state.session import Session, send_query
 from pyrqlite._database.system_tables import lock_tickets as tickets
 from pyrqlite._plan.binding.system_table_names import QUEUE
 from pyrqlite._protocol.error_mapping import statement_error
-from pyrqlite._protocol.messages import Result
+from pyrqlite._protocol.messages import WireResult
 from pyrqlite._transport.sans_io import Flow
 
 # Three heartbeats are missing. A time in the future is as doubtful.
 _STALE_MILLISECONDS = 1500
 
 
-def read_tickets(session: Session) -> Flow[Result]:
+def read_tickets(session: Session) -> Flow[WireResult]:
     """Return the result of the query `lock_tickets.ALL`."""
     [result] = (yield from send_query(session, [tickets.ALL])).results
     return result
@@ -47,7 +47,7 @@ class Holders:
     """Who had which names at one reading of `lock_tickets.ALL`, from the view of the owner of `lock`."""
 
     def __init__(
-        self, session: Session, lock: Lock, seen: Result, *, are_rows: bool = True
+        self, session: Session, lock: Lock, seen: WireResult, *, are_rows: bool = True
     ) -> None:
         self._session, self._lock, self._are_rows = session, lock, are_rows
         self._needs_no_ticket = are_rows and lock.has_database
@@ -70,16 +70,17 @@ class Holders:
     def _has(self, name: str) -> bool:
         return name in self._own or not self._own.isdisjoint(tickets.shared([name]))
 
-    def has_any(self, regions: Iterable[str]) -> bool:
+    def has_any(self, conflict_ranges: Iterable[str]) -> bool:
         """Return whether a ticket that shares these regions would wait for another transaction."""
-        return not self._needs_no_ticket and any(map(self._is_held, regions))
+        return not self._needs_no_ticket and any(map(self._is_held, conflict_ranges))
 
     def take_first(
-        self, names: Sequence[str], most: int, regions: Iterable[str] = ()
+        self, names: Sequence[str], most: int, conflict_ranges: Iterable[str] = ()
     ) -> Flow[list[str] | None]:
         """Lock the first `most` free ones of these names, and return them; None if the caller has to read again.
 
-        It shares the `regions`, and waits for those who have one alone. Raises the errors of `Lock.acquire`.
+        It shares the `conflict_ranges`, and waits for those who have one alone. Raises the errors of
+        `Lock.acquire`.
         """
         free = [name for name in names if not self._is_held(name)]
         first = free[:most]
@@ -89,26 +90,26 @@ class Holders:
         kept = [name for name in first if self._needs_no_ticket or name in self._own]
         if kept == first:
             return first
-        also = tickets.shared(each for each in regions if not self._has(each))
+        also = tickets.shared(each for each in conflict_ranges if not self._has(each))
         also |= tickets.SOME_ROWS if self._are_rows else frozenset()
         # Others choose at the same time, so the server gets all candidates.
         offered = [name for name in free if name not in self._own]
         got = yield from self._lock.acquire_free(offered, most - len(kept), also)
         return [*kept, *got] if got else None
 
-    def take_all(self, names: Sequence[str], regions: frozenset[str]) -> Flow[bool]:
+    def take_all(self, names: Sequence[str], conflict_ranges: frozenset[str]) -> Flow[bool]:
         """Lock all these rows, or none. Return False if the caller has to read again.
 
-        Raises OperationalError, "database is locked", if another transaction has one of them, or of the `regions`.
+        Raises OperationalError, "database is locked", if another transaction holds one, or a conflict range.
         """
-        if names and (held := [*filter(self._is_held, [*names, *regions])]):
+        if names and (held := [*filter(self._is_held, [*names, *conflict_ranges])]):
             if (yield from self.ask_stale(held)):
                 return False
             error = statement_error("database is locked")  # programs compare the complete text
             error.add_note("Another transaction has locked a row of this query, which has NOWAIT.")
             raise error
         earlier = self._lock.tickets
-        got = yield from self.take_first(names, len(names), regions)
+        got = yield from self.take_first(names, len(names), conflict_ranges)
         if got is not None and len(got) == len(names):
             return True
         yield from self._lock.release_all_but(earlier)

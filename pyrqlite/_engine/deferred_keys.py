@@ -6,7 +6,7 @@ it at the next commit or rollback, including the implicit commit of a statement 
 
 from __future__ import annotations
 
-from pyrqlite._database.state.session import CallOptions, Outcome
+from pyrqlite._database.state.session import CallOptions, CursorResult
 from pyrqlite._engine.engine_session import EngineSession
 from pyrqlite._sql import tree
 from pyrqlite._sql.pragma import boolean_argument
@@ -18,18 +18,17 @@ from pyrqlite._transport.sans_io import Flow
 DEFER_KEYS = "defer_foreign_keys"
 
 
-def defer_keys_early(session: EngineSession, pragma: Statement) -> Outcome:
+def defer_keys_early(session: EngineSession, pragma: Statement) -> CursorResult:
     """Set the PRAGMA outside a transaction."""
     state, is_on = session.state, boolean_argument(pragma)
     state.settings = state.settings | {DEFER_KEYS} if is_on else state.settings - {DEFER_KEYS}
-    return Outcome()
+    return CursorResult()
 
 
 def expire_deferral(session: EngineSession, statement: Statement) -> None:
     """Reset the PRAGMA if this statement, which runs in autocommit mode, uses the database."""
     if DEFER_KEYS in session.state.settings and (
-        statement.kind in (StatementKind.WRITE, StatementKind.DEFINITION)
-        or statement.tree.has(tree.Table)
+        statement.kind in (StatementKind.WRITE, StatementKind.DDL) or statement.tree.has(tree.Table)
     ):
         session.state.settings -= {DEFER_KEYS}
 
@@ -43,10 +42,10 @@ def take_deferral(session: EngineSession) -> list[Statement]:
 
 
 def apply_deferral(
-    session: EngineSession, options: CallOptions, then: Flow[Outcome] | None = None
-) -> Flow[Outcome]:
+    session: EngineSession, options: CallOptions, then: Flow[CursorResult] | None = None
+) -> Flow[CursorResult]:
     """Run the pending PRAGMA in the transaction that has just begun, followed by its first statement, if given."""
     if (transaction := session.transaction) is not None:
         for pragma in take_deferral(session):
             yield from execute_in(session, transaction, pragma, [()], options)
-    return Outcome() if then is None else (yield from then)
+    return CursorResult() if then is None else (yield from then)

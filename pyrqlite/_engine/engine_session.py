@@ -14,7 +14,7 @@ from typing import Any, Literal, Protocol
 from weakref import ref
 
 from pyrqlite._database.prepare import Rows
-from pyrqlite._database.state.session import CallOptions, Outcome, Session
+from pyrqlite._database.state.session import CallOptions, CursorResult, Session
 from pyrqlite._plan.conflicts.read_write_sets import ReadWriteSets
 from pyrqlite._sql.parameters import Parameters
 from pyrqlite._sql.statement import Statement
@@ -38,7 +38,7 @@ class OpenStream(Protocol):
 
 
 # Runs a statement that needs nothing of the client.
-Server = Callable[["EngineSession", Statement, Rows, CallOptions], Flow[Outcome]]
+Server = Callable[["EngineSession", Statement, Rows, CallOptions], Flow[CursorResult]]
 FunctionKind = Literal["scalar", "aggregate", "window", "collation"]
 
 
@@ -56,7 +56,7 @@ class ClientObjects(Protocol):
         rows: Rows,
         options: CallOptions,
         server: Server,
-    ) -> Flow[Outcome]: ...
+    ) -> Flow[CursorResult]: ...
     def may_need(
         self, session: EngineSession, statement: Statement, options: CallOptions
     ) -> Flow[bool]: ...
@@ -78,7 +78,7 @@ class EngineReplica(TransactionReplica, Protocol):
 
     def read_now(
         self, session: EngineSession, sql: str, parameters: Parameters | None, options: CallOptions
-    ) -> Outcome | None:
+    ) -> CursorResult | None:
         """Return the rows of a query at once, without a flow; None if it has to take the usual way."""
 
 
@@ -143,7 +143,7 @@ class EngineSession(Session):
                 raise OperationalError("cannot start a transaction within a transaction")
             old.check_usable()
             old.discard()
-        self.begin_unit()
+        self.begin_consistency_scope()
         self._transaction = Transaction(
             self,
             self.mode.isolation,
@@ -162,7 +162,7 @@ class EngineSession(Session):
         if transaction is not None and not transaction.takes_statements:
             transaction = self.drop_refused()
         if (
-            mode.rules.begins_at_first_write
+            mode.locking_policy.begins_at_first_write
             and transaction is not None
             and transaction.status is IDLE
         ):
@@ -170,19 +170,21 @@ class EngineSession(Session):
         if (
             transaction is None
             and not mode.autocommit
-            and (writes or not mode.rules.begins_at_first_write)
+            and (writes or not mode.locking_policy.begins_at_first_write)
         ):
             transaction = Transaction(
-                self, mode.isolation, is_explicit=mode.rules.begins_at_first_write
+                self, mode.isolation, is_explicit=mode.locking_policy.begins_at_first_write
             )
             self._transaction = transaction
             if self.database.replica is not None:
-                self.begin_unit()
+                self.begin_consistency_scope()
         return transaction
 
     def ask_for_snapshot(self) -> None:
         """Have the implicit transaction of the next query, if there is one, keep one snapshot of the replica."""
-        if not self.mode.rules.begins_at_first_write and (transaction := self.for_statement()):
+        if not self.mode.locking_policy.begins_at_first_write and (
+            transaction := self.for_statement()
+        ):
             transaction.read_policy.ask_for_snapshot()
 
     def drop_refused(self) -> Transaction | None:

@@ -33,7 +33,7 @@ from pyrqlite._database.prepare import (
 )
 from pyrqlite._database.reads.query import read, read_plain, writing_query_error
 from pyrqlite._database.schema_loader import current_schema
-from pyrqlite._database.state.session import CallOptions, Outcome
+from pyrqlite._database.state.session import CallOptions, CursorResult
 from pyrqlite._database.writes.autocommit import (
     NeedsTransactionError,
     change_database,
@@ -53,12 +53,12 @@ from pyrqlite._engine.engine_session import EngineSession
 from pyrqlite._engine.implicit_transaction import as_first_statement, in_own_transaction
 from pyrqlite._engine.pragma_emulation import (
     accept_setting,
-    answer_setting,
     apply_settings,
     check_settings,
+    emulate_setting,
 )
 from pyrqlite._engine.transaction_control import control
-from pyrqlite._plan.binding.statement_shape import begins_with_common_tables
+from pyrqlite._plan.binding.statement_shape import begins_with_cte
 from pyrqlite._plan.determinism.tie_breaking import may_choose_rows
 from pyrqlite._plan.effects.change_counters import reads_rowid, writes_internally
 from pyrqlite._plan.plan import WritePlan, plan
@@ -87,7 +87,7 @@ from pyrqlite.events import listeners, record_statement
 
 def execute(
     session: EngineSession, sql: str, parameters: Parameters | None, options: CallOptions
-) -> Flow[Outcome]:
+) -> Flow[CursorResult]:
     """Run one statement."""
     if session.options.name is not None and database_name.needs_check(session):
         return _execute_after_check(session, sql, parameters, options)
@@ -112,7 +112,7 @@ def execute(
 
 def _insert_rows(
     session: EngineSession, row: Statement, values: Any, options: CallOptions
-) -> Flow[Outcome]:
+) -> Flow[CursorResult]:
     """Run a multi-row INSERT as its first `row`, with a parameter set for each row."""
     rows = adapt_rows(row, [*zip(*[iter(values)] * row.placeholders.count, strict=True)])
     try:
@@ -126,7 +126,7 @@ def _insert_rows(
 
 def _execute_after_check(
     session: EngineSession, sql: str, parameters: Parameters | None, options: CallOptions
-) -> Flow[Outcome]:
+) -> Flow[CursorResult]:
     """Check that the cluster has the database of the option `name`, then run the statement."""
     yield from database_name.check(session)
     return (yield from execute(session, sql, parameters, options))
@@ -144,19 +144,19 @@ def ping(session: EngineSession, options: CallOptions) -> Flow[None]:
 
 def execute_many(
     session: EngineSession, sql: str, parameters: Iterable[Parameters], options: CallOptions
-) -> Flow[Outcome]:
+) -> Flow[CursorResult]:
     """Run one statement for each set of parameters, all or nothing. As in `sqlite3`, only its count is shown."""
     statement = parse(sql)
     if statement.kind is not StatementKind.WRITE:
         raise ProgrammingError("executemany() can only execute DML statements.")
     statement, rows = drop_returning(statement, adapt_rows(statement, parameters))
-    outcome = yield from execute_with_state(session, statement, rows, options)
-    return Outcome(rowcount=outcome.rowcount)
+    cursor_result = yield from execute_with_state(session, statement, rows, options)
+    return CursorResult(rowcount=cursor_result.rowcount)
 
 
 def execute_with_state(
     session: EngineSession, statement: Statement, rows: Rows, options: CallOptions
-) -> Flow[Outcome]:
+) -> Flow[CursorResult]:
     """Run a statement that may use or change the state of its connection: settings, counts, locks, TEMP objects."""
     if session.client is not None or statement.is_temporary:
         return _execute_anywhere(session, statement, rows, options)
@@ -165,7 +165,7 @@ def execute_with_state(
 
 def _execute_anywhere(
     session: EngineSession, statement: Statement, rows: Rows, options: CallOptions
-) -> Flow[Outcome]:
+) -> Flow[CursorResult]:
     """Let the client-only objects decide whether a statement runs in the client or on the server."""
     if statement.calls_state:
         yield from _find_last_rowid(session, statement)
@@ -178,7 +178,7 @@ def _execute_anywhere(
 
 def _execute_on_server(
     session: EngineSession, statement: Statement, rows: Rows, options: CallOptions
-) -> Flow[Outcome]:
+) -> Flow[CursorResult]:
     """Run a statement that turned out to need no client-only object."""
     is_plain = statement.is_stateless and not (session.state.settings or options.queue)
     if is_plain and session.for_statement(writes=False) is None:
@@ -188,7 +188,7 @@ def _execute_on_server(
 
 def _write_rows(
     session: EngineSession, statement: Statement, rows: Rows, options: CallOptions
-) -> Flow[Outcome]:
+) -> Flow[CursorResult]:
     """Run an INSERT, REPLACE, UPDATE or DELETE, and record its counts."""
     state = session.state
     if session.pipelines:
@@ -205,7 +205,7 @@ def _write_rows(
         if state.settings:
             statement = yield from _admit(session, statement, options)
         flow = _in_transaction(session, statement, rows, options, not options.queue)
-        outcome = yield from flow or _write_in_autocommit(session, statement, rows, options)
+        cursor_result = yield from flow or _write_in_autocommit(session, statement, rows, options)
     except BaseException as error:
         if options.multi_row_sql:
             given, rows, options = as_written(rows, options)
@@ -214,15 +214,15 @@ def _write_rows(
             state.record_failure(error, counts, len(rows))
         raise
     if options.multi_row_sql:
-        outcome.changes = outcome.rowcount if outcome.rowcount >= 0 else None
+        cursor_result.changes = cursor_result.rowcount if cursor_result.rowcount >= 0 else None
     if rows:
-        state.record(outcome)
-    return outcome
+        state.record(cursor_result)
+    return cursor_result
 
 
 def _write_in_autocommit(
     session: EngineSession, statement: Statement, rows: Rows, options: CallOptions
-) -> Flow[Outcome]:
+) -> Flow[CursorResult]:
     """Run an INSERT, REPLACE, UPDATE or DELETE outside of the program's transactions.
 
     Most are sent directly. An internal transaction is used if a lost response would lose the rows of RETURNING,
@@ -235,9 +235,9 @@ def _write_in_autocommit(
     try:
         return (yield from write(session, statement, rows, options))
     except NeedsTransactionError as needed:
-        outcome = yield from _in_hidden_transaction(session, statement, rows, options)
-        record_if_idle(needed.plan, rows, outcome)
-        return outcome
+        cursor_result = yield from _in_hidden_transaction(session, statement, rows, options)
+        record_if_idle(needed.plan, rows, cursor_result)
+        return cursor_result
     except DatabaseError as caught:
         if type(caught) is NotSupportedError and _has_random_rows(session, statement, options):
             return (yield from _in_hidden_transaction(session, statement, rows, options))
@@ -247,7 +247,7 @@ def _write_in_autocommit(
 
 def _in_hidden_transaction(
     session: EngineSession, statement: Statement, rows: Rows, options: CallOptions
-) -> Flow[Outcome]:
+) -> Flow[CursorResult]:
     """Run a statement in a transaction of its own, which the program does not see."""
     run = partial(execute_in, session, statement=statement, rows=rows, options=options)
     return in_own_transaction(session, run, is_hidden=True)
@@ -286,9 +286,9 @@ def _admit(session: EngineSession, statement: Statement, options: CallOptions) -
 
 def _in_transaction(
     session: EngineSession, statement: Statement, rows: Rows, options: CallOptions, writes: bool
-) -> Flow[Outcome] | None:
+) -> Flow[CursorResult] | None:
     """Return the flow that runs a statement in its transaction; None if it has none."""
-    if not session.mode.rules.begins_at_first_write:
+    if not session.mode.locking_policy.begins_at_first_write:
         if (transaction := session.for_statement(writes=writes)) is None:
             if session.state.settings:
                 expire_deferral(session, statement)
@@ -296,7 +296,7 @@ def _in_transaction(
         return execute_in(session, transaction, statement, rows, options)
     was_open = session.transaction is not None and session.transaction.is_open
     # `sqlite3` begins a transaction only if the statement begins with the verb: WITH ... INSERT is applied at once.
-    transaction = session.for_statement(writes=writes and not begins_with_common_tables(statement))
+    transaction = session.for_statement(writes=writes and not begins_with_cte(statement))
     if transaction is None:
         expire_deferral(session, statement)
         return None
@@ -308,7 +308,7 @@ def _in_transaction(
 
 def _dispatch(
     session: EngineSession, statement: Statement, rows: Rows, options: CallOptions
-) -> Flow[Outcome]:
+) -> Flow[CursorResult]:
     """Run a statement that is not DML. Forget `changes()` and the other counters if DDL may have written rows."""
     state, schema = session.state, session.database.schema_cache.schema
     if statement.verb == "DROP" and state.foreign_keys is not False and not session.pipelines:
@@ -317,15 +317,15 @@ def _dispatch(
         schema = _known_schema(session)
     if statement.calls_state:
         yield from _find_last_rowid(session, statement)
-    outcome = yield from _by_kind(session, statement, rows, options)
+    cursor_result = yield from _by_kind(session, statement, rows, options)
     if writes_internally(statement, schema, has_keys_off=state.foreign_keys is False):
         state.forget()
-    return outcome
+    return cursor_result
 
 
 def _by_kind(
     session: EngineSession, statement: Statement, rows: Rows, options: CallOptions
-) -> Flow[Outcome]:
+) -> Flow[CursorResult]:
     """Pass a statement to the module for its kind."""
     kind = statement.kind
     if kind is StatementKind.CONTROL:
@@ -335,7 +335,7 @@ def _by_kind(
         raise writing_query_error()
     session.drop_refused()
     if kind is StatementKind.PRAGMA and (yield from accept_setting(session, statement, options)):
-        return (yield from answer_setting(session, statement, options))
+        return (yield from emulate_setting(session, statement, options))
     statement = yield from _admit(session, statement, options)
     if kind in LOGGED_KINDS:
         yield from admit_write(session, statement)
@@ -348,12 +348,12 @@ def _by_kind(
     if statement.locking.wait_policy:
         # Its own locks end at once, but it has to notice those of others.
         return (yield from _in_hidden_transaction(session, statement, rows, options))
-    if kind is StatementKind.DEFINITION and (yield from needs_keys_off(session, None, [statement])):
+    if kind is StatementKind.DDL and (yield from needs_keys_off(session, None, [statement])):
         options = options.with_pragma(FOREIGN_KEYS_OFF)
     if statement.is_legacy_alter:
         options = options.with_pragma(LEGACY_ALTER)
     schema = None
-    if kind is StatementKind.DEFINITION and may_choose_rows(statement):
+    if kind is StatementKind.DDL and may_choose_rows(statement):
         session.database.expire_schema()  # DDL asserts no definitions
         schema = yield from current_schema(session)
     prepared = prepare(session, plan(statement, schema), rows, options)
@@ -371,23 +371,25 @@ def _calls_writing_function(query: Statement) -> bool:
 
 def _is_in_sqlite_transaction(session: EngineSession) -> bool:
     """Return whether `sqlite3` would be in a transaction now. There, reads alone begin none."""
-    if session.conventions.always_in_transaction and session.mode.is_always_open:
+    if session.compatibility.always_in_transaction and session.mode.is_always_open:
         return True  # `autocommit=False`
     return session.transaction is not None and not session.transaction.has_only_read
 
 
 def _execute_other(
     session: EngineSession, prepared: Prepared, options: CallOptions
-) -> Flow[Outcome]:
+) -> Flow[CursorResult]:
     """Run DDL, a PRAGMA, an EXPLAIN or maintenance outside of transactions."""
     statement, kind = prepared.original, prepared.original.kind
     if kind is StatementKind.EMPTY:
-        return Outcome()
+        return CursorResult()
     if options.queue:
         raise ProgrammingError(
             "only INSERT, REPLACE, UPDATE and DELETE can be queued: leave out `queue`"
         )
-    is_like_sqlite3 = session.conventions.keys_start_off or session.mode.rules.begins_at_first_write
+    is_like_sqlite3 = (
+        session.compatibility.keys_start_off or session.mode.locking_policy.begins_at_first_write
+    )
     if is_like_sqlite3 and pragma_name(statement) == DEFER_KEYS:
         return defer_keys_early(session, statement)
     if kind is StatementKind.PRAGMA and pragma_kind(statement) is PragmaKind.TRANSACTION:

@@ -7,7 +7,7 @@ raises an error.
 | function         | when                      | what it does                                     |
 |------------------|---------------------------|--------------------------------------------------|
 | `accept_setting` | at the PRAGMA             | records it, or finds that it changes nothing     |
-| `answer_setting` | after it was accepted     | returns the rows that SQLite would return        |
+| `emulate_setting` | after it was accepted     | returns the rows that SQLite would return        |
 | `apply_settings` | before a later statement  | rewrites LIKE, marks ALTER, enforces `query_only`|
 | `check_settings` | before a later statement  | refuses a LIKE that it cannot rewrite            |
 """
@@ -20,7 +20,7 @@ from functools import partial
 from pyrqlite import _monotonic
 from pyrqlite._database.reads.query import read_plain, send_read
 from pyrqlite._database.schema_loader import current_schema, schema_at_node
-from pyrqlite._database.state.session import CallOptions, Outcome, lock_timeout
+from pyrqlite._database.state.session import CallOptions, CursorResult, lock_timeout
 from pyrqlite._engine.deferred_keys import DEFER_KEYS
 from pyrqlite._engine.engine_session import EngineSession
 from pyrqlite._plan.effects.pragma_effects import (
@@ -33,7 +33,6 @@ from pyrqlite._sql import tree
 from pyrqlite._sql.like_to_glob import with_case_sensitive_like
 from pyrqlite._sql.pragma import (
     PragmaKind,
-    answers_when_set,
     busy_timeout,
     own_setting,
     pragma_kind,
@@ -41,6 +40,7 @@ from pyrqlite._sql.pragma import (
     reads_own_setting,
     refuse,
     requested_setting,
+    returns_row_when_set,
 )
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Query, Statement, StatementKind, parse
@@ -95,10 +95,10 @@ def _set_foreign_keys(
 ) -> Flow[bool]:
     """Follow PRAGMA foreign_keys. Return False if it turns them on, and the server has no -fk."""
     state, open_, is_on = session.state, session.transaction, requested_setting(statement) != "0"
-    is_inside = (session.conventions.always_in_transaction and session.mode.is_always_open) or (
+    is_inside = (session.compatibility.always_in_transaction and session.mode.is_always_open) or (
         open_ is not None and (open_.is_explicit or bool(open_.log.writes))
     )
-    if is_inside and session.conventions.keys_start_off:
+    if is_inside and session.compatibility.keys_start_off:
         return True
     if is_on and not (yield from _holds(session, statement, options)):
         return False
@@ -126,30 +126,30 @@ def configure_foreign_keys(session: EngineSession, is_on: bool, options: CallOpt
     session.state.foreign_keys = is_on
 
 
-def answer_setting(
+def emulate_setting(
     session: EngineSession, statement: Statement, options: CallOptions
-) -> Flow[Outcome]:
+) -> Flow[CursorResult]:
     """Return what SQLite answers to a PRAGMA that was accepted: some return the value that holds."""
     if pragma_name(statement) == "busy_timeout":
-        return Outcome([("timeout", "")], [(round((lock_timeout(session) or 0) * 1000),)])
+        return CursorResult([("timeout", "")], [(round((lock_timeout(session) or 0) * 1000),)])
     if pragma_name(statement) == "wal_checkpoint":
         # The nodes do that themselves. This is SQLite's answer if it has no log to copy.
-        return Outcome([("busy", ""), ("log", ""), ("checkpointed", "")], [(0, -1, -1)])
+        return CursorResult([("busy", ""), ("log", ""), ("checkpointed", "")], [(0, -1, -1)])
     if pragma_name(statement) == "case_sensitive_like":  # SQLite has no way to read it
-        return Outcome()
+        return CursorResult()
     if reads_own_setting(statement) or _reads_deferral(statement):
         name = pragma_name(statement)
-        return Outcome([(name, "")], [(int(name in session.state.settings),)])
+        return CursorResult([(name, "")], [(int(name in session.state.settings),)])
     if pragma_name(statement) == "foreign_keys" and requested_setting(statement) is None:
-        return Outcome([("foreign_keys", "")], [(0,)])
-    if not answers_when_set(statement):
-        return Outcome()
+        return CursorResult([("foreign_keys", "")], [(0,)])
+    if not returns_row_when_set(statement):
+        return CursorResult()
     return (yield from _read_setting(session, statement, options))
 
 
 def _read_setting(
     session: EngineSession, statement: Statement, options: CallOptions
-) -> Flow[Outcome]:
+) -> Flow[CursorResult]:
     current = parse(f"PRAGMA {pragma_name(statement)}")
     return (yield from read_plain(session, Query(current, current, ()), options))
 
@@ -162,7 +162,7 @@ def apply_settings(session: EngineSession, statement: Statement) -> Statement:
         if statement.locking != locking:  # the rewritten text lacks the clause
             statement = statement.variant(statement.text + locking.text)
     if "query_only" in settings and (
-        statement.kind in (StatementKind.WRITE, StatementKind.DEFINITION, StatementKind.MAINTENANCE)
+        statement.kind in (StatementKind.WRITE, StatementKind.DDL, StatementKind.MAINTENANCE)
         or (
             statement.kind is StatementKind.PRAGMA
             and pragma_kind(statement) is PragmaKind.WRITE
@@ -210,5 +210,5 @@ def _schema_of(
     if schema is None or statement.kind is StatementKind.WRITE:
         return schema
     if may_read_view(statement.tree, schema):
-        cache.doubt()
+        cache.mark_possibly_stale()
     return (yield from current_schema(session))

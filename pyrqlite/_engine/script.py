@@ -30,7 +30,7 @@ from pyrqlite._database.schema_loader import (
     expire_after_ddl,
     schema_after,
 )
-from pyrqlite._database.state.session import CallOptions, Outcome
+from pyrqlite._database.state.session import CallOptions, CursorResult
 from pyrqlite._database.system_tables.tracked_tables import with_tracking
 from pyrqlite._database.writes.autocommit import change_database, send_with_versions
 from pyrqlite._database.writes.feature_gate import admit_write
@@ -45,7 +45,7 @@ from pyrqlite._engine.transaction_control import commit_open
 from pyrqlite._plan.binding.column_values import names_in
 from pyrqlite._plan.binding.statement_shape import may_insert_into
 from pyrqlite._plan.binding.system_table_names import ROW_KEYS
-from pyrqlite._plan.conflicts.read_write_sets import DEFINITION, UNKNOWN
+from pyrqlite._plan.conflicts.read_write_sets import DDL, UNKNOWN
 from pyrqlite._plan.conflicts.schema_fingerprint import used_names
 from pyrqlite._plan.determinism.tie_breaking import may_choose_rows
 from pyrqlite._plan.effects.dump_order import filled_before_parents
@@ -66,7 +66,7 @@ from pyrqlite._protocol.endpoints import (
     RECURSIVE_TRIGGERS,
 )
 from pyrqlite._protocol.foreign_keys_off import check_keys, raise_violation
-from pyrqlite._protocol.messages import Item, item
+from pyrqlite._protocol.messages import WireStatement, wire_statement
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import quote_text
 from pyrqlite._sql.pragma import PragmaKind, pragma_kind, pragma_name, refuse, requested_setting
@@ -84,10 +84,10 @@ from pyrqlite.errors import (
 
 # A script of only these leaves the schema, and so the reserved keys, as they are.
 _ROW_KINDS = (StatementKind.READ, StatementKind.WRITE)
-_OF_TRANSACTIONS = (*_ROW_KINDS, StatementKind.DEFINITION, StatementKind.EMPTY)
+_OF_TRANSACTIONS = (*_ROW_KINDS, StatementKind.DDL, StatementKind.EMPTY)
 
 
-def execute_script(session: EngineSession, script: str, options: CallOptions) -> Flow[Outcome]:
+def execute_script(session: EngineSession, script: str, options: CallOptions) -> Flow[CursorResult]:
     """Run the statements of a script, all or nothing. BEGIN and COMMIT in it have no effect.
 
     An open transaction is committed first, as by `sqlite3`. If no COMMIT follows the last BEGIN, this opens a
@@ -105,7 +105,7 @@ def execute_script(session: EngineSession, script: str, options: CallOptions) ->
             break
     else:
         yield from _run(session, statements, options)
-    return Outcome()
+    return CursorResult()
 
 
 def _one_by_one(
@@ -123,7 +123,7 @@ def _one_by_one(
             yield from execute(session, statement.text, None, options)
 
     is_one = all(each.kind in _OF_TRANSACTIONS for each in statements) and (
-        not session.conventions.partial_scripts or any(each.is_temporary for each in statements)
+        not session.compatibility.partial_scripts or any(each.is_temporary for each in statements)
     )
     session.mode = replace(mode, autocommit=True)
     try:
@@ -213,7 +213,7 @@ def _send(
     kept: Sequence[Statement],
     settings: Sequence[Set[str]],
     options: CallOptions,
-) -> Flow[Outcome]:
+) -> Flow[CursorResult]:
     """Send statements as one request, with foreign keys off if they need that. `settings` has the PRAGMAs of
     each.
     """
@@ -223,7 +223,7 @@ def _send(
     if (
         has_keys_off
         and session.state.foreign_keys is None
-        and not session.mode.rules.assumes_keys_off
+        and not session.mode.locking_policy.assumes_keys_off
     ):
         # Nobody has asked to turn them off, so the rows of a dump are checked at its end.
         tables = map(quote_text, filled_before_parents(kept))
@@ -266,7 +266,7 @@ def write_script(
     statements: Sequence[Statement],
     options: CallOptions,
     settings: Sequence[Set[str]] = (),
-) -> Flow[Outcome]:
+) -> Flow[CursorResult]:
     """Apply all statements of a script, or none if one fails. `settings` has the PRAGMAs that hold for each."""
     needs_schema = any(map(depends_on_settings, statements, settings)) or any(
         each.kind is StatementKind.WRITE or each.verb == "DROP" or may_choose_rows(each)
@@ -301,7 +301,7 @@ class _ScriptRequest:
         self._has_recursion = has_recursion  # recursive_triggers is on for some statement
         self.options = options
         self.counters = ScriptCounters(session.state, statements)
-        self.items: list[Item] = [*self.counters.lead]
+        self.wire_statements: list[WireStatement] = [*self.counters.lead]
         self.used = {ROW_KEYS}  # the tables and views whose definitions the plans depend on
         self._defined: set[str] = set()  # all names in the DDL so far
         self._after_ddl: Schema | None = None  # loaded only when a statement needs it
@@ -314,7 +314,9 @@ class _ScriptRequest:
         )
         if self._needs_schema_after_ddl(statement, checks_settings=checks_settings):
             self._after_ddl = self._stored and (
-                yield from schema_after(self._session, self.items, pragmas=self.options.pragmas)
+                yield from schema_after(
+                    self._session, self.wire_statements, pragmas=self.options.pragmas
+                )
             )
         schema = self._after_ddl or self._stored
         if checks_settings:
@@ -322,7 +324,7 @@ class _ScriptRequest:
         schema = self._apply_recursion(statement, settings, schema)
         if statement.is_legacy_alter:
             self.options = self.options.with_pragma(LEGACY_ALTER)
-        if statement.kind is StatementKind.DEFINITION:
+        if statement.kind is StatementKind.DDL:
             self._defined |= {name.folded for name in statement.tree.walk(tree.Name)}
             self._after_ddl = None
         if statement.kind is not StatementKind.WRITE and not may_choose_rows(statement):
@@ -358,7 +360,9 @@ class _ScriptRequest:
         cached = self._session.database.schema_cache.schema
         is_current = self._after_ddl is not None or not self._defined
         self.counters.add(planned, cached, is_current=is_current)
-        self.items.append(item(with_tracking(prepared.statement), prepared.values))
+        self.wire_statements.append(
+            wire_statement(with_tracking(prepared.statement), prepared.values)
+        )
 
 
 def _attempt(
@@ -367,21 +371,21 @@ def _attempt(
     settings: Sequence[Set[str]],
     options: CallOptions,
     known: Schema | None,
-) -> Flow[Outcome]:
+) -> Flow[CursorResult]:
     """Plan a script with the `known` schema and apply it. Raises OldSchemaError if that is out of date."""
     has_recursion = any(RECURSION in own for own in settings)
     request = _ScriptRequest(session, statements, options, known, has_recursion=has_recursion)
     for statement, own in zip(statements, chain(settings, repeat(frozenset[str]())), strict=False):
         yield from request.add(statement, own)
-    if not request.items:
-        return Outcome()
+    if not request.wire_statements:
+        return CursorResult()
     state = request.counters
     try:
-        answer = yield from send_with_versions(
+        batch_result = yield from send_with_versions(
             session,
-            request.items,
+            request.wire_statements,
             request.options,
-            UNKNOWN if all(each.kind in _ROW_KINDS for each in statements) else DEFINITION,
+            UNKNOWN if all(each.kind in _ROW_KINDS for each in statements) else DDL,
             None,
             WriteForm(
                 session.database.schema_cache.schema,
@@ -390,7 +394,7 @@ def _attempt(
             ),
             waits=any(each.kind is not StatementKind.READ for each in statements),
         )
-        state.record(answer.results)
+        state.record(batch_result.results)
     except OldSchemaError:
         raise  # nothing has run
     except BaseException:
@@ -399,7 +403,7 @@ def _attempt(
     yield from expire_after_ddl(
         session, has_analyzed=any(each.verb == "ANALYZE" for each in statements)
     )
-    return Outcome()
+    return CursorResult()
 
 
 def _recurses(settings: Set[str], earlier: set[bool]) -> bool:

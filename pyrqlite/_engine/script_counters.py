@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
-from pyrqlite._database.state.outcome import ConnectionState, Outcome
+from pyrqlite._database.state.cursor_result import ConnectionState, CursorResult
 from pyrqlite._database.system_tables.tracked_tables import reset_before
 from pyrqlite._plan.determinism.freeze import ConnectionValues, unknown_state
 from pyrqlite._plan.effects.change_counters import (
@@ -22,7 +22,7 @@ from pyrqlite._plan.effects.change_counters import (
     writes_internally,
 )
 from pyrqlite._plan.plan import Plan, WritePlan
-from pyrqlite._protocol.messages import Result
+from pyrqlite._protocol.messages import WireResult
 from pyrqlite._protocol.sql_errors import fail_with
 from pyrqlite._sql import tree
 from pyrqlite._sql.schema import Schema
@@ -77,7 +77,7 @@ class ScriptCounters:
                 # The server's count is now that of the driver's own UPDATE.
                 self.values = replace(self.values, changes=None)
 
-    def record(self, results: Sequence[Result]) -> None:
+    def record(self, results: Sequence[WireResult]) -> None:
         """Remember the counts, or raise the error of a statement. `results` begin with those of `lead`."""
         state = self._state
         for result in results:
@@ -89,12 +89,12 @@ class ScriptCounters:
             return
         for counts, result in zip(self._counts, results[len(self.lead) :], strict=False):
             if isinstance(counts, Counts):
-                outcome = Outcome(rowcount=result.rows_affected)
-                if counts.may_insert and not counts.is_ambiguous and outcome.rowcount:
-                    outcome.lastrowid = result.last_insert_id  # None if the answer was lost
-                outcome.infer_changes(counts, 1)
-                outcome.infer_rowid(counts)
-                state.record(outcome)
+                cursor_result = CursorResult(rowcount=result.rows_affected)
+                if counts.may_insert and not counts.is_ambiguous and cursor_result.rowcount:
+                    cursor_result.lastrowid = result.last_insert_id  # None if the answer was lost
+                cursor_result.infer_changes(counts, 1)
+                cursor_result.infer_rowid(counts)
+                state.record(cursor_result)
             elif counts:
                 state.forget()
         if self.lead:

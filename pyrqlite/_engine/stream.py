@@ -26,7 +26,7 @@ from pyrqlite._cluster.retry_policies import with_deadline
 from pyrqlite._database.prepare import adapt_row
 from pyrqlite._database.reads.query import read, send_read
 from pyrqlite._database.schema_loader import current_schema
-from pyrqlite._database.state.session import CallOptions, Outcome, send_statements
+from pyrqlite._database.state.session import CallOptions, CursorResult, send_statements
 from pyrqlite._engine.engine_session import EngineSession
 from pyrqlite._engine.execute import execute, execute_with_state
 from pyrqlite._engine.pragma_emulation import apply_settings
@@ -39,7 +39,7 @@ from pyrqlite._protocol.spool import ScratchFile
 from pyrqlite._sql.parameters import Parameters
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement, StatementKind, parse
-from pyrqlite._transaction.log.steps import Step
+from pyrqlite._transaction.log.log_entries import LoggedStatement
 from pyrqlite._transaction.statements.dispatch import execute_in
 from pyrqlite._transport.sans_io import Flow, TransportError
 from pyrqlite.errors import Error, OperationalError, ProgrammingError
@@ -58,7 +58,7 @@ _RANKS: dict[type, int] = {int: 1, float: 1, str: 2, bytes: 3}
 
 def open_stream(
     session: EngineSession, sql: str, parameters: Parameters | None, options: CallOptions
-) -> Flow[tuple[Outcome, Batches]]:
+) -> Flow[tuple[CursorResult, Batches]]:
     """Run one statement. Return its outcome without rows, and the rows."""
     statement = parse(sql)
     if statement.kind is StatementKind.READ:
@@ -68,13 +68,19 @@ def open_stream(
             batches = Batches(options.batch_rows, pager=pager)
             with suppress(_NullKey):
                 yield from batches.fetch()
-                return Outcome(pager.columns), batches
+                return CursorResult(pager.columns), batches
             batches.close()
-        outcome = yield from execute_with_state(session, statement, [values], options)
+        cursor_result = yield from execute_with_state(session, statement, [values], options)
     else:
-        outcome = yield from execute(session, sql, parameters, options.replace(batch_rows=0))
-    shown = Outcome(outcome.columns, (), outcome.rowcount, outcome.lastrowid, outcome.pending_rowid)
-    return shown, Batches(options.batch_rows, outcome.rows)
+        cursor_result = yield from execute(session, sql, parameters, options.replace(batch_rows=0))
+    shown = CursorResult(
+        cursor_result.columns,
+        (),
+        cursor_result.rowcount,
+        cursor_result.lastrowid,
+        cursor_result.pending_rowid,
+    )
+    return shown, Batches(options.batch_rows, cursor_result.rows)
 
 
 def read_ahead(session: EngineSession, sql: str | None) -> Flow[None]:
@@ -85,7 +91,7 @@ def read_ahead(session: EngineSession, sql: str | None) -> Flow[None]:
     rw_sets = None
     if sql is not None:
         statement = parse(sql)
-        if statement.kind not in (StatementKind.WRITE, StatementKind.DEFINITION):
+        if statement.kind not in (StatementKind.WRITE, StatementKind.DDL):
             return
         rw_sets = plan(statement, session.database.schema_cache.schema).rw_sets.wide
     for reference in [*session.streams]:
@@ -156,10 +162,10 @@ class Batches:
         if (pager := self._pager) is None:
             return
         number = pager.number
-        outcome, size = yield from pager.read_next()
+        cursor_result, size = yield from pager.read_next()
         with self._lock:
             if number == pager.number:  # else the write of another task has read ahead meanwhile
-                self._arrived.append(pager.accept(outcome, size))
+                self._arrived.append(pager.accept(cursor_result, size))
 
     def store(self) -> Flow[None]:
         """Move all further rows to a file."""
@@ -216,15 +222,17 @@ class Batches:
 
 def _batched(rows: Iterable[tuple[Any, ...]], size: int) -> Iterator[Rows]:
     """Yield lists of at most `size` rows, and of fewer if the rows are large."""
-    source, step = iter(rows), 1
+    source, batch_size = iter(rows), 1
     while True:
         batch: Rows = []
         used = 0
-        while used < _BATCH_BYTES and (part := [*islice(source, min(step, size - len(batch)))]):
+        while used < _BATCH_BYTES and (
+            part := [*islice(source, min(batch_size, size - len(batch)))]
+        ):
             batch += part
             row_bytes = _row_bytes(part)
             used += len(part) * row_bytes
-            step = min(2 * step, 500, 1 + _BATCH_BYTES // row_bytes)
+            batch_size = min(2 * batch_size, 500, 1 + _BATCH_BYTES // row_bytes)
         if not batch:
             return
         yield batch
@@ -259,10 +267,14 @@ def _pager(
         return None
     endpoint = options.read_endpoint._replace(is_transaction=True, is_parsed=True)
     checks = pages.checks()
-    answer = yield from send_statements(
+    batch_result = yield from send_statements(
         session, endpoint, checks, options.timeout, options.read_kind
     )
-    return _Pager(session, pages, rw_sets, options) if pages.is_confirmed(answer.results) else None
+    return (
+        _Pager(session, pages, rw_sets, options)
+        if pages.is_confirmed(batch_result.results)
+        else None
+    )
 
 
 def _schema(session: EngineSession, options: CallOptions) -> Flow[Schema | None]:
@@ -300,9 +312,9 @@ class _Pager:
         self._key: Sequence[Value] = ()
         self._end: Sequence[Value] = ()
         # The step of the first page, if there is one, with the time that it had.
-        self._first_read: list[tuple[Step, int]] = []
+        self._first_read: list[tuple[LoggedStatement, int]] = []
 
-    def read_next(self) -> Flow[tuple[Outcome, int]]:
+    def read_next(self) -> Flow[tuple[CursorResult, int]]:
         """Return the next page, and how many rows it was asked for."""
         session, pages, options = self.session, self._pages, self._options
         if self._key and not self._end and self._left == ALL:
@@ -311,18 +323,18 @@ class _Pager:
         size = self._size
         if 0 <= self._left < size or self._has_passed_end() or self._was_repeated():
             size = self._left
-        outcome = yield from self._read(pages.after(self._key, size))
+        cursor_result = yield from self._read(pages.after(self._key, size))
         if self._key:
-            answer = yield from send_read(session, options, [pages.schema_check()])
-            if not answer.results[0].check().values[0][0]:
+            batch_result = yield from send_read(session, options, [pages.schema_check()])
+            if not batch_result.results[0].check().values[0][0]:
                 raise OperationalError(
                     "another client has altered a table while this stream read it: run the query again"
                 )
-        return outcome, size
+        return cursor_result, size
 
-    def accept(self, outcome: Outcome, size: int) -> Iterator[Rows]:
+    def accept(self, cursor_result: CursorResult, size: int) -> Iterator[Rows]:
         """Go on after the page that `read_next` has returned, and return its batches."""
-        rows, hidden, most = outcome.rows, self._pages.hidden, self._options.batch_rows
+        rows, hidden, most = cursor_result.rows, self._pages.hidden, self._options.batch_rows
         if self._left != ALL:
             self._left -= len(rows)
         self.is_done = len(rows) != size or self._left == 0
@@ -332,13 +344,15 @@ class _Pager:
                 raise _NullKey
             self._size = min(most, 1 + _BATCH_BYTES // _row_bytes(rows))
         if self.number == 0:
-            self.columns = (outcome.columns or [])[hidden:]
-            steps = self._transaction.log.steps[-1:] if self._transaction else []
-            self._first_read = [(step, step.time) for step in steps if isinstance(step, Step)]
+            self.columns = (cursor_result.columns or [])[hidden:]
+            entries = self._transaction.log.entries[-1:] if self._transaction else []
+            self._first_read = [
+                (entry, entry.time) for entry in entries if isinstance(entry, LoggedStatement)
+            ]
         self.number += 1
         return _batched(map(itemgetter(slice(hidden, None)), rows) if hidden else rows, most)
 
-    def _read(self, page: Page) -> Flow[Outcome]:
+    def _read(self, page: Page) -> Flow[CursorResult]:
         session, transaction = self.session, self._transaction
         if transaction is not None and transaction is session.transaction:
             return execute_in(session, transaction, page.statement, [page.values], self._options)
@@ -353,4 +367,4 @@ class _Pager:
         """Return whether the transaction has revalidated the first page. With more pages it might do so after
         each.
         """
-        return any(step.time != time for step, time in self._first_read)
+        return any(entry.time != time for entry, time in self._first_read)

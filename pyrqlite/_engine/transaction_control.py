@@ -12,7 +12,7 @@ from contextlib import contextmanager, suppress
 from traceback import walk_tb
 
 from pyrqlite._database.leases import release_locks
-from pyrqlite._database.state.session import Outcome
+from pyrqlite._database.state.session import CursorResult
 from pyrqlite._database.system_tables.lock_tickets import WHOLE_DATABASE
 from pyrqlite._engine.engine_session import EngineSession
 from pyrqlite._sql import tree
@@ -26,9 +26,9 @@ from pyrqlite.errors import (
 )
 
 
-def control(session: EngineSession, statement: Statement) -> Flow[Outcome]:
+def control(session: EngineSession, statement: Statement) -> Flow[CursorResult]:
     """Run a statement of transaction control."""
-    if session.mode.rules.begins_at_first_write:
+    if session.mode.locking_policy.begins_at_first_write:
         session.for_statement(writes=False)  # discards an empty transaction left by `migrating`
     is_active = session.transaction is not None or session.mode.is_always_open
     match statement.tree:
@@ -54,7 +54,7 @@ def control(session: EngineSession, statement: Statement) -> Flow[Outcome]:
         case tree.Unknown(reason=reason):
             # If the server took it, it would begin or end a transaction of all its clients.
             raise InvalidStatementError(reason)
-    return Outcome()
+    return CursorResult()
 
 
 def _begin_immediate(session: EngineSession) -> Flow[None]:
@@ -171,7 +171,9 @@ def migrating(session: EngineSession, *, checks_keys: bool) -> Iterator[None]:
             yield
         finally:
             session.is_migrating = before
-    if session.mode.rules.begins_at_first_write and not (was_open or transaction.lock.is_taken):
+    if session.mode.locking_policy.begins_at_first_write and not (
+        was_open or transaction.lock.is_taken
+    ):
         transaction.postpone()
 
 

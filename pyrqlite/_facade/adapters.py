@@ -11,7 +11,7 @@ from sqlite3 import PrepareProtocol, adapters, converters
 from typing import Any
 
 from pyrqlite import types
-from pyrqlite._database.state.outcome import Outcome
+from pyrqlite._database.state.cursor_result import CursorResult
 from pyrqlite._sql.parameters import Placeholders
 
 # Before that version, `sqlite3` binds a sequence to named placeholders in their order.
@@ -56,12 +56,12 @@ def converters_of(
     ]
 
 
-def converted(outcome: Outcome, detect_types: int) -> Sequence[tuple[Any, ...]]:
+def converted(cursor_result: CursorResult, detect_types: int) -> Sequence[tuple[Any, ...]]:
     """Return the rows of an outcome after the converters that `detect_types` asks for."""
-    found = converters_of(outcome.columns or (), detect_types)
+    found = converters_of(cursor_result.columns or (), detect_types)
     if not any(found):
-        return outcome.rows
-    return [tuple(map(_convert, row, found)) for row in outcome.rows]
+        return cursor_result.rows
+    return [tuple(map(_convert, row, found)) for row in cursor_result.rows]
 
 
 def _convert(value: types.Value, converter: types.Converter | None) -> Any:

@@ -26,7 +26,7 @@ from pyrqlite.errors import DatabaseError, NotSupportedError
 if TYPE_CHECKING:
     from pyrqlite._client_objects.connection_sandbox import ConnectionSandbox
 
-_ANSWERS = (sqlite3.SQLITE_OK, sqlite3.SQLITE_DENY, sqlite3.SQLITE_IGNORE)
+_VERDICTS = (sqlite3.SQLITE_OK, sqlite3.SQLITE_DENY, sqlite3.SQLITE_IGNORE)
 
 
 class Checks:
@@ -52,10 +52,10 @@ class Checks:
         if self.authorizer is None:
             return sqlite3.SQLITE_OK
         try:
-            answer = self.authorizer(action, *names)
+            verdict = self.authorizer(action, *names)
         except Exception:
             return sqlite3.SQLITE_DENY
-        return answer if isinstance(answer, int) and answer in _ANSWERS else sqlite3.SQLITE_DENY
+        return verdict if isinstance(verdict, int) and verdict in _VERDICTS else sqlite3.SQLITE_DENY
 
     def allow(self, action: int, name: str | None) -> None:
         """Raise DatabaseError unless the authorizer allows an action that needs no schema."""
@@ -68,7 +68,7 @@ class Checks:
         """Raise the error of a statement that may not run. Return whether the authorizer hides some of a query."""
         if self.is_read_only:
             session.state.settings |= {"query_only"}  # whatever a PRAGMA has said since
-        if not self.has_quoted_texts[statement.kind is StatementKind.DEFINITION]:
+        if not self.has_quoted_texts[statement.kind is StatementKind.DDL]:
             yield from self._check_quotes(session, statement)
         if self.authorizer is None or statement.kind is StatementKind.EMPTY:
             return False
@@ -81,15 +81,15 @@ class Checks:
         return is_hidden
 
     def _authorize(self, session: EngineSession, statement: Statement) -> Flow[bool]:
-        answers, pragmas = set(), set()
+        verdicts, pragmas = set(), set()
 
         def record(action: int, *names: Any) -> int:
-            answers.add(answer := self.ask(action, *names))
+            verdicts.add(verdict := self.ask(action, *names))
             if action == sqlite3.SQLITE_READ and names[0].lower().startswith("pragma_"):
                 pragmas.add(names[0].lower())
-            if action == sqlite3.SQLITE_PRAGMA and answer == sqlite3.SQLITE_OK:
+            if action == sqlite3.SQLITE_PRAGMA and verdict == sqlite3.SQLITE_OK:
                 return sqlite3.SQLITE_IGNORE  # to compile it is to run it
-            return answer
+            return verdict
 
         schema = yield from schema_of(session, is_confirmed=True)
         with _sandbox_for(session, statement, schema) as sandbox:
@@ -116,7 +116,7 @@ class Checks:
                 self.allow(sqlite3.SQLITE_ATTACH, file)
             case tree.Maintenance("VACUUM"):
                 self.allow(sqlite3.SQLITE_ATTACH, None)
-        return sqlite3.SQLITE_IGNORE in answers
+        return sqlite3.SQLITE_IGNORE in verdicts
 
     def _check_quotes(self, session: EngineSession, statement: Statement) -> Flow[None]:
         with fork_barrier():

@@ -66,40 +66,44 @@ class Progress:
                 self._ask(handler)
             if self.is_stopped:
                 raise interrupted()
-            step = next(flow)
+            io_operation = next(flow)
             while True:
                 try:
-                    answer = yield from self._wait(step)
+                    io_result = yield from self._wait(io_operation)
                 except GeneratorExit:
                     raise
                 except BaseException as error:
                     if not (self.is_stopped and isinstance(error, TransportError)):
-                        step = flow.throw(error)
+                        io_operation = flow.throw(error)
                         continue
                 if self.is_stopped:
                     error = interrupted()
-                    interrupt(flow, step, error)
+                    interrupt(flow, io_operation, error)
                     raise error
-                step = flow.send(answer)
+                io_operation = flow.send(io_result)
         except StopIteration as stop:
             return stop.value  # type: ignore[no-any-return]
         finally:
             flow.close()
 
-    def _wait(self, step: Any) -> Flow[Any]:
+    def _wait(self, io_operation: Any) -> Flow[Any]:
         if pending_writes.get():
-            return (yield step)
+            return (yield io_operation)
         if self._interrupts.calls != self._earlier_calls:
             self.is_stopped = True
             return None
-        if isinstance(step, Send) and step.request.kind.repeatable:
-            return (yield step._replace(request=step.request._replace(is_cancelled=self.must_stop)))
-        if not isinstance(step, Sleep):
-            return (yield step)
-        end = monotonic() + step.seconds
+        if isinstance(io_operation, Send) and io_operation.request.kind.repeatable:
+            return (
+                yield io_operation._replace(
+                    request=io_operation.request._replace(is_cancelled=self.must_stop)
+                )
+            )
+        if not isinstance(io_operation, Sleep):
+            return (yield io_operation)
+        end = monotonic() + io_operation.seconds
         while (left := end - monotonic()) > 0 and not self.must_stop():
-            yield step._replace(seconds=min(left, _LONGEST_SLEEP))
-            if step.wakeup is not None and step.wakeup.done():
+            yield io_operation._replace(seconds=min(left, _LONGEST_SLEEP))
+            if io_operation.wakeup is not None and io_operation.wakeup.done():
                 break
         return None
 

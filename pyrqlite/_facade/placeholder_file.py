@@ -34,7 +34,7 @@ _CONTENT = f"""
 """
 # SQLite only reads a file whose "write version" is above 2. So no program begins anew in it by mistake.
 _WRITE_VERSION, _READ_ONLY = 18, 3
-_NOTE = struct.Struct("QQqQ")
+_STATE_RECORD = struct.Struct("QQqQ")
 NO_FILE = FileState(0, 0, 0, 0)  # it is missing, or empty
 DELETED = FileState(0, _SIZE, 0, 0)  # no file has it
 _held: set[tuple[str, int]] = set()  # paths and inodes
@@ -102,10 +102,10 @@ def is_unchanged(path: str, known: FileState) -> bool:
     )
 
 
-def noted_state(route: Route) -> FileState | None:
+def recorded_state(route: Route) -> FileState | None:
     """Return the state that a process has noted in the marker; None if there is none, or it cannot be read."""
     with suppress(OSError, struct.error), open(route.marker, "rb") as marker:
-        return FileState(*_NOTE.unpack_from(marker.read()))
+        return FileState(*_STATE_RECORD.unpack_from(marker.read()))
     return None
 
 
@@ -113,8 +113,8 @@ def noted_state(route: Route) -> FileState | None:
 def check_placeholder(path: str) -> None:
     """Raise NotSupportedError if a program expects other data at a redirected path than its cluster has."""
     route = routes[path]
-    noted = noted_state(route)
-    if not is_unchanged(path, known := noted or route.state):
+    recorded = recorded_state(route)
+    if not is_unchanged(path, known := recorded or route.state):
         if may_have_data(path):
             raise NotSupportedError(
                 f"{path} was replaced or written, but it is redirected, and the cluster does not have that "
@@ -122,16 +122,16 @@ def check_placeholder(path: str) -> None:
                 f"pyrqlite load {shell_word(route.url)} {shell_word(path)}"
             )
         if known != NO_FILE and _has_old_tables(path, route):
-            _write_marker(route, _NOTE.pack(*known) + b"refused")
+            _write_marker(route, _STATE_RECORD.pack(*known) + b"refused")
             raise NotSupportedError(
                 f"{path} was deleted or replaced, but it is redirected, and the cluster still has its tables. "
                 "To begin anew, drop them, or take an empty cluster. To keep them, start the program again, "
                 "and do not let it remove the file. To go back to a backup, use `pyrqlite load`"
             )
-    elif noted == route.state != NO_FILE:
+    elif recorded == route.state != NO_FILE:
         return
     make_placeholder(path)
-    _note(path, route)
+    _record_state(path, route)
 
 
 @hides_locals
@@ -139,7 +139,7 @@ def _has_old_tables(path: str, route: Route) -> bool:
     with closing(pyrqlite.connect(route.url, password=route.password, autocommit=True)) as cluster:
         has_any = cluster_has_tables(cluster)
     # Meanwhile another process may have begun anew on the empty cluster.
-    return has_any and not is_unchanged(path, noted_state(route) or routes[path].state)
+    return has_any and not is_unchanged(path, recorded_state(route) or routes[path].state)
 
 
 def cluster_has_tables(connection: pyrqlite.Connection) -> bool:
@@ -153,11 +153,11 @@ def cluster_has_tables(connection: pyrqlite.Connection) -> bool:
     return bool((stored and of_user(stored.objects)) or existing_tables(connection))
 
 
-def _note(path: str, route: Route) -> None:
+def _record_state(path: str, route: Route) -> None:
     """Tell this process and the others of the run which state the file has."""
     state = state_of(path)
     routes[path] = route._replace(state=state)
-    _write_marker(route, _NOTE.pack(*state))
+    _write_marker(route, _STATE_RECORD.pack(*state))
     hold(path, state)
 
 
@@ -169,7 +169,7 @@ def _write_marker(route: Route, content: bytes) -> None:
 
 def was_refused(route: Route) -> bool:
     """Return whether a process of the run has got the error for a deleted file."""
-    return _size_of(route.marker) > _NOTE.size
+    return _size_of(route.marker) > _STATE_RECORD.size
 
 
 def leave_tombstone(path: str) -> None:

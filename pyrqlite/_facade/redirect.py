@@ -29,7 +29,7 @@ from pyrqlite._facade.placeholder_file import (
     leave_tombstone,
     make_placeholder,
     may_have_data,
-    noted_state,
+    recorded_state,
     shell_word,
     state_of,
     take_tombstone,
@@ -103,7 +103,7 @@ class Redirection:
         if self._owner is None:
             return
         route = routes[self._path]
-        noted, has_marker = noted_state(route), os.path.exists(route.marker)
+        recorded, has_marker = recorded_state(route), os.path.exists(route.marker)
         is_told = was_refused(route)
         with suppress(OSError):  # it is gone, or the program has become another user
             os.remove(route.marker)
@@ -111,12 +111,12 @@ class Redirection:
             for name in os.listdir(folder):
                 warn_if_written(os.path.join(folder, name))
             shutil.rmtree(folder)
-        if has_marker and noted is None:
+        if has_marker and recorded is None:
             _say(
                 f"warning: the program has never opened {self._path} with sqlite3, so it has not used the "
                 "cluster: check the path"
             )
-        if is_unchanged(self._path, known := noted or route.state):
+        if is_unchanged(self._path, known := recorded or route.state):
             return
         if may_have_data(self._path):
             _say(

@@ -12,7 +12,7 @@ from typing import Any, Self
 import pyrqlite
 from pyrqlite._client_objects.client_state import state_of
 from pyrqlite._database.leases import release_locks
-from pyrqlite._database.state.session import CallOptions, Outcome
+from pyrqlite._database.state.session import CallOptions, CursorResult
 from pyrqlite._engine.transaction_control import commit_open, rollback
 from pyrqlite._facade.adapters import adapt_values, adapted, converted, converters_of
 from pyrqlite._facade.authorizer import Checks
@@ -50,8 +50,8 @@ class _Describer:
 
     def _open(self) -> None:
         self._connection = _Scratch(":memory:", isolation_level=None, check_same_thread=False)
-        self._answer = sqlite3.SQLITE_DENY
-        self._connection.set_authorizer(lambda *_: self._answer)
+        self._verdict = sqlite3.SQLITE_DENY
+        self._connection.set_authorizer(lambda *_: self._verdict)
 
     def init_cursor(self, cursor: StandardCursor) -> None:
         """Set the fields of a cursor's C part."""
@@ -63,11 +63,11 @@ class _Describer:
         """Give a cursor's C part these columns. `sqlite3.Row` reads its keys there."""
         columns = ",".join(f"NULL AS {quote_name(name)}" for name in names)
         with self._lock:
-            self._answer = sqlite3.SQLITE_OK
+            self._verdict = sqlite3.SQLITE_OK
             try:
                 StandardCursor.execute(cursor, f"SELECT {columns} WHERE 0")
             finally:
-                self._answer = sqlite3.SQLITE_DENY
+                self._verdict = sqlite3.SQLITE_DENY
 
 
 _describer = _Describer()
@@ -195,7 +195,9 @@ class Cursor(pyrqlite.Cursor, StandardCursor, OfDriver):  # type: ignore[misc]  
         if not checks.has_any:
             return False
         is_hidden = yield from checks.check(session, statement)
-        may_begin = session.mode.rules.begins_at_first_write and not session.mode.autocommit
+        may_begin = (
+            session.mode.locking_policy.begins_at_first_write and not session.mode.autocommit
+        )
         if may_begin and statement.kind is StatementKind.WRITE and not connection.in_transaction:
             checks.allow(sqlite3.SQLITE_TRANSACTION, "BEGIN")
         return is_hidden
@@ -234,8 +236,12 @@ class Cursor(pyrqlite.Cursor, StandardCursor, OfDriver):  # type: ignore[misc]  
         self._check_open()
         return () if self._rows is None else self._rows
 
-    def _convert(self, outcome: Outcome) -> Sequence[tuple[Any, ...]]:
-        return converted(outcome, self._detect_types) if self._detect_types else outcome.rows
+    def _convert(self, cursor_result: CursorResult) -> Sequence[tuple[Any, ...]]:
+        return (
+            converted(cursor_result, self._detect_types)
+            if self._detect_types
+            else cursor_result.rows
+        )
 
     def _converters(self) -> Sequence[Converter | None]:
         return converters_of(self._columns or (), self._detect_types)

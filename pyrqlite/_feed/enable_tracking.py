@@ -13,8 +13,8 @@ from pyrqlite._database.schema_loader import renewed_schema
 from pyrqlite._database.state.session import Session, call_options
 from pyrqlite._database.system_tables import tracked_tables, version_table
 from pyrqlite._database.writes.autocommit import check_all, send_with_versions
-from pyrqlite._plan.conflicts.read_write_sets import DEFINITION
-from pyrqlite._protocol.messages import Item
+from pyrqlite._plan.conflicts.read_write_sets import DDL
+from pyrqlite._protocol.messages import WireStatement
 from pyrqlite._sql.schema import Schema
 from pyrqlite._transport.sans_io import Flow
 from pyrqlite.errors import ProgrammingError
@@ -47,11 +47,11 @@ def untrack(session: Session, table: str | None = None) -> Flow[Schema]:
     return (yield from _change_names(session, tracked_tables.untrack(table)))
 
 
-def _change_names(session: Session, items: Sequence[Item]) -> Flow[Schema]:
+def _change_names(session: Session, wire_statements: Sequence[WireStatement]) -> Flow[Schema]:
     options = call_options(session.options)
     form = WriteForm(session.database.schema_cache.schema, begins_with_write=False)
-    answer = yield from send_with_versions(
-        session, [version_table.TAKE_LOCK, *items], options, DEFINITION, None, form
+    batch_result = yield from send_with_versions(
+        session, [version_table.TAKE_LOCK, *wire_statements], options, DDL, None, form
     )
-    check_all(answer.results)
+    check_all(batch_result.results)
     return (yield from renewed_schema(session))

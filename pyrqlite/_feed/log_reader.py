@@ -25,9 +25,9 @@ from pyrqlite._database.system_tables import capture_triggers, version_table
 from pyrqlite._database.system_tables.capture_triggers import LoggedTable, key_columns
 from pyrqlite._plan.binding.result_columns import EXACT, HEX, with_long_reals
 from pyrqlite._plan.binding.system_table_names import CHANGES, VERSIONS
-from pyrqlite._plan.conflicts.regions import ANYTHING
+from pyrqlite._plan.conflicts.conflict_ranges import READS_ALL
 from pyrqlite._plan.packing.packed_query import WrongForm, unpack_columns
-from pyrqlite._protocol.messages import Item, Result, Rows
+from pyrqlite._protocol.messages import Rows, WireResult, WireStatement
 from pyrqlite._sql.identifiers import fold, quote_name, quote_text
 from pyrqlite._sql.minify import one_line
 from pyrqlite._sql.operator_chains import join_terms
@@ -57,7 +57,7 @@ _HEAD = one_line(f"""
 """)
 # Most polls send only this, and compiling it is most of their cost. Its first row is the last one that was read.
 _PROBE = one_line(f"""
-    SELECT seq, {_MARK} AS m, schema_version, (SELECT n FROM {VERSIONS} WHERE name = '{ANYTHING}') AS n, name
+    SELECT seq, {_MARK} AS m, schema_version, (SELECT n FROM {VERSIONS} WHERE name = '{READS_ALL}') AS n, name
     FROM pragma_schema_version CROSS JOIN {CHANGES} WHERE seq >= ? LIMIT 200
 """)
 
@@ -144,10 +144,10 @@ class LogReader:
 
     def expect(self, names: Iterable[str]) -> None:
         """Announce a write to these tables, so that the next poll asks for their rows at once."""
-        self._note_changes(names)
+        self._record_changes(names)
         self._eager_polls = _EAGER_POLLS
 
-    def _note_changes(self, names: Iterable[str]) -> None:
+    def _record_changes(self, names: Iterable[str]) -> None:
         self._changed_at.update(dict.fromkeys(self.tables.keys() & names, monotonic()))
 
     def read_page(
@@ -182,7 +182,7 @@ class LogReader:
         if result.error is not None or not result.values:
             return None  # `read_with_head` finds out why
         (*last, version, clock, _), *newer = result.values
-        self._note_changes(row[-1] for row in newer)
+        self._record_changes(row[-1] for row in newer)
         if newer or Position.at_end(last, version) != position:
             return None
         return Page(
@@ -198,7 +198,7 @@ class LogReader:
             asked = [name for name, at in self._changed_at.items() if at > now - _RECENT_SECONDS]
             budget = PAGE_BYTES // max(len(asked), 1)
             packed = packing_for(session, packing)
-            queries: list[Item] = [
+            queries: list[WireStatement] = [
                 [_changes_query(self.tables[name], packed), position.seq, stop, budget]
                 for name in asked
             ]
@@ -206,7 +206,7 @@ class LogReader:
                 session, position, stop, queries, level, subset
             )
             changed = self.tables.keys() & head.changed
-            self._note_changes(changed)
+            self._record_changes(changed)
             if not changed.issubset(asked) or packed != packing_for(session, packing):
                 continue
             try:
@@ -259,19 +259,19 @@ def read_with_head(
     session: Session,
     position: Position,
     stop: int,
-    queries: Sequence[Item],
+    queries: Sequence[WireStatement],
     level: str = "weak",
     subset: Subset | None = None,
-) -> Flow[tuple[Head, Sequence[Result]]]:
+) -> Flow[tuple[Head, Sequence[WireResult]]]:
     """Run queries in a snapshot whose log continues a position. `Head.changed` is about its rows up to `stop`.
 
     Raises PositionLostError if the log does not continue the position, NewSchemaError if the schema has changed.
     """
-    items = [[_HEAD, position.seq, stop, position.last], *queries]
+    wire_statements = [[_HEAD, position.seq, stop, position.last], *queries]
     if subset is not None:
-        items.append(subset.newest_after(position.last if subset.anchor else 0))
+        wire_statements.append(subset.newest_after(position.last if subset.anchor else 0))
     while True:
-        first, *results = (yield from send_query(session, items, level)).results
+        first, *results = (yield from send_query(session, wire_statements, level)).results
         why = "the log is gone: the tables were untracked, or the database was replaced"
         if not (first.error or "").startswith("no such table") and first.check().values:
             *last, version, database, clock, mark, count, changed, resets = first.values[0]
@@ -333,7 +333,7 @@ def skip_trimmed(session: Session, position: Position, subset: Subset) -> Flow[P
     return Position(reached.seq, *max(reached, anchor), position.schema_version)
 
 
-def _anchor_in(result: Result) -> Anchor | None:
+def _anchor_in(result: WireResult) -> Anchor | None:
     return next((Anchor(seq, _digest(mark)) for seq, mark in result.check().values), None)
 
 
@@ -352,7 +352,7 @@ def packed(values: Sequence[str], packing: str) -> str:
     return ", ".join(f"json_group_array({packing.format(value)}) AS p" for value in values)
 
 
-def rows_in(result: Result) -> Rows:
+def rows_in(result: WireResult) -> Rows:
     """Return the rows of a query for `packed` columns. Raises WrongForm if they need HEX."""
     texts = result.check().values[0]
     return unpack_columns(texts, [("", "")] * len(texts), "surrogateescape")

@@ -25,7 +25,7 @@ from typing import NamedTuple
 
 from pyrqlite._plan.binding.where_terms import ScopeEntry, compare_like_parameter, own_entries
 from pyrqlite._plan.determinism.functional_dependencies import is_aggregate
-from pyrqlite._protocol.messages import Item, Result, first_error, item
+from pyrqlite._protocol.messages import WireResult, WireStatement, first_error, wire_statement
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import quote_name
 from pyrqlite._sql.operator_chains import join_terms
@@ -100,27 +100,30 @@ class Pages:
         """Return the key in a row of a page."""
         return tuple(row[place] for place in self.places)
 
-    def schema_check(self) -> Item:
+    def schema_check(self) -> WireStatement:
         """Return a query that gives 1 if the tables and unique indexes still have the definitions of this plan."""
         marks, count = ",".join("?" * len(self.definitions)), len(self.definitions)
         text = f"SELECT count(*) = {count} FROM main.sqlite_schema WHERE sql IN ({marks})"
-        return item(text, self.definitions)
+        return wire_statement(text, self.definitions)
 
-    def checks(self) -> list[Item]:
+    def checks(self) -> list[WireStatement]:
         """Return the statements that ask the server whether paging is safe; see `is_confirmed`."""
         queries = (self.whole.bind(), self.after([0] * len(self.key), 1000).bind())
-        items = [item(f"EXPLAIN QUERY PLAN {each.statement.text}", each.values) for each in queries]
-        items.insert(0, self.schema_check())
+        wire_statements = [
+            wire_statement(f"EXPLAIN QUERY PLAN {each.statement.text}", each.values)
+            for each in queries
+        ]
+        wire_statements.insert(0, self.schema_check())
         # An extension may have aggregate functions too.
         if names := sorted({call.function for call in self.whole.statement.tree.walk(tree.Call)}):
             marks = ",".join("?" * len(names))
             text = (
                 f"SELECT 1 FROM pragma_function_list WHERE type <> 's' AND lower(name) IN ({marks})"
             )
-            items.append(item(text, names))
-        return items
+            wire_statements.append(wire_statement(text, names))
+        return wire_statements
 
-    def is_confirmed(self, results: Sequence[Result]) -> bool:
+    def is_confirmed(self, results: Sequence[WireResult]) -> bool:
         """Return whether the results of `checks` allow paging.
 
         The schema must be unchanged, and no function an aggregate. Both the query and a page must be plain loops

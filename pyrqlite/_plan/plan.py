@@ -31,6 +31,7 @@ from pyrqlite._plan.binding.result_columns import (
 )
 from pyrqlite._plan.binding.statement_shape import resolution
 from pyrqlite._plan.binding.where_terms import ScopeEntry, is_found_by_key
+from pyrqlite._plan.conflicts.conflict_ranges import Partition
 from pyrqlite._plan.conflicts.read_set_completeness import (
     has_complete_read_set,
     is_volatile,
@@ -45,7 +46,6 @@ from pyrqlite._plan.conflicts.read_write_sets import (
     bind_rw_sets,
     plan_rw_sets,
 )
-from pyrqlite._plan.conflicts.regions import Partition
 from pyrqlite._plan.conflicts.schema_fingerprint import CHILDREN_OF, used_names
 from pyrqlite._plan.determinism.computed_times import guard_computed_times
 from pyrqlite._plan.determinism.freeze import BoundTimes, bind_times
@@ -197,13 +197,13 @@ class Plan:
         if self.statement.locks:  # the `used_names` of a query have only known tables
             root = self.statement.tree
             tables = (each.name.folded for each in root.walk(tree.Table) if not each.arguments)
-            names = frozenset(tables) - {each.name.folded for each in root.walk(tree.CommonTable)}
+            names = frozenset(tables) - {each.name.folded for each in root.walk(tree.CTE)}
         return not all(map(self.schema.texts_of, names))
 
     @cached_property
     def may_need_newer_schema(self) -> bool:
         """Whether a transaction has to check that its cached schema is current before it runs the statement."""
-        return self.statement.kind is StatementKind.DEFINITION or self.has_unknown_table
+        return self.statement.kind is StatementKind.DDL or self.has_unknown_table
 
     @cached_property
     def asserted_names(self) -> frozenset[str]:

@@ -191,7 +191,7 @@ class Split:
     def _query_of_change(self, write: tree.Update | tree.Delete, table: Table) -> Part:
         columns: list[Part | str] = [*self._key_columns]
         tables: list[Part | str] = [self._part(write.target)]
-        if write.target.name.schema is None and write.target.name.folded in _common(write):
+        if write.target.name.schema is None and write.target.name.folded in _cte_names(write):
             tables = [_join(["main.", *tables], "")]  # in a query, the common table would hide it
         if isinstance(write, tree.Update):
             self._add_assignments(write, columns)
@@ -410,8 +410,8 @@ class Split:
                 and not each.alias
             ]
             tail.append(self._span(returning.start, returning.stop, aliases))
-        uses_common = any(relations_in(each) & _common(write) for each in kept)
-        start = write.with_.stop if write.with_ and not uses_common else 0
+        uses_cte = any(relations_in(each) & _cte_names(write) for each in kept)
+        start = write.with_.stop if write.with_ and not uses_cte else 0
         last = write.columns if isinstance(write, tree.Insert) else None
         stop = (last or target.alias or target.name).stop
         names = [Edit(stop - 1, stop - 1, f", {quote_name(each)}") for each in self._defaults]
@@ -443,7 +443,7 @@ def _key_of(table: Table, schema: Schema, *, by_rowid: bool) -> Sequence[str]:
     return [table.rowid_name]
 
 
-def _common(write: tree.Write) -> set[str]:
+def _cte_names(write: tree.Write) -> set[str]:
     """Return the folded names of the common table expressions of a write."""
     return {each.name.folded for each in write.with_.tables} if write.with_ else set()
 
@@ -529,7 +529,7 @@ def _subqueries_of(
 ) -> list[tree.Node]:
     """Return the values of SET that have a subquery, with the WITH clause and the views that they use."""
     queries: list[tree.Node] = [each for each in values if has_subquery(each)]
-    if update.with_ and any(relations_in(each) & _common(update) for each in queries):
+    if update.with_ and any(relations_in(each) & _cte_names(update) for each in queries):
         queries.append(update.with_)
     return queries + [view.definition for view in views_in(queries, schema)]
 

@@ -14,7 +14,7 @@ from typing import Any
 
 from pyrqlite import _monotonic
 from pyrqlite._fork_safety import with_lock
-from pyrqlite._protocol.messages import Result
+from pyrqlite._protocol.messages import WireResult
 from pyrqlite.errors import NotSupportedError
 
 Version = tuple[int, ...]
@@ -117,7 +117,7 @@ class Capabilities:
         is_soon = self.is_mixed or self.unknown_nodes
         self.next_listing = _monotonic.now() + (_UPGRADE_SECONDS if is_soon else _LISTING_SECONDS)
 
-    def record_result(self, result: Result) -> None:
+    def record_result(self, result: WireResult) -> None:
         """Learn from the result of CAPABILITIES_QUERY."""
         [[version, self.encoding, overridden]] = result.check().values
         with self._lock:

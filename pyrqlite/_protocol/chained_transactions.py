@@ -28,7 +28,7 @@ from pyrqlite._protocol.endpoints import (
     RECURSIVE_TRIGGERS,
     Endpoint,
 )
-from pyrqlite._protocol.messages import Item, Result
+from pyrqlite._protocol.messages import WireResult, WireStatement
 
 
 class Chain(NamedTuple):
@@ -41,17 +41,19 @@ class Chain(NamedTuple):
     begin: str
     set_mark: str
     take_mark: str
-    before: Sequence[Item] = ()
-    after: Sequence[Item] = ()
+    before: Sequence[WireStatement] = ()
+    after: Sequence[WireStatement] = ()
 
-    def items(self, transactions: Iterable[Sequence[Item]]) -> list[Item]:
+    def wire_statements(
+        self, transactions: Iterable[Sequence[WireStatement]]
+    ) -> list[WireStatement]:
         """Return the request for these transactions. Their statements return no rows."""
         # A statement may end with a comment. Else the line break must not be a part of it: an index stores that.
         end = f";\n; {self.set_mark}"
         chained = [*self.before]
-        for items in transactions:
+        for wire_statements in transactions:
             start = self.begin
-            for each in items:
+            for each in wire_statements:
                 if isinstance(each, str):
                     chained.append(f"{start}; {each}{end}")
                 else:
@@ -72,7 +74,7 @@ class Chain(NamedTuple):
         """Pad the JSON results of one transaction with empty ones for the chain's own items."""
         return [*[{}] * len(self.before), *results, *[{}] * (1 + len(self.after))]
 
-    def results(self, results: list[Result]) -> list[Result]:
+    def results(self, results: list[WireResult]) -> list[WireResult]:
         """Return what rqlite's own transaction would have answered in place of a chain of one."""
         *own, commit = results[len(self.before) : -1 - len(self.after)]
         return until_error([*own[:-1], commit if commit.error and not own[-1].error else own[-1]])
@@ -133,7 +135,7 @@ def chain_of(endpoint: Endpoint) -> Chain | None:
     return chain
 
 
-def until_error(results: list[Result]) -> list[Result]:
+def until_error(results: list[WireResult]) -> list[WireResult]:
     """Return the results at which one of rqlite's transactions would have ended."""
     ends = (count for count, each in enumerate(results, 1) if each.error is not None)
     return results[: next(ends, None)]

@@ -14,7 +14,7 @@ import re
 from collections.abc import Sequence
 
 from pyrqlite._protocol.error_mapping import statement_error
-from pyrqlite._protocol.messages import Answer, Item, Result
+from pyrqlite._protocol.messages import BatchResult, WireResult, WireStatement
 from pyrqlite._protocol.sql_errors import fail_with, fail_with_value
 from pyrqlite.errors import InternalError
 
@@ -38,7 +38,7 @@ TURN_BACK = (
     f"DROP VIEW IF EXISTS {_WERE_OFF}",
 )
 # Items for before and after SQL that changes the setting itself. See `is_expected`.
-NOTE_SETTING = TURN_OFF[0]
+RECORD_SETTING = TURN_OFF[0]
 RESTORE_SETTING = (TURN_OFF[1], *TURN_BACK)
 _FAIL_FOR_ROW = "SELECT " + fail_with_value(
     "printf('<<a row of %s refers to a missing row of %s>>', \"table\", parent)"
@@ -46,8 +46,8 @@ _FAIL_FOR_ROW = "SELECT " + fail_with_value(
 _VIOLATION = re.compile("<<(a row of .*)>>")
 
 
-def is_expected(result: Result) -> bool:
-    """Return whether an item of NOTE_SETTING or RESTORE_SETTING has failed because it has nothing to do."""
+def is_expected(result: WireResult) -> bool:
+    """Return whether an item of RECORD_SETTING or RESTORE_SETTING has failed because it has nothing to do."""
     return _FAILURE in (result.error or "")
 
 
@@ -64,20 +64,20 @@ def raise_violation(text: str) -> None:
         raise error from None
 
 
-def dry_run_request(items: Sequence[Item]) -> list[Item]:
+def dry_run_request(wire_statements: Sequence[WireStatement]) -> list[WireStatement]:
     """Return the request that runs statements and rolls them back. They may return rows."""
-    return [*TURN_OFF, ASSERT_OFF, *in_transaction(items), "ROLLBACK", *TURN_BACK]
+    return [*TURN_OFF, ASSERT_OFF, *in_transaction(wire_statements), "ROLLBACK", *TURN_BACK]
 
 
-def in_transaction(items: Sequence[Item]) -> list[Item]:
+def in_transaction(wire_statements: Sequence[WireStatement]) -> list[WireStatement]:
     """Return statements with a BEGIN before each. ROLLBACK has to follow."""
     # An error may end the transaction. Then the next BEGIN succeeds, so no statement is ever outside of one.
-    return [each for item in items for each in ("BEGIN", item)]
+    return [each for wire_statement in wire_statements for each in ("BEGIN", wire_statement)]
 
 
-def dry_run_answer(answer: Answer) -> Answer:
+def dry_run_result(batch_result: BatchResult) -> BatchResult:
     """Return the results of the statements of a `dry_run_request`, also of those after an error."""
-    is_off, *results = answer.results[len(TURN_OFF) : -1 - len(TURN_BACK)]
+    is_off, *results = batch_result.results[len(TURN_OFF) : -1 - len(TURN_BACK)]
     if is_off.error is not None:
         raise InternalError(f"the server has not turned foreign keys off: {is_off.error}")
-    return Answer(results[1::2])
+    return BatchResult(results[1::2])

@@ -3,7 +3,7 @@
 JSON is written and read by orjson if it is installed, otherwise by the standard library. Both give the same values.
 `dumps` raises UnicodeEncodeError for texts with lone surrogates.
 
-JSON has no blobs, and the server writes a REAL without a fraction like an integer. Without `item` and
+JSON has no blobs, and the server writes a REAL without a fraction like an integer. Without `wire_statement` and
 `decode_rows`, such values could not be sent, or would come back with the wrong type. An *item* is one element of a
 request's list: an SQL text, or a list of the text and its values.
 """
@@ -27,12 +27,12 @@ except ImportError:
 
 
 Rows = list[tuple[Any, ...]]
-Item = str | list[Any]
+WireStatement = str | list[Any]
 
 _BLOB_LITERAL = re.compile(r"x'(?:[0-9a-f]{2})*'")
 
 
-def item(text: str, values: Sequence[Value] = ()) -> Item:
+def wire_statement(text: str, values: Sequence[Value] = ()) -> WireStatement:
     """Return a statement and its values as a part of a request's body."""
     if not values:
         return text
@@ -45,8 +45,8 @@ def item(text: str, values: Sequence[Value] = ()) -> Item:
     return [text, *values]
 
 
-def parts_of(statement: Item) -> tuple[str, list[Value]]:
-    """Return the text and the values that the server finds in an `item`."""
+def parts_of(statement: WireStatement) -> tuple[str, list[Value]]:
+    """Return the text and the values that the server finds in an `wire_statement`."""
     text, *values = [statement] if isinstance(statement, str) else statement
     return text, [
         bytes.fromhex(each[2:-1]) if type(each) is str and _BLOB_LITERAL.fullmatch(each) else each
@@ -73,7 +73,7 @@ class _NewList:
 
 
 @dataclass(init=False)
-class Result:
+class WireResult:
     """The server's result of one statement.
 
     `columns` is None if the statement returns no rows. `types` are the declared types in lower case; for columns
@@ -100,7 +100,7 @@ class Result:
         self.columns, self.types, self.values = columns, types, values
         self.last_insert_id, self.rows_affected, self.error = last_insert_id, rows_affected, error
 
-    def check(self) -> Result:
+    def check(self) -> WireResult:
         """Return the result; raise the statement's error if there is one."""
         if self.error is not None:
             raise statement_error(self.error)
@@ -108,10 +108,10 @@ class Result:
 
 
 @dataclass(slots=True)
-class Answer:
+class BatchResult:
     """The answer to a request. `error` says that the whole call failed: the server reports that with status 200."""
 
-    results: list[Result]
+    results: list[WireResult]
     error: str | None = None
     # What tells the server that has run the statements from the others; None if that is not known.
     server: Hashable | None = None
@@ -120,14 +120,14 @@ class Answer:
 _new = object.__new__
 
 
-def parse_answer(body: bytes) -> Answer:
+def parse_batch_result(body: bytes) -> BatchResult:
     """Parse the answer of `/db/execute`, `/db/query` or `/db/request`; raise InternalError for anything else."""
     try:
         data = loads(body)
         results = []
         for each in data["results"]:
             # A commit has dozens of results, and most are not read. So their fields are not copied.
-            result = _new(Result)
+            result = _new(WireResult)
             result.__dict__ = each
             results.append(result)
     except (ValueError, TypeError, KeyError, AttributeError):
@@ -135,10 +135,10 @@ def parse_answer(body: bytes) -> Answer:
         raise InternalError(
             f"the node's answer is not rqlite's: {start!r}; check the address"
         ) from None
-    return Answer(results, data.get("error"))
+    return BatchResult(results, data.get("error"))
 
 
-def decode_rows(result: Result) -> Rows:
+def decode_rows(result: WireResult) -> Rows:
     """Return the rows of a result in the server's own form, as exact as it allows."""
     real = [kind in ("real", "float", "double") for kind in result.types]
     return [
@@ -158,7 +158,7 @@ def _decode(value: Any, is_real: bool) -> Value:
     return value  # type: ignore[no-any-return]
 
 
-def first_error(results: Sequence[Result]) -> DatabaseError | None:
+def first_error(results: Sequence[WireResult]) -> DatabaseError | None:
     """Return the error of the first statement that failed, or None."""
     for result in results:
         if result.error is not None:

@@ -15,11 +15,11 @@ from dataclasses import dataclass
 from typing import Any
 
 from pyrqlite._fork_safety import cached_property, fork_barrier, with_lock
-from pyrqlite._protocol.messages import Item, Result, loads
+from pyrqlite._protocol.messages import WireResult, WireStatement, loads
 from pyrqlite.errors import OperationalError
 
 # In bytes: a smaller answer stays in memory, and so does a shorter text of a larger one.
-_LARGE_ANSWER = 1 << 20
+_LARGE_RESPONSE = 1 << 20
 _LONG_TEXT = 1 << 10
 # So many bytes of a text are decoded at a time.
 _PIECE = 1 << 15
@@ -27,11 +27,11 @@ _PIECE = 1 << 15
 _REPLACEMENTS = (b"\\ufffd", "\ufffd".encode())
 
 
-class SpooledItem(list[Any]):
+class SpooledStatement(list[Any]):
     """A statement and its values, whose result may have a `LongText` in place of a text."""
 
-    def __init__(self, item: Item) -> None:
-        super().__init__([item] if isinstance(item, str) else item)
+    def __init__(self, wire_statement: WireStatement) -> None:
+        super().__init__([wire_statement] if isinstance(wire_statement, str) else wire_statement)
 
 
 class ScratchFile:
@@ -126,7 +126,7 @@ class Spool:
             return
         self.size += len(piece)
         self._unread.append(piece)
-        if self.size > _LARGE_ANSWER:
+        if self.size > _LARGE_RESPONSE:
             data = b"".join(self._unread)
             complete = data.rstrip(b"\\")  # an escape may go on in the next piece
             self._unread = [data[len(complete) :]]
@@ -169,11 +169,17 @@ class Spool:
             raise self._error
         return b"".join([self._outline, *self._unread])
 
-    def restore(self, items: Sequence[Item], results: Sequence[Result]) -> None:
-        """Put the long texts into the results of the outline: as a `LongText` for each `SpooledItem`."""
-        for item, result in zip(items, results, strict=False):
+    def restore(
+        self, wire_statements: Sequence[WireStatement], results: Sequence[WireResult]
+    ) -> None:
+        """Put the long texts into the results of the outline: as a `LongText` for each `SpooledStatement`."""
+        for wire_statement, result in zip(wire_statements, results, strict=False):
             for row in result.values:
                 for place, value in enumerate(row):
                     if isinstance(value, dict):
                         text = LongText(self._file, range(*value["span"]), self._has_replacement)
-                        row[place] = text if type(item) is SpooledItem else "".join(text.pieces())
+                        row[place] = (
+                            text
+                            if type(wire_statement) is SpooledStatement
+                            else "".join(text.pieces())
+                        )

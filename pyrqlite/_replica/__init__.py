@@ -5,11 +5,11 @@ node. The core uses this package only through `FileReplica`.
 
 To change what the replica may answer:
 
-    which SQL          `eligibility.text_for_file`; `replica_reads.file_query` for what depends on the server
-    which tables       also `file_writer._drop_all_but`, which removes the others from the file, and
+    which SQL          `eligibility.text_for_replica`; `replica_reads.replica_query` for what depends on the server
+    which tables       also `replica_writer._drop_all_but`, which removes the others from the file, and
                        `_database/system_tables/capture_triggers.py`, whose triggers log their changes
     how fresh          `replica_reads.least_time`, `ReplicaFreshness.is_fresh` and `log_applier.POLL_SECONDS`
-    in a transaction   `optimistic_reads.read_file`, and `read_waiting` while the transaction has only read
+    in a transaction   `optimistic_reads.read_replica`, and `read_waiting` while the transaction has only read
 
 `fast_path` bypasses the engine, so a new condition in the engine has to be repeated there.
 
@@ -17,14 +17,14 @@ To change what the replica may answer:
     replica_reads      check freshness, read, and wait for a poll
     optimistic_reads   reads in a transaction, which the leader validates at the commit
     eligibility        decide whether the client's SQLite gives the server's result
-    file_reader        the read-only connection to the file
-    file_snapshot      further connections, which keep one state for a report or a long query
+    replica_reader     the read-only connection to the file
+    replica_snapshot   further connections, which keep one state for a report or a long query
     freshness          the state that reading threads share with the poller
     readiness          what `connection.replica` and the metric of the age report
     poller             the background thread
     log_applier        one round of that thread: poll the change log, or download
     download           fetch the whole database from the leader
-    file_writer        write downloads and changes to the file
+    replica_writer     write downloads and changes to the file
     lock_file          coordinate the processes that share a replica
     offline_metadata   what a program needs to connect while no node answers
     path_check         refuse to overwrite a file that is not a replica

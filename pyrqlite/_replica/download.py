@@ -18,9 +18,9 @@ from pyrqlite._database.system_tables.capture_triggers import check_format, has_
 from pyrqlite._feed.enable_tracking import track
 from pyrqlite._plan.binding.system_table_names import CHANGES, CREATE, VERSIONS, create
 from pyrqlite._protocol.endpoints import QUERY
-from pyrqlite._replica.file_writer import Copy
 from pyrqlite._replica.lock_file import open_private
-from pyrqlite._replica.offline_metadata import SERVER_QUERIES, answers_of
+from pyrqlite._replica.offline_metadata import SERVER_QUERIES, metadata_of
+from pyrqlite._replica.replica_writer import Copy
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.schema_queries import SIZE_OF_TABLES
 from pyrqlite._transport.sans_io import Flow, LocalFailure, Request, RequestKind
@@ -119,8 +119,8 @@ def download(session: Session, path: str, addresses: Collection[str]) -> Flow[Co
     """
     schema = yield from _prepare_database(session)
     texts, timeout = [*SERVER_QUERIES.values()], session.options.timeout
-    answer = yield from send_statements(session, QUERY, texts, timeout, RequestKind.READ)
-    answers = answers_of(answer.results)
+    batch_result = yield from send_statements(session, QUERY, texts, timeout, RequestKind.READ)
+    metadata = metadata_of(batch_result.results)
     with open(open_private(path, os.O_EXCL), "r+b") as file:
         request = _BACKUP._replace(timeout=max(timeout or 0, _SILENT_SECONDS), download=_Sink(file))
         try:
@@ -133,7 +133,7 @@ def download(session: Session, path: str, addresses: Collection[str]) -> Flow[Co
     with closing(copy.connection):
         # An old server knows no such format. It sends its own file, which may be older than the schema.
         version = copy.connection.pragma("schema_version") if is_own_file else schema.version
-        if not copy.prepare(version, schema.enforces_foreign_keys, addresses, answers):
+        if not copy.prepare(version, schema.enforces_foreign_keys, addresses, metadata):
             return None
         is_compact = copy.compact_into(path + _COMPACT)
     if is_compact:

@@ -29,7 +29,7 @@ CHECKED_FUNCTIONS = GUARDED_FUNCTIONS - _PATTERN_FUNCTIONS
 _INTERNAL = ("sqlite_", "pragma_", INTERNAL_PREFIX)
 
 
-def text_for_file(statement: Statement, schema: Schema) -> str:
+def text_for_replica(statement: Statement, schema: Schema) -> str:
     """Return the text that gives the server's rows in a file with this schema. Raises NeedsServer."""
     query = statement.tree
     if not isinstance(query, tree.Query):
@@ -63,11 +63,11 @@ def _with_definitions(query: tree.Query, schema: Schema) -> Iterator[tree.Node]:
     seen: set[str] = set()
     while waiting:
         yield (node := waiting.pop())
-        common = {each.name.folded for each in node.walk(tree.CommonTable)}
+        ctes = {each.name.folded for each in node.walk(tree.CTE)}
         for each in node.walk(tree.Table):
             name = each.name.folded
             table, view = schema.tables.get(name), schema.views.get(name)
-            is_plain = table.kind == "table" if table else bool(view) or name in common
+            is_plain = table.kind == "table" if table else bool(view) or name in ctes
             if not is_plain or each.arguments or name.startswith(_INTERNAL):
                 raise NeedsServer(f"{name} is not an ordinary table")
             if name not in seen and (table or view):

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from pyrqlite._database.delivery import database_name
-from pyrqlite._database.state.session import CallOptions, Outcome
+from pyrqlite._database.state.session import CallOptions, CursorResult
 from pyrqlite._engine.engine_session import EngineSession
 from pyrqlite._replica.freshness import ReplicaFreshness
 from pyrqlite._replica.optimistic_reads import read_waiting
@@ -26,7 +26,7 @@ _PLAIN = frozenset({tuple, list, dict, type(None)})
 
 def read_at_once(
     session: EngineSession, sql: str, parameters: Parameters | None, options: CallOptions
-) -> Outcome | None:
+) -> CursorResult | None:
     """Return the result of a query from the replica; None if the engine has to run it, or to raise."""
     replica: ReplicaFreshness = session.database.replica.freshness  # type: ignore[union-attr]
     transaction = session.transaction

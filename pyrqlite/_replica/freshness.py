@@ -18,9 +18,9 @@ from typing import Any
 from pyrqlite._database.state.session import CallOptions, Session
 from pyrqlite._fork_safety import with_lock
 from pyrqlite._logging import logger
-from pyrqlite._plan.conflicts.regions import Region
+from pyrqlite._plan.conflicts.conflict_ranges import ConflictRange
 from pyrqlite._protocol.capabilities import CAPABILITIES_QUERY, Capabilities
-from pyrqlite._replica import file_reader
+from pyrqlite._replica import replica_reader
 from pyrqlite._replica.lock_file import MARK, Progress, WriteMark
 from pyrqlite._replica.offline_metadata import StoredDatabase
 from pyrqlite.errors import Error
@@ -39,7 +39,7 @@ class ReplicaFreshness:
     def __init__(self, path: str, capabilities: Capabilities) -> None:
         """`path` is a real path, which `check_path` has accepted."""
         self.path, self._capabilities = path, capabilities
-        self.reader = file_reader.acquire(path)
+        self.reader = replica_reader.acquire(path)
         # The number of the database, by which files of other clusters are recognized; 0 if it is not known.
         self.database = 0
         # How many writes of this process had no known time, and how many of those the last poll has shown.
@@ -65,7 +65,7 @@ class ReplicaFreshness:
         # The poller has tried to load `stored` from the file.
         self.has_looked = False
         # The latest own writes. The next poll asks for the rows of their tables at once.
-        self.write_sets: deque[frozenset[Region]] = deque(maxlen=100)
+        self.write_sets: deque[frozenset[ConflictRange]] = deque(maxlen=100)
         self._warned: set[str] = set()
         self._forget_poller()
         with_lock(self, ReplicaFreshness._forget_poller)
@@ -90,7 +90,7 @@ class ReplicaFreshness:
         """Release the file, and end the poller's thread."""
         self.mark.unmap()
         self.closed.set()
-        file_reader.release(self.reader)
+        replica_reader.release(self.reader)
         self.wake.set()
 
     def claim_poller(self) -> bool:
@@ -118,14 +118,14 @@ class ReplicaFreshness:
             self.report(None)
             self._has_poller = self.is_used = False
 
-    def is_fresh(self, unit_began: float, options: CallOptions) -> bool:
+    def is_fresh(self, scope_began: float, options: CallOptions) -> bool:
         """Return whether the last poll is enough for a read whose unit of work began then, by monotonic()."""
         # This is `age` and `has_polled_commits`, written out since each read runs it.
         max_age = options.max_age or CLOCK_SECONDS
         return (
             self.mark.memory[MARK] == self._polled_mark
             and self._polled_writes == self.untimed_writes
-            and (self._confirmed_at >= unit_began or options.allows_stale)
+            and (self._confirmed_at >= scope_began or options.allows_stale)
             and monotonic() - self.asked_at < max_age
             and wall_clock() - self._asked_at_wall < max_age
         )
@@ -135,20 +135,20 @@ class ReplicaFreshness:
         """The seconds since the last poll began, with those in which the machine has slept."""
         return max(monotonic() - self.asked_at, wall_clock() - self._asked_at_wall)
 
-    def has_polled_commits(self, unit_began: float, options: CallOptions) -> bool:
+    def has_polled_commits(self, scope_began: float, options: CallOptions) -> bool:
         """Return whether a poll has followed the writes of this machine, and the start of a read's unit of work."""
         return (
             self.mark.memory[MARK] == self._polled_mark
             and self.has_polled_own_writes
-            and (self._confirmed_at >= unit_began or options.allows_stale)
+            and (self._confirmed_at >= scope_began or options.allows_stale)
         )
 
-    def want_poll(self, unit_began: float, options: CallOptions) -> None:
+    def want_poll(self, scope_began: float, options: CallOptions) -> None:
         """Have the next round bring what a read lacks, and do not wake the poller for it."""
         max_age = options.max_age or CLOCK_SECONDS
         with self._lock:
             if not options.allows_stale:
-                self.wanted_poll = max(self.wanted_poll, min(unit_began, monotonic()))
+                self.wanted_poll = max(self.wanted_poll, min(scope_began, monotonic()))
             if self.age >= max_age:
                 self.wanted_poll = max(self.wanted_poll, monotonic() - max_age)
 
@@ -170,7 +170,7 @@ class ReplicaFreshness:
             self._confirmed_at, self._polled_mark = progress.confirmed_at, progress.polled_mark
             self._has_served = serves
 
-    def expect(self, writes: frozenset[Region]) -> None:
+    def expect(self, writes: frozenset[ConflictRange]) -> None:
         """Record the regions of a write that this process is about to send."""
         self.write_sets.append(writes)
 

@@ -27,14 +27,14 @@ from pyrqlite._database.state.database import has_connections
 from pyrqlite._database.state.session import Session
 from pyrqlite._feed import log_reader
 from pyrqlite._feed.log_reader import LogReader, NewSchemaError
-from pyrqlite._plan.conflicts.regions import Region
+from pyrqlite._plan.conflicts.conflict_ranges import ConflictRange
 from pyrqlite._replica.download import DownloadLostError, download, leader_schema, temporary_path
-from pyrqlite._replica.file_snapshot import has_large_wal
-from pyrqlite._replica.file_writer import Copy, CopyState, Origin, OtherFileError, ReplicaFile
 from pyrqlite._replica.freshness import NEEDS_DOWNLOAD, ReplicaFreshness
 from pyrqlite._replica.lock_file import LockFile, Progress, clock_epoch, slept_since
 from pyrqlite._replica.offline_metadata import StoredDatabase
 from pyrqlite._replica.replica_reads import leader_clock
+from pyrqlite._replica.replica_snapshot import has_large_wal
+from pyrqlite._replica.replica_writer import Copy, CopyState, Origin, OtherFileError, ReplicaFile
 from pyrqlite._transport.sans_io import Flow, LocalFailure, Sleep, TransportError
 from pyrqlite.errors import (
     AccessDeniedError,
@@ -153,7 +153,7 @@ class LogApplier:
             replica.stored = None
         elif replica.stored is None:
             origin = self._origin
-            replica.stored = StoredDatabase(found.database, origin.schema_texts, origin.answers)
+            replica.stored = StoredDatabase(found.database, origin.schema_texts, origin.metadata)
         replica.has_looked = True
         return found
 
@@ -238,7 +238,9 @@ class LogApplier:
         self._mark = self._replica.mark.refresh()
         write_sets = self._replica.write_sets
         if written := {each for _ in range(len(write_sets)) for each in write_sets.popleft()}:
-            reader.expect(name for name in reader.tables if Region.whole_table(name) in written)
+            reader.expect(
+                name for name in reader.tables if ConflictRange.whole_table(name) in written
+            )
         while True:
             asked_at = monotonic()
             try:

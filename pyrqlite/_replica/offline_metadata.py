@@ -12,7 +12,7 @@ from typing import Any
 
 from pyrqlite._fork_safety import cached_property
 from pyrqlite._protocol.capabilities import CAPABILITIES_QUERY
-from pyrqlite._protocol.messages import Result
+from pyrqlite._protocol.messages import WireResult
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.schema_queries import schema_from_rows
 
@@ -31,11 +31,11 @@ SERVER_QUERIES = {
     )
 } | {"pragma journal_mode": "SELECT * FROM pragma_journal_mode"}
 
-# The arguments of a `Result`, by the keys of SERVER_QUERIES.
-Answers = Mapping[str, Sequence[Any]]
+# The arguments of a `WireResult`, by the keys of SERVER_QUERIES.
+ServerMetadata = Mapping[str, Sequence[Any]]
 
 
-def answers_of(results: Sequence[Result]) -> Answers:
+def metadata_of(results: Sequence[WireResult]) -> ServerMetadata:
     """Return the results of SERVER_QUERIES in a form for JSON."""
     fields = ((each.columns, each.types, each.values, None, 0, each.error) for each in results)
     return dict(zip(SERVER_QUERIES, fields, strict=False))
@@ -47,14 +47,14 @@ class StoredDatabase:
 
     number: int
     schema_texts: Sequence[str]  # its answers to SCHEMA_QUERIES
-    answers: Answers
+    metadata: ServerMetadata
 
     @cached_property
     def schema(self) -> Schema:
         """The schema of the cluster, also of the tables that the replica lacks."""
         return schema_from_rows(self.schema_texts)
 
-    def result_of(self, text: str) -> Result | None:
+    def result_of(self, text: str) -> WireResult | None:
         """Return the result of one of SERVER_QUERIES; None for any other text."""
-        fields = self.answers.get(text.lower())
-        return None if fields is None else Result(*fields)
+        fields = self.metadata.get(text.lower())
+        return None if fields is None else WireResult(*fields)

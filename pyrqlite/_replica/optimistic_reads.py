@@ -10,7 +10,8 @@
 A probe asks the leader whether earlier reads still hold. Instead, the replica runs these reads again: if they
 return the same rows, the transaction's snapshot moves forward.
 
-A transaction that the program has begun needs neither while it only reads from the file: it keeps a `FileSnapshot`,
+A transaction that the program has begun needs neither while it only reads from the file: it keeps a
+`ReplicaSnapshot`,
 so all its steps have one time. They are logged like any others, so the snapshot may end at any moment.
 
 A step is an entry in the transaction's log. Making one takes longer than the read, so a transaction that only
@@ -24,25 +25,25 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
 
-from pyrqlite._database.state.session import CallOptions, Outcome, Session, call_options
+from pyrqlite._database.state.session import CallOptions, CursorResult, Session, call_options
+from pyrqlite._plan.conflicts.conflict_ranges import READS_ALL, ConflictRange
 from pyrqlite._plan.conflicts.read_write_sets import ReadWriteSets
-from pyrqlite._plan.conflicts.regions import ANYTHING, Region
 from pyrqlite._plan.plan import ReadPlan
-from pyrqlite._protocol.messages import Item, Result, Rows, item, parts_of
-from pyrqlite._replica.file_reader import FileAnswer, FileQuery, FileRead
-from pyrqlite._replica.file_snapshot import FileSnapshot
+from pyrqlite._protocol.messages import Rows, WireResult, WireStatement, parts_of, wire_statement
 from pyrqlite._replica.freshness import ReplicaFreshness, freshness_of
+from pyrqlite._replica.replica_reader import ReplicaQuery, ReplicaRead, ReplicaResult
 from pyrqlite._replica.replica_reads import (
-    file_query,
     read_together,
     read_with_refresh,
     refresh_for,
+    replica_query,
     take_snapshot,
 )
+from pyrqlite._replica.replica_snapshot import ReplicaSnapshot
 from pyrqlite._sql.statement import Query
 from pyrqlite._transaction.log.digest import encode, size_of
-from pyrqlite._transaction.log.statement_log import Log
-from pyrqlite._transaction.log.steps import Step, repeated_rows
+from pyrqlite._transaction.log.log_entries import LoggedStatement, repeated_rows
+from pyrqlite._transaction.log.statement_log import StatementLog
 from pyrqlite._transaction.log.version_probe import take_time
 from pyrqlite._transaction.workspace.predicate_queries import FOR_ROW_CACHE
 from pyrqlite._transport.sans_io import Flow
@@ -58,10 +59,10 @@ _BYTES_OF_ROW = 100
 
 
 @dataclass(slots=True)
-class FileReads:
+class OptimisticReads:
     """The queries that the file has answered, their rows, and what it takes to run them again."""
 
-    reads: list[FileRead] = field(default_factory=list)
+    reads: list[ReplicaRead] = field(default_factory=list)
     results: list[Rows] = field(default_factory=list)
     cost: int = 0
 
@@ -71,40 +72,48 @@ class TransactionReads:
 
     def __init__(self) -> None:
         # The reads to run again; None once a node has answered one, one has changed, or they cost too much.
-        self.file_reads: FileReads | None = FileReads()
+        self.replica_reads: OptimisticReads | None = OptimisticReads()
         # Deferred reads, not in the log yet, each with its rows and its time; and their bytes.
-        self.waiting: list[tuple[FileRead, Rows, int]] = []
+        self.waiting: list[tuple[ReplicaRead, Rows, int]] = []
         self._waiting_size = 0
         # The state of the file that its reads see. After `end_snapshot` it takes no other.
-        self._snapshot: FileSnapshot | None = None
+        self._snapshot: ReplicaSnapshot | None = None
         self._may_keep_snapshot = True
 
     def read(
         self,
         session: Session,
-        log: Log,
+        log: StatementLog,
         plan: ReadPlan,
         query: Query,
         rw_sets: ReadWriteSets,
         options: CallOptions,
         *,
-        needs_one_time: bool,
+        needs_consistent_snapshot: bool,
         keeps_snapshot: bool,
-    ) -> Flow[Outcome | None]:
+    ) -> Flow[CursorResult | None]:
         # The commit has to be able to run it again.
-        if plan.is_volatile or ANYTHING in rw_sets.read_set:
+        if plan.is_volatile or READS_ALL in rw_sets.read_set:
             return None
-        ask = partial(read_file, session, log, plan, query, rw_sets, needs_one_time=needs_one_time)
+        ask = partial(
+            read_replica,
+            session,
+            log,
+            plan,
+            query,
+            rw_sets,
+            needs_consistent_snapshot=needs_consistent_snapshot,
+        )
         if keeps_snapshot and self._may_keep_snapshot:
             kept = yield from self._kept_snapshot(session, log, query, options)
-            if kept and (outcome := (yield from ask(options, kept))):
-                return outcome
+            if kept and (cursor_result := (yield from ask(options, kept))):
+                return cursor_result
             self.end_snapshot()
         return (yield from read_with_refresh(session, query, options, ask))
 
     def _kept_snapshot(
-        self, session: Session, log: Log, query: Query, options: CallOptions
-    ) -> Flow[FileSnapshot | None]:
+        self, session: Session, log: StatementLog, query: Query, options: CallOptions
+    ) -> Flow[ReplicaSnapshot | None]:
         """Return the transaction's snapshot if it can answer. Only a new one has to be fresh."""
         replica = freshness_of(session)
         self._snapshot = self._snapshot or take_snapshot(session, options)
@@ -128,23 +137,27 @@ class TransactionReads:
             snapshot.release()
 
     def fetch(
-        self, session: Session, log: Log, fetches: Sequence[Item], options: CallOptions
-    ) -> Flow[tuple[int, list[Result]] | None]:
+        self,
+        session: Session,
+        log: StatementLog,
+        fetches: Sequence[WireStatement],
+        options: CallOptions,
+    ) -> Flow[tuple[int, list[WireResult]] | None]:
         self.end_snapshot()
         replica = freshness_of(session)
-        return fetch_from_file(session, replica, log, fetches, options)
+        return fetch_from_replica(session, replica, log, fetches, options)
 
-    def flush(self, session: Session, log: Log) -> None:
+    def flush(self, session: Session, log: StatementLog) -> None:
         if self.waiting:
             log_waiting(session, log)
 
-    def find_one_time(self, session: Session, log: Log) -> None:
-        find_one_time(session, log)
+    def find_consistent_snapshot(self, session: Session, log: StatementLog) -> None:
+        find_consistent_snapshot(session, log)
 
     def stop_revalidating(self) -> None:
-        self.file_reads = None
+        self.replica_reads = None
 
-    def add_waiting(self, read: FileRead, rows: Rows, time: int) -> int:
+    def add_waiting(self, read: ReplicaRead, rows: Rows, time: int) -> int:
         """Keep a deferred read. Return the approximate bytes of all deferred reads."""
         self.waiting.append((read, rows, time))
         self._waiting_size += size_of(rows) + _BYTES_OF_ROW * len(rows)
@@ -155,31 +168,35 @@ class TransactionReads:
         self.waiting, self._waiting_size = [], 0
 
 
-def _reaches(session: Session, log: Log, snapshot: FileSnapshot, options: CallOptions) -> bool:
+def _reaches(
+    session: Session, log: StatementLog, snapshot: ReplicaSnapshot, options: CallOptions
+) -> bool:
     """Return whether all earlier steps hold in a snapshot. Those from before it may have to run again."""
     if not log.read_set.holds_at(snapshot.time):
-        ask_file(session, freshness_of(session), log, (), options, needs_one_time=True)
+        query_replica(
+            session, freshness_of(session), log, (), options, needs_consistent_snapshot=True
+        )
     return log.read_set.holds_at(snapshot.time)
 
 
-def read_file(
+def read_replica(
     session: Session,
-    log: Log,
+    log: StatementLog,
     plan: ReadPlan,
     query: Query,
     rw_sets: ReadWriteSets,
     options: CallOptions,
-    snapshot: FileSnapshot | None,
+    snapshot: ReplicaSnapshot | None,
     *,
-    needs_one_time: bool,
-) -> Flow[Outcome | None]:
+    needs_consistent_snapshot: bool,
+) -> Flow[CursorResult | None]:
     """Return the rows of a query, and add it to the log; None if the file cannot answer it."""
-    if snapshot and needs_one_time and not _reaches(session, log, snapshot, options):
+    if snapshot and needs_consistent_snapshot and not _reaches(session, log, snapshot, options):
         return None
     replica = freshness_of(session)
-    if not (planned := file_query(session, replica, query, snapshot)):
+    if not (planned := replica_query(session, replica, query, snapshot)):
         return None
-    reads: list[FileRead] = [(planned, query.values)]
+    reads: list[ReplicaRead] = [(planned, query.values)]
     if rw_sets.keys is not None:
         reads.append(replica.reader.read_of(*parts_of(rw_sets.keys)))
     elif not plan.calls.all:
@@ -188,24 +205,34 @@ def read_file(
     if whole_row:
         reads.append(whole_row)
     if snapshot is None:
-        answer = ask_file(session, replica, log, reads, options, needs_one_time=needs_one_time)
-    elif answer := (yield from snapshot.answer(reads)):
-        _record(session, log, reads, answer)
-    if answer is None:
+        replica_result = query_replica(
+            session,
+            replica,
+            log,
+            reads,
+            options,
+            needs_consistent_snapshot=needs_consistent_snapshot,
+        )
+    elif replica_result := (yield from snapshot.query_all(reads)):
+        _record(session, log, reads, replica_result)
+    if replica_result is None:
         return None
-    rows, keys = answer.results[0], answer.results[1] if rw_sets.keys is not None else []
+    rows, keys = (
+        replica_result.results[0],
+        replica_result.results[1] if rw_sets.keys is not None else [],
+    )
     if keys and log.writes and log.has_changed(rw_sets.with_keys(keys)):
         return None
-    step = _add_step(session, log, plan, rw_sets, reads[0], rows, keys, answer.state.time)
+    entry = _add_entry(session, log, plan, rw_sets, reads[0], rows, keys, replica_result.state.time)
     if cached_read := plan.cached_read:
-        if whole_row and cached_read.of_fetch and (whole := answer.results[-1]):
-            log.cache_read(cached_read.of_fetch, query.values, whole, step, size_of(whole))
+        if whole_row and cached_read.of_fetch and (whole := replica_result.results[-1]):
+            log.cache_read(cached_read.of_fetch, query.values, whole, entry, size_of(whole))
         else:
-            log.cache_read(cached_read, query.values, rows, step, step.size)
-    return Outcome(planned.columns, rows, len(rows))
+            log.cache_read(cached_read, query.values, rows, entry, entry.size)
+    return CursorResult(planned.columns, rows, len(rows))
 
 
-def _whole_row_read(replica: ReplicaFreshness, plan: ReadPlan, query: Query) -> FileRead | None:
+def _whole_row_read(replica: ReplicaFreshness, plan: ReadPlan, query: Query) -> ReplicaRead | None:
     """Return a query for all columns of the rows that `query` selects; None if the row cache cannot use one.
 
     A transaction that has written often changes what it reads next, and the sandbox then needs the whole row.
@@ -220,8 +247,12 @@ def _whole_row_read(replica: ReplicaFreshness, plan: ReadPlan, query: Query) -> 
 
 
 def read_waiting(
-    session: Session, replica: ReplicaFreshness, log: Log, query: Query, options: CallOptions
-) -> Outcome | None:
+    session: Session,
+    replica: ReplicaFreshness,
+    log: StatementLog,
+    query: Query,
+    options: CallOptions,
+) -> CursorResult | None:
     """Answer a query from the replica, and put off adding it to the read set.
 
     Logging a read costs more than a read by key. So we only keep its rows; `log_waiting` logs them before the next
@@ -229,13 +260,13 @@ def read_waiting(
     snapshots: the commit validates them. Return None if the query has to take the normal path.
     """
     own: Any = log.replica_reads
-    planned = file_query(session, replica, query)
+    planned = replica_query(session, replica, query)
     if planned is None or not planned.may_wait:
         return None
     read = planned, query.values
-    if (answer := read_together(session, replica, (read,), options)) is None:
+    if (replica_result := read_together(session, replica, (read,), options)) is None:
         return None
-    (_, time, version), [rows] = answer.state, answer.results
+    (_, time, version), [rows] = replica_result.state, replica_result.results
     used = log.schema
     if version not in used.versions:
         cache = session.database.schema_cache
@@ -249,10 +280,10 @@ def read_waiting(
         log_waiting(session, log)
     elif len(own.waiting) > _MOST_WAITING:
         _merge_waiting(log)
-    return Outcome(planned.columns, rows, len(rows))
+    return CursorResult(planned.columns, rows, len(rows))
 
 
-def log_waiting(session: Session, log: Log) -> None:
+def log_waiting(session: Session, log: StatementLog) -> None:
     """Add the reads that `read_waiting` has deferred to the transaction's log."""
     own: Any = log.replica_reads
     for read, rows, time in own.waiting:
@@ -260,15 +291,15 @@ def log_waiting(session: Session, log: Log) -> None:
         rw_sets = plan.rw_sets_for([read[1]])
         if rw_sets.keys is not None:  # nobody has asked for them
             rw_sets = plan.rw_sets.wide
-        step = _add_step(session, log, plan, rw_sets, read, rows, [], time)
+        entry = _add_entry(session, log, plan, rw_sets, read, rows, [], time)
         if plan.cached_read is not None:
-            log.cache_read(plan.cached_read, read[1], rows, step, step.size)
+            log.cache_read(plan.cached_read, read[1], rows, entry, entry.size)
         _remember(log, [read], [rows], 0)
         session.database.clock.record(time)
     own.forget_waiting()
 
 
-def find_one_time(session: Session, log: Log) -> None:
+def find_consistent_snapshot(session: Session, log: StatementLog) -> None:
     """Try to show, without the leader, that all reads of a read-only transaction hold in one snapshot."""
     own: Any = log.replica_reads
     if own.waiting:
@@ -277,24 +308,26 @@ def find_one_time(session: Session, log: Log) -> None:
             return
         log_waiting(session, log)
     replica = freshness_of(session)
-    if own.file_reads is not None and not log.read_set.has_one_time:
-        ask_file(session, replica, log, (), call_options(session.options), needs_one_time=True)
+    if own.replica_reads is not None and not log.read_set.has_consistent_snapshot:
+        query_replica(
+            session, replica, log, (), call_options(session.options), needs_consistent_snapshot=True
+        )
 
 
-def _merge_waiting(log: Log) -> None:
+def _merge_waiting(log: StatementLog) -> None:
     """Replace the deferred reads by the tables that they have read, to bound memory."""
     own: Any = log.replica_reads
     queries = {query.text: query for (query, _), _, _ in own.waiting}
     all_rw_sets = [_plan_of(log, query).rw_sets.wide for query in queries.values()]
     log.merge_reads(
-        frozenset[Region]().union(*(rw_sets.wide for rw_sets in all_rw_sets)),
+        frozenset[ConflictRange]().union(*(rw_sets.wide for rw_sets in all_rw_sets)),
         (own.waiting[0][2], own.waiting[-1][2]),
     )
     own.forget_waiting()
     own.stop_revalidating()
 
 
-def _plan_of(log: Log, query: FileQuery) -> ReadPlan:
+def _plan_of(log: StatementLog, query: ReplicaQuery) -> ReadPlan:
     """Return the plan of a deferred read, and record that the transaction depends on its tables' definitions."""
     assert query.plan is not None
     plan = ReadPlan.of(query.plan.statement, log.schema.base)
@@ -302,92 +335,116 @@ def _plan_of(log: Log, query: FileQuery) -> ReadPlan:
     return plan
 
 
-def _add_step(
+def _add_entry(
     session: Session,
-    log: Log,
+    log: StatementLog,
     plan: ReadPlan,
     rw_sets: ReadWriteSets,
-    read: FileRead,
+    read: ReplicaRead,
     rows: Rows,
     keys: Rows,
     time: int,
-) -> Step:
+) -> LoggedStatement:
     query, values = read
     width = len(query.columns)
     text = plan.repetition(width, not session.database.capabilities.has_exact_json_reals)
-    items = [item(text, values)] if rw_sets.keys is None else [rw_sets.keys, item(text, values)]
-    step = Step(plan.statement.text, rw_sets, items, partial(repeated_rows, width), rows, time)
-    step.is_ordered, step.has_complete_read_set, step.size = (
+    wire_statements = (
+        [wire_statement(text, values)]
+        if rw_sets.keys is None
+        else [rw_sets.keys, wire_statement(text, values)]
+    )
+    entry = LoggedStatement(
+        plan.statement.text, rw_sets, wire_statements, partial(repeated_rows, width), rows, time
+    )
+    entry.is_ordered, entry.has_complete_read_set, entry.size = (
         plan.is_ordered,
         plan.has_complete_read_set,
         size_of(rows),
     )
-    log.add_read(step, keys)
-    return step
+    log.add_read(entry, keys)
+    return entry
 
 
-def ask_file(
+def query_replica(
     session: Session,
     replica: ReplicaFreshness,
-    log: Log,
-    reads: Sequence[FileRead],
+    log: StatementLog,
+    reads: Sequence[ReplicaRead],
     options: CallOptions,
     *,
-    needs_one_time: bool,
-) -> FileAnswer | None:
+    needs_consistent_snapshot: bool,
+) -> ReplicaResult | None:
     """Return the rows of queries; None if a node has to answer.
 
-    If it `needs_one_time`, the file answers only if all earlier steps hold at its time.
+    If it `needs_consistent_snapshot`, the file answers only if all earlier steps hold at its time.
     """
     own: Any = log.replica_reads
-    answer = read_together(session, replica, reads, options)
-    if answer is None:
+    replica_result = read_together(session, replica, reads, options)
+    if replica_result is None:
         return None
-    earlier = own.file_reads
-    if needs_one_time and not log.read_set.holds_at(answer.state.time):
+    earlier = own.replica_reads
+    if needs_consistent_snapshot and not log.read_set.holds_at(replica_result.state.time):
         if earlier is None:
             return None
-        answer = read_together(session, replica, [*reads, *earlier.reads], options)
-        if answer is None or encode(answer.results[len(reads) :]) != encode(earlier.results):
+        replica_result = read_together(session, replica, [*reads, *earlier.reads], options)
+        if replica_result is None or encode(replica_result.results[len(reads) :]) != encode(
+            earlier.results
+        ):
             own.stop_revalidating()
             return None
-        log.read_set.move_to(answer.state.time)
-        answer = FileAnswer(answer.state, answer.results[: len(reads)], 0)
-    _record(session, log, reads, answer)
-    return answer
+        log.read_set.move_to(replica_result.state.time)
+        replica_result = ReplicaResult(
+            replica_result.state, replica_result.results[: len(reads)], 0
+        )
+    _record(session, log, reads, replica_result)
+    return replica_result
 
 
-def _record(session: Session, log: Log, reads: Sequence[FileRead], answer: FileAnswer) -> None:
+def _record(
+    session: Session, log: StatementLog, reads: Sequence[ReplicaRead], replica_result: ReplicaResult
+) -> None:
     """Tell the transaction that the file has answered, and at which time."""
-    _remember(log, reads, answer.results, answer.steps)
+    _remember(log, reads, replica_result.results, replica_result.vm_steps)
     log.mark_follower_read()
-    take_time(session, log, answer.state.time, answer.state.schema_version, is_of_leader=False)
+    take_time(
+        session,
+        log,
+        replica_result.state.time,
+        replica_result.state.schema_version,
+        is_of_leader=False,
+    )
 
 
-def _remember(log: Log, reads: Sequence[FileRead], results: Sequence[Rows], steps: int) -> None:
+def _remember(
+    log: StatementLog, reads: Sequence[ReplicaRead], results: Sequence[Rows], vm_steps: int
+) -> None:
     """Keep queries to run them again, unless that would take too long."""
     own: Any = log.replica_reads
-    if (earlier := own.file_reads) is not None:
+    if (earlier := own.replica_reads) is not None:
         earlier.reads += reads
         earlier.results += results
         size = sum(map(size_of, results))
-        earlier.cost += len(reads) + steps // _STEPS_OF_QUERY + size // _BYTES_OF_QUERY
+        earlier.cost += len(reads) + vm_steps // _STEPS_OF_QUERY + size // _BYTES_OF_QUERY
         if earlier.cost > _MOST_QUERIES:
             own.stop_revalidating()
 
 
-def fetch_from_file(
+def fetch_from_replica(
     session: Session,
     replica: ReplicaFreshness,
-    log: Log,
-    fetches: Sequence[Item],
+    log: StatementLog,
+    fetches: Sequence[WireStatement],
     options: CallOptions,
-) -> Flow[tuple[int, list[Result]] | None]:
+) -> Flow[tuple[int, list[WireResult]] | None]:
     """Return a time at which all steps hold, and the results of fetches; None if a node has to answer."""
     options = (yield from refresh_for(session, replica, None, options)) or options
     reads = [replica.reader.read_of(*parts_of(each)) for each in fetches]
-    answer = ask_file(session, replica, log, reads, options, needs_one_time=True)
-    if answer is None:
+    replica_result = query_replica(
+        session, replica, log, reads, options, needs_consistent_snapshot=True
+    )
+    if replica_result is None:
         return None
-    results = [Result(None, [], [*map(list, rows)], None, 0, None) for rows in answer.results]
-    return answer.state.time, results
+    results = [
+        WireResult(None, [], [*map(list, rows)], None, 0, None) for rows in replica_result.results
+    ]
+    return replica_result.state.time, results

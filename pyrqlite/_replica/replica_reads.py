@@ -16,7 +16,7 @@ from math import inf
 
 from pyrqlite._database.state.session import (
     CallOptions,
-    Outcome,
+    CursorResult,
     Session,
     send_query,
     send_repeatable,
@@ -26,11 +26,11 @@ from pyrqlite._plan.fallback import NeedsServer
 from pyrqlite._plan.replaced_builtins import used_override
 from pyrqlite._plan.sandboxing.old_sqlite import check_for_old_server
 from pyrqlite._protocol.capabilities import CAPABILITIES_QUERY
-from pyrqlite._protocol.messages import Result
-from pyrqlite._replica.file_reader import FileAnswer, FileQuery, FileRead
-from pyrqlite._replica.file_snapshot import FileSnapshot
+from pyrqlite._protocol.messages import WireResult
 from pyrqlite._replica.freshness import ReplicaFreshness, freshness_of
 from pyrqlite._replica.offline_metadata import SERVER_QUERIES, StoredDatabase
+from pyrqlite._replica.replica_reader import ReplicaQuery, ReplicaRead, ReplicaResult
+from pyrqlite._replica.replica_snapshot import ReplicaSnapshot
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Query
 from pyrqlite._transport.sans_io import (
@@ -52,7 +52,7 @@ def wait_for_replica(
     While it has a problem, no read waits. Raises the error that only the user can mend.
     """
     if session.polled_after == inf:
-        session.begin_unit()
+        session.begin_consistency_scope()
     replica.is_used, time = True, max(options.at_least or 0, session.database.clock.latest)
     if (
         replica.is_fresh(session.polled_after, options)
@@ -87,7 +87,7 @@ def schema_if_cut_off(session: Session) -> Flow[Schema | None]:
     return None if stored is None else stored.schema
 
 
-def result_if_cut_off(session: Session, text: str, options: CallOptions) -> Flow[Result | None]:
+def result_if_cut_off(session: Session, text: str, options: CallOptions) -> Flow[WireResult | None]:
     """Return the stored result of one of SERVER_QUERIES, if the level is none and no leader answers."""
     if not options.allows_replica or text.lower() not in SERVER_QUERIES:
         return None
@@ -105,43 +105,43 @@ def _stored_if_cut_off(session: Session, level: str | None) -> Flow[StoredDataba
 
 def read_replica(
     session: Session, replica: ReplicaFreshness, query: Query, options: CallOptions
-) -> Outcome | None:
+) -> CursorResult | None:
     """Return the rows of a query from the replica; None if a node has to answer, or a poll is needed."""
-    planned = file_query(session, replica, query)
+    planned = replica_query(session, replica, query)
     if planned is None or (time := least_time(session, replica, options)) is None:
         return None
     rows = replica.reader.read(planned, query.values, replica.database, time)
-    return None if rows is None else Outcome(planned.columns, rows, len(rows))
+    return None if rows is None else CursorResult(planned.columns, rows, len(rows))
 
 
-def take_snapshot(session: Session, options: CallOptions) -> FileSnapshot | None:
+def take_snapshot(session: Session, options: CallOptions) -> ReplicaSnapshot | None:
     """Return a snapshot of the replica, which the caller has to release; None if it cannot answer now."""
     replica = freshness_of(session)
     if (time := least_time(session, replica, options)) is None:
         return None
-    return FileSnapshot.take(replica.reader, replica.database, time)
+    return ReplicaSnapshot.take(replica.reader, replica.database, time)
 
 
 def read_with_refresh(
     session: Session,
     query: Query,
     options: CallOptions,
-    read: Callable[[CallOptions, FileSnapshot | None], Flow[Outcome | None]],
-) -> Flow[Outcome | None]:
+    read: Callable[[CallOptions, ReplicaSnapshot | None], Flow[CursorResult | None]],
+) -> Flow[CursorResult | None]:
     """Read from the replica. If it is stale, wait for one poll and read again.
 
     `read` makes one attempt, on the given snapshot or else on the shared reader. A result of None
     means that the query must go to a node.
     """
-    outcome = yield from read(options, None)
-    if outcome is None and (
+    cursor_result = yield from read(options, None)
+    if cursor_result is None and (
         again := (yield from refresh_for(session, freshness_of(session), query, options))
     ):
         options = again
-        outcome = yield from read(options, None)
+        cursor_result = yield from read(options, None)
     # At level "none" there may be no node to take over a long query. A snapshot has no time limit.
-    if outcome or options.read_kind.led or not (snapshot := take_snapshot(session, options)):
-        return outcome
+    if cursor_result or options.read_kind.led or not (snapshot := take_snapshot(session, options)):
+        return cursor_result
     try:
         return (yield from read(options, snapshot))
     finally:
@@ -150,27 +150,29 @@ def read_with_refresh(
 
 def read_in_autocommit(
     session: Session, query: Query, options: CallOptions
-) -> Flow[Outcome | None]:
+) -> Flow[CursorResult | None]:
     """Run a query on the replica outside a transaction. Return None if it must go to a node."""
     return read_with_refresh(session, query, options, partial(_read_once, session, query))
 
 
 def _read_once(
-    session: Session, query: Query, options: CallOptions, snapshot: FileSnapshot | None
-) -> Flow[Outcome | None]:
+    session: Session, query: Query, options: CallOptions, snapshot: ReplicaSnapshot | None
+) -> Flow[CursorResult | None]:
     replica = freshness_of(session)
     if snapshot is None:
         return read_replica(session, replica, query, options)
-    planned = file_query(session, replica, query, snapshot)
-    if not planned or not (answer := (yield from snapshot.answer([(planned, query.values)]))):
+    planned = replica_query(session, replica, query, snapshot)
+    if not planned or not (
+        replica_result := (yield from snapshot.query_all([(planned, query.values)]))
+    ):
         return None
-    [rows] = answer.results
-    return Outcome(planned.columns, rows, len(rows))
+    [rows] = replica_result.results
+    return CursorResult(planned.columns, rows, len(rows))
 
 
 def read_together(
-    session: Session, replica: ReplicaFreshness, reads: Sequence[FileRead], options: CallOptions
-) -> FileAnswer | None:
+    session: Session, replica: ReplicaFreshness, reads: Sequence[ReplicaRead], options: CallOptions
+) -> ReplicaResult | None:
     """Return the rows of several queries from one snapshot of the replica; None if it cannot answer now."""
     if (time := least_time(session, replica, options)) is None:
         return None
@@ -197,9 +199,12 @@ def _takes_any_age(options: CallOptions) -> bool:
     return options.allows_stale and options.max_age is None
 
 
-def file_query(
-    session: Session, replica: ReplicaFreshness, query: Query, snapshot: FileSnapshot | None = None
-) -> FileQuery | None:
+def replica_query(
+    session: Session,
+    replica: ReplicaFreshness,
+    query: Query,
+    snapshot: ReplicaSnapshot | None = None,
+) -> ReplicaQuery | None:
     """Return the form in which the file runs a query; None if these servers might give another answer."""
     planned = (snapshot or replica.reader).query_for(query)
     capabilities = session.database.capabilities
@@ -256,7 +261,7 @@ def options_after(session: Session, options: CallOptions) -> CallOptions:
             and state.database == replica.database
         ):
             clock.record(state.time)
-        elif replica.reader.answers:  # nobody knows the latest time that the file has shown
+        elif replica.reader.hits:  # nobody knows the latest time that the file has shown
             options = _linearizable(options)
     if replaces_file or options.read_kind.led:
         options = options.replace(at_least=max(clock.latest, options.at_least or 0))
@@ -272,15 +277,15 @@ def leader_clock(session: Session) -> Flow[tuple[int, int]]:
     for _ in range(2):
         capabilities = session.database.capabilities
         asked = [CAPABILITIES_QUERY] if capabilities.sqlite_version is None else []
-        answer = yield from send_query(
+        replica_result = yield from send_query(
             session, [version_table.DATABASE_AND_CLOCK, *asked], "linearizable"
         )
-        number, time = answer.results[0].check().values[0]
+        number, time = replica_result.results[0].check().values[0]
         if asked:
-            capabilities.record_result(answer.results[1])
+            capabilities.record_result(replica_result.results[1])
         if number:
             break
         naming = version_table.name_database(secrets.randbits(53) + 1)
-        answer = yield from send_repeatable(session, [naming])
-        answer.results[0].check()
+        replica_result = yield from send_repeatable(session, [naming])
+        replica_result.results[0].check()
     return number, time

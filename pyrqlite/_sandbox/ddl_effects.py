@@ -13,7 +13,7 @@ import apsw
 
 from pyrqlite._plan.binding.column_values import names_in
 from pyrqlite._plan.fallback import NeedsServer
-from pyrqlite._plan.sandboxing.supported_sql import is_supported_definition
+from pyrqlite._plan.sandboxing.supported_sql import is_supported_ddl
 from pyrqlite._plan.sandboxing.supported_writes import keeps_rows
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold
@@ -53,7 +53,7 @@ def run_ddl(
             used = names & before
             if isinstance(node, tree.CreateTableAs):  # SQLite does not report all reads
                 used |= names_in(node) & before
-            is_exact = used <= whole and not is_indirect and is_supported_definition(node)
+            is_exact = used <= whole and not is_indirect and is_supported_ddl(node)
             if not (is_exact or is_accepted):
                 raise NeedsServer(
                     "it changes the schema, and only the server can tell whether that succeeds"

@@ -30,7 +30,7 @@ from pyrqlite._plan.conflicts.predicate import (
     make_predicate,
     reduction,
 )
-from pyrqlite._plan.conflicts.predicate_regions import MOST_KEYS
+from pyrqlite._plan.conflicts.predicate_ranges import MOST_KEYS
 from pyrqlite._plan.fallback import NeedsServer
 from pyrqlite._plan.keys.key_injection import LARGEST_KEY, SEQUENCES
 from pyrqlite._plan.sandboxing.first_rows import Prefix
@@ -177,8 +177,8 @@ class LoadedPredicates:
         if not scan.first or not (is_exact or scan.is_followed):
             return None
         needed = (scan.first.needed(values) or 0) + self._changed.get(scan.layout.name, 0)
-        has_regions = not scan.is_followed and scan.layout.shape(predicates[0].columns).entrances
-        length = MOST_KEYS + 1 if has_regions else _FEWEST_FIRST_ROWS
+        has_ranges = not scan.is_followed and scan.layout.shape(predicates[0].columns).entrances
+        length = MOST_KEYS + 1 if has_ranges else _FEWEST_FIRST_ROWS
         while (
             length < needed
         ):  # so a loop over pages, or one that takes from a queue, seldom fetches
@@ -187,7 +187,7 @@ class LoadedPredicates:
             prefix.whole = predicates[0] if is_exact else None
         return prefix
 
-    def note_write(self, attempt: Attempt) -> None:
+    def record_write(self, attempt: Attempt) -> None:
         """Count the rows that a write may have changed."""
         plan = attempt.plan
         for layout in () if plan.only_inserts else plan.written:

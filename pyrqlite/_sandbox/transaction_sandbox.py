@@ -207,12 +207,12 @@ class TransactionSandbox:
             raise NeedsServer("the client's SQLite cannot read all of the schema")
         self._use(self._definitions.schema)
         try:
-            answers = [self._sqlite.execute(query).get for query in SCHEMA_QUERIES]
+            schema_texts = [self._sqlite.execute(query).get for query in SCHEMA_QUERIES]
         except apsw.Error as error:
             raise NeedsServer(str(error)) from None
         base = self._committed.schema
         kept = (name for name in base.objects if name not in self._parts.made)
-        found = schema_from_rows(answers, base, kept)
+        found = schema_from_rows(schema_texts, base, kept)
         views = {name: each for name, each in found.views.items() if name != PLACEHOLDER}
         objects = {name: each for name, each in found.objects.items() if name != PLACEHOLDER}
         tables = dict(found.tables)
@@ -287,7 +287,7 @@ class TransactionSandbox:
         if attempt.free:
             self._predicates.held |= attempt.free
         attempt.total_changes = sqlite.total_changes() - before
-        self._predicates.note_write(attempt)
+        self._predicates.record_write(attempt)
         if (rowid := sqlite.last_insert_rowid()) != _NO_ROWID:
             target = attempt.plan.target
             attempt.has_implicit_rowid = bool(

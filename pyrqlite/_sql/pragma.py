@@ -158,7 +158,7 @@ def busy_timeout(statement: Statement) -> float | None:
     return None if value is None else _integer(value) / 1000
 
 
-def answers_when_set(statement: Statement) -> bool:
+def returns_row_when_set(statement: Statement) -> bool:
     """Return whether SQLite answers this PRAGMA with a row even if it sets a value."""
     return pragma_name(statement) in _ANSWERING
 

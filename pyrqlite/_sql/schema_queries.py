@@ -153,26 +153,26 @@ class Changes:
         }
 
     @property
-    def item(self) -> list[str]:
+    def wire_statement(self) -> list[str]:
         """The text and its parameter."""
         query = _FULL_QUERY if self._is_small else _changes_query()
         return [query, json.dumps([*self._checksums.values()], separators=(",", ":"))]
 
     def schema(self, row: Sequence[str]) -> Schema:
         """Return the schema from the one row of the answer. If nothing has changed, that is the known one."""
-        *answers, missed = row
+        *schema_texts, missed = row
         gone = {*json.loads(missed)}
         kept = (name for name, checksum in self._checksums.items() if checksum not in gone)
-        return schema_from_rows(answers, self._known, kept)
+        return schema_from_rows(schema_texts, self._known, kept)
 
 
-def objects_in(answer: str) -> dict[str, Sequence[SchemaObject]]:
+def objects_in(schema_text: str) -> dict[str, Sequence[SchemaObject]]:
     """Return the objects in the answer to the first of SCHEMA_QUERIES, by the folded name of their table or view.
 
     The table or view itself is the first in its list, before its indexes and triggers.
     """
     found: dict[str, list[SchemaObject]] = {}
-    for each in sorted(starmap(SchemaObject, json.loads(answer)), key=_order):
+    for each in sorted(starmap(SchemaObject, json.loads(schema_text)), key=_order):
         found.setdefault(fold(each.table), []).append(each)
     return {**found}
 
@@ -189,7 +189,7 @@ def _order(found: SchemaObject) -> tuple[int, int]:
 
 
 def schema_from_rows(
-    answers: Sequence[str], previous: Schema | None = None, kept: Iterable[str] = ()
+    schema_texts: Sequence[str], previous: Schema | None = None, kept: Iterable[str] = ()
 ) -> Schema:
     """Return the schema that the answers to SCHEMA_QUERIES describe, one JSON text for each query.
 
@@ -197,10 +197,10 @@ def schema_from_rows(
     shared with `previous`, so they are not parsed again. If nothing has changed, return `previous` itself.
     """
     old = previous or Schema(0, False, {}, {}, {})
-    [version, enforces, size], *of_tables = map(json.loads, answers[1:])
+    [version, enforces, size], *of_tables = map(json.loads, schema_texts[1:])
     objects = {name: old.objects[name] for name in kept}
     tables = {name: old.tables[name] for name in objects if name in old.tables}
-    objects |= (given := objects_in(answers[0]))
+    objects |= (given := objects_in(schema_texts[0]))
     same = {name for name, own in objects.items() if own == old.objects.get(name)}
     changed = {name: own for name, own in given.items() if name not in same}
     views, triggers, tracked = _views_and_triggers(changed)
@@ -240,13 +240,13 @@ def _views_and_triggers(
 
 
 def _tables(
-    answers: Sequence[Any],
+    schema_texts: Sequence[Any],
     objects: Objects,
     triggers: Mapping[str, Sequence[Trigger]],
     unchanged: Mapping[str, Table],
 ) -> dict[str, Table]:
     """Return the tables in the decoded answers to the last three SCHEMA_QUERIES, reusing the `unchanged` ones."""
-    listed, columns, indexes = answers
+    listed, columns, indexes = schema_texts
     texts = {
         each.name: each.sql or ""
         for own in objects.values()

@@ -50,7 +50,7 @@ class StatementKind(enum.Enum):
     EMPTY = "empty"
     READ = "read"  # SELECT, VALUES
     WRITE = "write"  # INSERT, REPLACE, UPDATE, DELETE
-    DEFINITION = "definition"  # CREATE, DROP, ALTER
+    DDL = "definition"  # CREATE, DROP, ALTER
     MAINTENANCE = "maintenance"  # ANALYZE, REINDEX, VACUUM
     PRAGMA = "pragma"
     EXPLAIN = "explain"
@@ -62,7 +62,7 @@ class StatementKind(enum.Enum):
 _KINDS = {
     **dict.fromkeys(("SELECT", "VALUES"), StatementKind.READ),
     **dict.fromkeys(("INSERT", "REPLACE", "UPDATE", "DELETE"), StatementKind.WRITE),
-    **dict.fromkeys(("CREATE", "DROP", "ALTER"), StatementKind.DEFINITION),
+    **dict.fromkeys(("CREATE", "DROP", "ALTER"), StatementKind.DDL),
     **dict.fromkeys(("ANALYZE", "REINDEX", "VACUUM"), StatementKind.MAINTENANCE),
     "PRAGMA": StatementKind.PRAGMA,
     "EXPLAIN": StatementKind.EXPLAIN,
@@ -352,7 +352,7 @@ def _verb(tokens: Sequence[Token]) -> str:
 
 def _is_temporary(statement: Statement) -> bool:
     """Return whether the statement makes, changes or copies something of the TEMP database."""
-    if statement.kind not in (StatementKind.WRITE, StatementKind.DEFINITION):
+    if statement.kind not in (StatementKind.WRITE, StatementKind.DDL):
         return False
     if "temp" not in statement.text.lower():  # it saves a walk through a long VALUES
         return False

@@ -377,7 +377,7 @@ class Values(Node):
 
 
 @_node
-class CommonTable(Node):
+class CTE(Node):
     """An entry of WITH."""
 
     name: Name
@@ -390,7 +390,7 @@ class CommonTable(Node):
 class With(Node):
     """A WITH clause, with its keyword."""
 
-    tables: list[CommonTable]
+    tables: list[CTE]
 
 
 @_node
@@ -710,7 +710,7 @@ class AlterTable(Node):
     new: Name | ColumnDefinition | Constraint | None = None  # the new name, or what is added
 
 
-Definition = Create | Drop | AlterTable
+DDLStatement = Create | Drop | AlterTable
 
 
 # Other statements

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from pyrqlite._plan.conflicts.read_write_sets import ReadWriteSets
-from pyrqlite._transaction.log.steps import Write
+from pyrqlite._transaction.log.log_entries import Write
 from pyrqlite.errors import PerformanceWarning, warn
 
 # The unit of cost is the time that it takes to fetch one row. These are estimates.

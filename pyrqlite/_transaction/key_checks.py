@@ -21,16 +21,16 @@ from typing import NamedTuple
 
 from pyrqlite import _monotonic
 from pyrqlite._database.delivery.dry_run import DryRun
-from pyrqlite._protocol.messages import Item, Result
+from pyrqlite._protocol.messages import WireResult, WireStatement
 from pyrqlite._sql.identifiers import quote_name
-from pyrqlite._transaction.log.statement_log import Log
+from pyrqlite._transaction.log.statement_log import StatementLog
 from pyrqlite._transport.sans_io import Flow
 
 
 class KeyCheck(NamedTuple):
-    """The result for one table. `time` and `seen_at` are those of its dry run, as in a `Step`."""
+    """The result for one table. `time` and `seen_at` are those of its dry run, as in a `LoggedStatement`."""
 
-    result: Result
+    result: WireResult
     time: int
     seen_at: float
 
@@ -41,16 +41,19 @@ class KeyChecks:
     def __init__(self) -> None:
         self._asked: list[str] = []
         self._results: dict[str, KeyCheck] = {}
-        self._next_step = -1  # the place in the log at which the series would go on
+        self._next_entry = -1  # the place in the log at which the series would go on
 
     def check(
-        self, log: Log, table: str, run_after_writes: Callable[[Sequence[Item]], Flow[DryRun]]
+        self,
+        log: StatementLog,
+        table: str,
+        run_after_writes: Callable[[Sequence[WireStatement]], Flow[DryRun]],
     ) -> Flow[KeyCheck]:
         """Check a table after the writes, or raise the server's error. The caller then adds one step to the log."""
-        place = len(log.steps)
-        if place != self._next_step:
+        place = len(log.entries)
+        if place != self._next_entry:
             self._asked, self._results = [], {}
-        self._next_step = -1  # an error ends the series
+        self._next_entry = -1  # an error ends the series
         self._asked.append(table)
         if table not in self._results:
             tables = [table, *self._other_tables(log)] if len(self._asked) == 2 else [table]
@@ -61,10 +64,10 @@ class KeyChecks:
             for name, result in zip(tables, found.results, strict=False):  # they end at an error
                 if result.error is None:
                     self._results[name] = KeyCheck(result, found.time, _monotonic.now())
-        self._next_step = place + 1
+        self._next_entry = place + 1
         return self._results.pop(table)
 
-    def _other_tables(self, log: Log) -> list[str]:
+    def _other_tables(self, log: StatementLog) -> list[str]:
         written = {
             name for write in log.writes if write.has_known_tables for name in write.rw_sets.written
         }

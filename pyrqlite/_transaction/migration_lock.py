@@ -14,21 +14,21 @@ from pyrqlite._sql import tree
 from pyrqlite._sql.pragma import pragma_name
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import StatementKind
-from pyrqlite._transaction.log.statement_log import Log
-from pyrqlite._transaction.log.steps import Write
+from pyrqlite._transaction.log.log_entries import Write
+from pyrqlite._transaction.log.statement_log import StatementLog
 
 
 class Migration:
     """The tables that a migration has defined, and those whose rows it has used."""
 
-    def __init__(self, log: Log) -> None:
+    def __init__(self, log: StatementLog) -> None:
         self._defined: set[str] = set()
         self._used: set[str] = set()
-        for step in log.statements:
-            if isinstance(step, Write) and step.definition is not None:
-                self._defined |= names_in(step.definition.tree)
-            elif step.rw_sets.has_known_tables:
-                self._used |= step.rw_sets.tables
+        for entry in log.statements:
+            if isinstance(entry, Write) and entry.definition is not None:
+                self._defined |= names_in(entry.definition.tree)
+            elif entry.rw_sets.has_known_tables:
+                self._used |= entry.rw_sets.tables
 
     def needs_lock(self, plan: Plan, before: Schema) -> bool:
         """Take the next statement. Return whether writes of others would now be conflicts, or make it copy again.
@@ -37,7 +37,7 @@ class Migration:
         by key and keeps its definition does not count either. That is how tools note their version.
         """
         statement, rw_sets = plan.statement, plan.rw_sets
-        if statement.kind is StatementKind.DEFINITION:
+        if statement.kind is StatementKind.DDL:
             tables = names_in(statement.tree)
             self._defined |= tables
         elif statement.kind in (StatementKind.READ, StatementKind.WRITE):

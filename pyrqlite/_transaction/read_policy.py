@@ -5,10 +5,10 @@ replica. Every other row changes one thing. The columns are methods of `ReadPoli
 
     A  `shows_one_state`
     B  `keeps_snapshot`
-    C  `accepts_file`
+    C  `may_read_replica`
     D  `accepts_follower`
     E  `lets_reads_wait`
-    F  `needs_one_time`
+    F  `needs_consistent_snapshot`
 
     transaction                              A    B    C    D    E    F
     implicit, has only read                  no   no   yes  yes  yes  no
@@ -32,7 +32,7 @@ from dataclasses import dataclass
 
 from pyrqlite._database.leases import Lock
 from pyrqlite._database.state.session import Session
-from pyrqlite._transaction.log.statement_log import Log
+from pyrqlite._transaction.log.statement_log import StatementLog
 from pyrqlite._transaction.workspace.workspace import Workspace
 
 
@@ -45,7 +45,7 @@ class ReadPolicy:
     """
 
     session: Session
-    log: Log
+    log: StatementLog
     lock: Lock
     # The application asked for the transaction, for example with BEGIN.
     is_explicit: bool
@@ -67,7 +67,7 @@ class ReadPolicy:
         """Return whether all replica reads use the same snapshot."""
         return self._is_begun_elsewhere or self.shows_one_state()
 
-    def accepts_file(self) -> bool:
+    def may_read_replica(self) -> bool:
         """Return whether queries may read from the replica."""
         return (
             self.log.is_serializable
@@ -77,7 +77,7 @@ class ReadPolicy:
 
     def accepts_follower(self) -> bool:
         """Return whether the sandbox may use rows from a follower or the replica."""
-        return self.accepts_file() and not self.session.mode.rules.writers_lock
+        return self.may_read_replica() and not self.session.mode.locking_policy.writers_lock
 
     def lets_reads_wait(self) -> bool:
         """Return whether logging a replica read may be deferred until the log is needed."""
@@ -86,10 +86,10 @@ class ReadPolicy:
             and self.log.has_only_reads
             and not (self.is_explicit or self._is_begun_elsewhere)
             and not self.session.retry_hints.contended_names
-            and self.accepts_file()
+            and self.may_read_replica()
         )
 
-    def needs_one_time(self, workspace: Workspace | None) -> bool:
+    def needs_consistent_snapshot(self, workspace: Workspace | None) -> bool:
         """Return whether a read must also check that the earlier results are still valid."""
-        has_predicates = workspace is not None and bool(workspace.predicates.steps)
+        has_predicates = workspace is not None and bool(workspace.predicates.entries)
         return has_predicates or (self.shows_one_state() and not self.log.read_set.is_empty)

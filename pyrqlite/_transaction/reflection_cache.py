@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
 from pyrqlite._database.prepare import Prepared
-from pyrqlite._database.state.outcome import Outcome
+from pyrqlite._database.state.cursor_result import CursorResult
 from pyrqlite._plan.binding.schema_copy import empty_copy
 from pyrqlite._plan.conflicts.predicate import Row
 from pyrqlite._plan.replaced_builtins import operations_in
@@ -20,8 +20,8 @@ from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import words
 from pyrqlite._sql.statement import Statement, StatementKind
 from pyrqlite._transaction.dry_run_cost import DryRunCost
-from pyrqlite._transaction.log.statement_log import Log
-from pyrqlite._transaction.log.steps import Write
+from pyrqlite._transaction.log.log_entries import Write
+from pyrqlite._transaction.log.statement_log import StatementLog
 
 if TYPE_CHECKING:
     from pyrqlite._sandbox.sandbox import Sandbox
@@ -36,7 +36,9 @@ _ROOTPAGE = 3  # the number of this column
 _DRY_RUNS_BEFORE_COPY = 10
 
 
-def can_reflect(log: Log, cost: DryRunCost, prepared: Prepared, capabilities: Capabilities) -> bool:
+def can_reflect(
+    log: StatementLog, cost: DryRunCost, prepared: Prepared, capabilities: Capabilities
+) -> bool:
     """Return whether a copy should answer a statement: it shows only the schema, and any SQLite shows the same."""
     if not log.changes_schema or cost.count < _DRY_RUNS_BEFORE_COPY:
         return False
@@ -64,11 +66,11 @@ class Reflection:
         self._last_ddl: Write | None = None
         self._sandbox: Sandbox | None = None  # None if it cannot make the same objects
 
-    def is_current(self, log: Log) -> bool:
+    def is_current(self, log: StatementLog) -> bool:
         """Return whether it was loaded after the latest DDL."""
         return self._last_ddl is log.last_ddl
 
-    def load(self, log: Log, objects: Sequence[tuple[Any, ...]], encoding: str) -> None:
+    def load(self, log: StatementLog, objects: Sequence[tuple[Any, ...]], encoding: str) -> None:
         """Make a copy from the result of OBJECTS."""
         from pyrqlite._sandbox.sandbox import Sandbox  # it imports apsw
 
@@ -81,7 +83,7 @@ class Reflection:
         _, made = sandbox.run(OBJECTS)
         self._sandbox, self._last_ddl = sandbox if made == [*objects] else None, log.last_ddl
 
-    def answer(self, prepared: Prepared) -> Outcome | None:
+    def lookup(self, prepared: Prepared) -> CursorResult | None:
         """Return the result of a statement that it `can_reflect`; None if only the server knows it."""
         import apsw
 
@@ -92,7 +94,7 @@ class Reflection:
             columns, rows = sandbox.run(statement.text, values)
         except (apsw.Error, UnicodeDecodeError):
             return None  # the server words the error
-        return Outcome(columns or None, rows, len(rows))
+        return CursorResult(columns or None, rows, len(rows))
 
 
 def _needs_server(sandbox: Sandbox, statement: Statement, values: Row) -> bool:

@@ -46,20 +46,20 @@ from pyrqlite._database.try_lock import try_name
 from pyrqlite._fork_safety import cached_property
 from pyrqlite._plan.fallback import NeedsServer
 from pyrqlite._plan.plan import Plan
-from pyrqlite._protocol.messages import Item
+from pyrqlite._protocol.messages import WireStatement
 from pyrqlite._sql.schema import Schema
 from pyrqlite._transaction.dry_run_cost import DryRunCost
 from pyrqlite._transaction.key_checks import KeyChecks
-from pyrqlite._transaction.log.read_set import Reliance, VersionProbe
-from pyrqlite._transaction.log.statement_log import Log, TransactionReplica
-from pyrqlite._transaction.log.steps import Step, Write
+from pyrqlite._transaction.log.log_entries import LoggedStatement, Write
+from pyrqlite._transaction.log.read_set import Dependency, VersionProbe
+from pyrqlite._transaction.log.statement_log import StatementLog, TransactionReplica
 from pyrqlite._transaction.log.version_probe import take_probe
 from pyrqlite._transaction.migration_lock import Migration
 from pyrqlite._transaction.pending_schema import PendingSchema
 from pyrqlite._transaction.read_policy import ReadPolicy
 from pyrqlite._transaction.reflection_cache import Reflection
 from pyrqlite._transaction.validation.commit import Commit
-from pyrqlite._transaction.validation.validate import has_doubts, validate
+from pyrqlite._transaction.validation.validate import has_possibly_stale, validate
 from pyrqlite._transaction.workspace.workspace import Workspace
 from pyrqlite._transport.sans_io import Flow
 from pyrqlite.errors import (
@@ -131,7 +131,7 @@ class Transaction:
         # How often its commit was refused because a region was newer.
         self.conflicts = 0
         replica: TransactionReplica | None = session.database.replica  # type: ignore[assignment]
-        self.log = Log(isolation, None if replica is None else replica.begin())
+        self.log = StatementLog(isolation, None if replica is None else replica.begin())
         # What gives results without the server, from the first write on.
         self.workspace: Workspace | None = None
         self.lock = Lock(session)
@@ -231,8 +231,8 @@ class Transaction:
         session = self._session
         # A program for `sqlite3` believes that its writes are still there, and may add more.
         expects_writes = (
-            session.mode.rules.conflict_needs_rollback
-            or session.conventions.conflict_needs_rollback
+            session.mode.locking_policy.conflict_needs_rollback
+            or session.compatibility.conflict_needs_rollback
         )
         is_refused = isinstance(error, SerializationError) and not expects_writes
         self.error = error
@@ -462,18 +462,23 @@ class Transaction:
     def probe(self) -> VersionProbe | None:
         """Return what a request adds to its snapshot, so that `check_consistent` needs none of its own."""
         return (
-            self.log.read_set.probe() if self.read_policy.needs_one_time(self.workspace) else None
+            self.log.read_set.probe()
+            if self.read_policy.needs_consistent_snapshot(self.workspace)
+            else None
         )
 
-    def check_consistent(self, reliance: Reliance = Reliance.SHOWN) -> Flow[None]:
+    def check_consistent(self, dependency: Dependency = Dependency.OBSERVED) -> Flow[None]:
         """Raise SerializationError if what was read was never the state of the database."""
         log, workspace = self.log, self.workspace
-        if has_doubts(log, workspace, reliance) or not log.read_set.has_one_time:
-            yield from validate(self._session, log, workspace, reliance=reliance)
+        if (
+            has_possibly_stale(log, workspace, dependency)
+            or not log.read_set.has_consistent_snapshot
+        ):
+            yield from validate(self._session, log, workspace, dependency=dependency)
 
-    def validate(self, steps: Iterable[Step]) -> Flow[int]:
+    def validate(self, entries: Iterable[LoggedStatement]) -> Flow[int]:
         """Run these steps again, and all in doubt. Raises SerializationError if a result has changed."""
-        return validate(self._session, self.log, self.workspace, steps)
+        return validate(self._session, self.log, self.workspace, entries)
 
     def lock_name(self, name: str, *, wait: bool) -> Flow[bool]:
         """Take a lock that the program has named. Without `wait`, return False if another transaction has it."""
@@ -527,9 +532,9 @@ class Transaction:
         return workspace
 
     def run_after_writes(
-        self, items: Sequence[Item], writes: Sequence[Write] | None = None
+        self, wire_statements: Sequence[WireStatement], writes: Sequence[Write] | None = None
     ) -> Flow[DryRun]:
-        """Return the results of `items` in a dry run after the writes so far, or after these.
+        """Return the results of `wire_statements` in a dry run after the writes so far, or after these.
 
         If one of those fails now, or has another result than it had, this aborts and raises.
         """
@@ -537,10 +542,10 @@ class Transaction:
         earlier = log.writes if writes is None else writes
         self.dry_runs.add(earlier)
         request, probe = SqlRequest(), self.probe()
-        probed = None if probe is None else request.add(probe.item)
-        places = [(write, request.extend(write.dry_run_items)) for write in earlier]
-        asked = request.extend(items)
-        clock, results = yield from dry_run(session, request.items, pragmas=log.pragmas)
+        probed = None if probe is None else request.add(probe.wire_statement)
+        places = [(write, request.extend(write.dry_run_statements)) for write in earlier]
+        asked = request.extend(wire_statements)
+        clock, results = yield from dry_run(session, request.wire_statements, pragmas=log.pragmas)
         time = take_probe(session, log, clock, probe, None if probed is None else results[probed])
         self.check_usable()
         try:
@@ -550,7 +555,7 @@ class Transaction:
             yield from self.abort(error)
             raise
         if probe is not None and writes is None:
-            log.read_set.settle_assumed(time)
+            log.read_set.mark_constraints_revalidated(time)
         return DryRun(clock, results[asked])
 
     def abort_on_conflict(self, flow: Flow[T]) -> Flow[T]:
@@ -570,7 +575,7 @@ class Transaction:
                 schema = yield from self.abort_on_conflict(workspace.own_schema())
         if schema is None:
             schema = yield from schema_after(
-                self._session, self.log.dry_run_items, pragmas=self.log.pragmas
+                self._session, self.log.dry_run_statements, pragmas=self.log.pragmas
             )
         self.pending_schema = PendingSchema(schema)
         return schema

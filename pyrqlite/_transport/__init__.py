@@ -1,7 +1,7 @@
 """Send one HTTP request to one node. Choosing nodes and retrying is the job of `_cluster`.
 
 A transport reports a failure as NotSent only if the complete request provably never left, and otherwise as
-AnswerLost. Retries rely on that: a wrong NotSent would apply a write twice.
+ResponseLost. Retries rely on that: a wrong NotSent would apply a write twice.
 
     sans_io           requests, responses, errors, and the steps that flows yield
     blocking          the default transport, for threads
@@ -56,7 +56,7 @@ class Transport(Protocol):
     """Sends one request to one node and reads the complete response. Used by many threads at once."""
 
     def send(self, node: Node, request: Request) -> Response:
-        """Return the response, whatever its status; raises NotSent or AnswerLost. Redirects are not followed."""
+        """Return the response, whatever its status; raises NotSent or ResponseLost. Redirects are not followed."""
 
     def close(self) -> None:
         """Close all sockets."""

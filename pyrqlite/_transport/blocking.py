@@ -41,10 +41,10 @@ from pyrqlite._transport.http1 import InvalidResponse, ResponseParser
 from pyrqlite._transport.sans_io import (
     PIECE,
     Address,
-    AnswerLost,
     NodeUnresponsive,
     Request,
     Response,
+    ResponseLost,
 )
 from pyrqlite._transport.sockets import close_if_own, identity_of, open_connection, wait_watched
 from pyrqlite.node import Node
@@ -192,11 +192,11 @@ class _Connection:
 def _unless_cancelled(
     is_ready: Callable[[float], bool], is_cancelled: Callable[[], bool], seconds: float
 ) -> bool:
-    """Return whether a socket gets ready within so many seconds; raises AnswerLost."""
+    """Return whether a socket gets ready within so many seconds; raises ResponseLost."""
     end = time.monotonic() + seconds
     while not is_ready(max(0.0, min(_CANCEL_INTERVAL, end - time.monotonic()))):
         if is_cancelled():
-            raise AnswerLost("the program has cancelled the request")
+            raise ResponseLost("the program has cancelled the request")
         if time.monotonic() >= end:
             return False
     return True
@@ -225,7 +225,7 @@ class Urllib3Transport:
         kept = None if request.has_own_socket else self._take_idle(node, request.addresses)
         connection = kept or self._connect(node, request)
         try:
-            answer = connection.send(request)
+            response = connection.send(request)
         except (OSError, HTTPError, InvalidResponse, NodeUnresponsive) as error:
             connection.reset()
             if connection.is_foreign(error):
@@ -236,20 +236,20 @@ class Urllib3Transport:
             if isinstance(error, NodeUnresponsive):
                 raise
             text = reason(error, "answer", request.timeout)
-            raise AnswerLost(text, timed_out=is_timeout(error)) from error
+            raise ResponseLost(text, timed_out=is_timeout(error)) from error
         except BaseException:
             connection.reset()
             raise
-        if answer.status == 200 and request.body:  # a node without a leader still answers probes
+        if response.status == 200 and request.body:  # a node without a leader still answers probes
             self._answered_at = _monotonic.now()
         idle = self._idle[node]
         is_needed = not (request.has_own_socket or self._closed) and len(idle) < _MOST_IDLE
-        if not (is_needed and answer.reusable):
+        if not (is_needed and response.reusable):
             connection.close()
         else:
             connection.idle_since = time.monotonic()
             idle.append(connection)
-        return answer
+        return response
 
     def _take_idle(
         self, node: Node, addresses: tuple[Address, ...] | None = None

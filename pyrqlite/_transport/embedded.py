@@ -17,12 +17,12 @@ from typing import Any, Protocol
 from pyrqlite._fork_safety import fork_barrier, with_lock
 from pyrqlite._transport import TransportOptions, reason
 from pyrqlite._transport.sans_io import (
-    AnswerLost,
     Download,
     LocalFailure,
     NotSent,
     Request,
     Response,
+    ResponseLost,
     TransportError,
 )
 from pyrqlite.errors import InterfaceError, NotSupportedError, OperationalError
@@ -58,7 +58,7 @@ def _take(pieces: Iterable[bytes], download: Download) -> None:
     except LocalFailure:
         raise
     except Exception as error:  # any error of a damaged database
-        raise AnswerLost(f"the copy failed: {error}; check the free disk space") from error
+        raise ResponseLost(f"the copy failed: {error}; check the free disk space") from error
 
 
 class _OtherProcess:

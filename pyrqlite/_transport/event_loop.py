@@ -39,13 +39,13 @@ from pyrqlite._transport.dns import has_name, look_up
 from pyrqlite._transport.http1 import InvalidResponse, ResponseParser
 from pyrqlite._transport.sans_io import (
     Address,
-    AnswerLost,
     DeadlineExceeded,
     NodeSkipped,
     NodeUnresponsive,
     NotSent,
     Request,
     Response,
+    ResponseLost,
     Watch,
 )
 from pyrqlite.node import Node
@@ -93,7 +93,7 @@ class AsyncioTransport:
         self._transfers: set[Transfer] = set()
 
     async def send(self, node: Node, request: Request) -> Response:
-        """Return the response, whatever its status; raises NotSent or AnswerLost. Redirects are not followed."""
+        """Return the response, whatever its status; raises NotSent or ResponseLost. Redirects are not followed."""
         if request.is_transfer():
             return await self._send_in_thread(node, request)
         limit = None if request.has_own_socket else self._limits[node]
@@ -105,9 +105,9 @@ class AsyncioTransport:
             connection = kept or await self._connect(node, request)
             waiter = connection.write(request, self._options)
             try:
-                answer = await waiter
+                response = await waiter
             except TimeoutError as error:
-                answer = await connection.wait_longer(request, error)
+                response = await connection.wait_longer(request, error)
         except BaseException as error:
             if connection is not None:
                 connection.reset()
@@ -119,14 +119,14 @@ class AsyncioTransport:
             if limit is not None:
                 limit.release()
         is_needed = limit is not None and not self._closed
-        if is_needed and answer.reusable and connection.has_sent_all:
+        if is_needed and response.reusable and connection.has_sent_all:
             self._idle[node].append(connection)
         else:
             connection.close()
-        return answer
+        return response
 
     def _raise_if_lost(self, node: Node, request: Request, error: BaseException) -> None:
-        """Raise AnswerLost if this is the error of a broken connection."""
+        """Raise ResponseLost if this is the error of a broken connection."""
         if not isinstance(error, (OSError, InvalidResponse, NodeUnresponsive)):
             return
         # What has happened to one socket has often happened to all.
@@ -134,7 +134,7 @@ class AsyncioTransport:
             other.close()
         if not isinstance(error, NodeUnresponsive):
             text = reason(error, "answer", request.timeout)
-            raise AnswerLost(text, timed_out=is_timeout(error)) from error
+            raise ResponseLost(text, timed_out=is_timeout(error)) from error
         if not request.has_own_socket:
             self._limits[node].fail_waiting(str(error))
 
@@ -474,12 +474,12 @@ class _LoopConnection(asyncio.Protocol):
             return
         self._active_at = self._loop.time()
         try:
-            answer = self.parser.feed(data)
+            response = self.parser.feed(data)
         except InvalidResponse as error:
             self.waiter.set_exception(error)
         else:
-            if answer is not None:
-                self.waiter.set_result(answer)
+            if response is not None:
+                self.waiter.set_result(response)
 
     def eof_received(self) -> None:
         if self.waiter is None or self.waiter.done():

@@ -36,7 +36,7 @@ class Transfer:
         self._interrupted = False
 
     def send(self, node: Node, request: Request) -> Response:
-        """Return the response, whatever its status; raises NotSent or AnswerLost."""
+        """Return the response, whatever its status; raises NotSent or ResponseLost."""
         with contextlib.closing(open_connection(self._options, node, request)) as connection:
             # The kernel must not go on sending a load that the driver has given up.
             with contextlib.suppress(OSError):

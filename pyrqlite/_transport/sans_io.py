@@ -269,7 +269,7 @@ class HandshakeCut(NotSent):
     """The address accepted a connection, and ended it during the handshake of TLS."""
 
 
-class AnswerLost(TransportError):
+class ResponseLost(TransportError):
     """The request was sent, at least in part, and no complete response came."""
 
     def __init__(self, *args: object, timed_out: bool = False) -> None:
@@ -277,7 +277,7 @@ class AnswerLost(TransportError):
         self.timed_out = timed_out
 
 
-class NodeUnresponsive(AnswerLost):
+class NodeUnresponsive(ResponseLost):
     """The node does not answer, and is not just busy."""
 
     def __init__(self) -> None:
@@ -295,7 +295,7 @@ class DeadlineExceeded(NotSent):
 def sending_error(request: Request, text: str, *, timed_out: bool) -> TransportError:
     """Return the error for a request that failed after its first byte was sent."""
     is_complete = request.upload is None or request.upload.left == 0
-    return AnswerLost(text, timed_out=timed_out) if is_complete else NotSent(text)
+    return ResponseLost(text, timed_out=timed_out) if is_complete else NotSent(text)
 
 
 class Interrupted(BaseException):
@@ -309,12 +309,12 @@ class Interrupted(BaseException):
         self.sent = sent
 
 
-def interrupt(flow: Flow[Any], step: object, cause: BaseException) -> None:
-    """End a flow in the middle of `step`, because of a cancellation, a KeyboardInterrupt or the like.
+def interrupt(flow: Flow[Any], io_operation: object, cause: BaseException) -> None:
+    """End a flow in the middle of `io_operation`, because of a cancellation, a KeyboardInterrupt or the like.
 
     If the request was not sent yet, transports raise the interruption from a NotSent.
     """
-    sent = isinstance(step, Send) and not isinstance(cause.__cause__, NotSent)
+    sent = isinstance(io_operation, Send) and not isinstance(cause.__cause__, NotSent)
     try:
         flow.throw(Interrupted(sent))
     except (Interrupted, StopIteration):

@@ -95,7 +95,7 @@ def _end_task(
 async def _flush(next_group: NextGroup) -> None:
     while group := next_group():
         try:
-            group.answer(await group.send(group.node, group.request(partial(_watch, group))))
+            group.distribute(await group.send(group.node, group.request(partial(_watch, group))))
         except BaseException as error:
             group.fail(error)
             if not isinstance(error, Exception):

@@ -38,44 +38,44 @@ async def run(flow: Flow[T], send: AsyncSender) -> T:
     barrier = fork_barrier()
     try:
         with barrier:
-            step = next(flow)
+            io_operation = next(flow)
         while True:
-            answer: Response | list[SendResult] | None = None
+            io_result: Response | list[SendResult] | None = None
             try:
-                if isinstance(step, Send):
-                    request = step.request
-                    if step.watch is not None:
-                        request.watch = partial(_watch, step.watch, send)
+                if isinstance(io_operation, Send):
+                    request = io_operation.request
+                    if io_operation.watch is not None:
+                        request.watch = partial(_watch, io_operation.watch, send)
                     if request.part is None:
-                        answer = await send(step.node, request)
+                        io_result = await send(io_operation.node, request)
                     else:
-                        answer = await send_in_group(step.node, request, send)
-                elif isinstance(step, Sleep):
-                    await _sleep(step)
+                        io_result = await send_in_group(io_operation.node, request, send)
+                elif isinstance(io_operation, Sleep):
+                    await _sleep(io_operation)
                 else:
-                    answer = await _send_all(step, send)
+                    io_result = await _send_all(io_operation, send)
             except TransportError as error:
                 with barrier:
-                    step = flow.throw(error)
+                    io_operation = flow.throw(error)
             except BaseException as cause:
-                interrupt(flow, step, cause)
+                interrupt(flow, io_operation, cause)
                 raise
             else:
                 with barrier:
-                    step = flow.send(answer)
+                    io_operation = flow.send(io_result)
     except StopIteration as stop:
         return stop.value  # type: ignore[no-any-return]
     finally:
         flow.close()  # a signal handler may have raised between two steps
 
 
-async def _sleep(step: Sleep) -> None:
-    if step.wakeup is None:
-        await asyncio.sleep(step.seconds)
+async def _sleep(io_operation: Sleep) -> None:
+    if io_operation.wakeup is None:
+        await asyncio.sleep(io_operation.seconds)
         return
-    woken = asyncio.wrap_future(step.wakeup)
+    woken = asyncio.wrap_future(io_operation.wakeup)
     try:
-        await asyncio.wait([woken], timeout=step.seconds)
+        await asyncio.wait([woken], timeout=io_operation.seconds)
     finally:
         woken.cancel()  # else a late wakeup would call a loop that may be closed
 
@@ -84,17 +84,17 @@ async def _watch(watch: Callable[[], Flow[bool]], send: AsyncSender) -> bool:
     return await run(watch(), send)
 
 
-async def _send_all(step: SendAll, send: AsyncSender) -> list[SendResult]:
+async def _send_all(io_operation: SendAll, send: AsyncSender) -> list[SendResult]:
     """Send all requests at once, return the results that came in time, and cancel the others."""
-    tasks = [asyncio.create_task(_send_timed(one, send)) for one in step.sends]
-    timeout = LoopTimeout(step.seconds)
+    tasks = [asyncio.create_task(_send_timed(one, send)) for one in io_operation.sends]
+    timeout = LoopTimeout(io_operation.seconds)
     waiting, found, enough = set(tasks), list[SendResult](), False
     try:
         while waiting and not enough and (done := await timeout.wait(waiting)):
             waiting.difference_update(done)
             for task in done:
                 found.append(task.result())
-                enough = enough or step.enough(found)
+                enough = enough or io_operation.enough(found)
     finally:
         for task in tasks:
             task.cancel()
@@ -102,10 +102,10 @@ async def _send_all(step: SendAll, send: AsyncSender) -> list[SendResult]:
     return found
 
 
-async def _send_timed(step: Send, send: AsyncSender) -> SendResult:
+async def _send_timed(io_operation: Send, send: AsyncSender) -> SendResult:
     began = time.monotonic()
     try:
-        outcome: Response | TransportError = await send(step.node, step.request)
+        outcome: Response | TransportError = await send(io_operation.node, io_operation.request)
     except TransportError as error:
         outcome = error
-    return SendResult(step.node, outcome, time.monotonic() - began)
+    return SendResult(io_operation.node, outcome, time.monotonic() - began)

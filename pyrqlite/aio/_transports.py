@@ -27,7 +27,7 @@ class AsyncTransport(Protocol):
     """Sends one request to one node and reads the complete response. Used by many tasks of one loop at once."""
 
     async def send(self, node: Node, request: Request) -> Response:
-        """Return the response, whatever its status; raises NotSent or AnswerLost. Redirects are not followed."""
+        """Return the response, whatever its status; raises NotSent or ResponseLost. Redirects are not followed."""
 
     async def close(self) -> None:
         """Close all sockets."""

@@ -18,7 +18,7 @@ from pyrqlite._connection_base import BaseConnection, open_replica
 from pyrqlite._database.delivery.retry_guard import Attempts
 from pyrqlite._database.reads.query import last_write
 from pyrqlite._database.state.database import Database, acquire, check_same_server, release
-from pyrqlite._database.state.session import CallOptions, Outcome, Replica
+from pyrqlite._database.state.session import CallOptions, CursorResult, Replica
 from pyrqlite._engine.cluster_switch import release_own_locks
 from pyrqlite._engine.engine_session import EngineReplica, EngineSession
 from pyrqlite._engine.execute import ping
@@ -159,7 +159,7 @@ class AsyncConnection(BaseConnection[R]):
 
     def _read_from_replica(
         self, operation: str | Template, parameters: Parameters | None, options: CallOptions
-    ) -> Outcome | None:
+    ) -> CursorResult | None:
         """Answer a query from the replica without the cost of a flow. Return None if it needs `_run`."""
         session = self._session_or_none
         replica: EngineReplica | None = None if session is None else session.database.replica  # type: ignore[assignment]
@@ -288,7 +288,7 @@ class AsyncConnection(BaseConnection[R]):
         if self._blocks:
             self._blocks.check()
         self._session.interrupted_writes.clear()  # in a pool, the next statement is another user's
-        self._session.end_unit()
+        self._session.end_consistency_scope()
         rollback(self._session)
         await self._release_locks()
 

@@ -61,10 +61,10 @@ class AsyncCursor(BaseCursor[R]):
         if connection._has_replica and next(_lets_others_run):
             await asyncio.sleep(0)
         if connection._has_replica and not (options or self._closed):
-            outcome = connection._read_from_replica(operation, parameters, self._defaults)
-            if outcome is not None:
+            cursor_result = connection._read_from_replica(operation, parameters, self._defaults)
+            if cursor_result is not None:
                 self._begin(operation, options)
-                self._show(outcome)
+                self._show(cursor_result)
                 return self
         return await connection._run(self._execute(operation, parameters, options))
 

@@ -21,7 +21,7 @@ from pyrqlite._database.reads.query import MOST_ALONE
 from pyrqlite._database.state import read_your_writes
 from pyrqlite._transport.blocking import Urllib3Transport
 from pyrqlite._transport.event_loop import AsyncioTransport
-from pyrqlite._transport.sans_io import AnswerLost, Request, Response
+from pyrqlite._transport.sans_io import Request, Response, ResponseLost
 from pyrqlite.node import Node
 from tests.support.servers import RunningServer
 
@@ -250,9 +250,9 @@ def test_a_change_of_the_schema_reaches_each(
     run(test)
 
 
-def test_a_lost_answer_is_asked_for_again(run: Callable[[Test], None], wire: Wire) -> None:
+def test_a_lost_response_is_asked_for_again(run: Callable[[Test], None], wire: Wire) -> None:
     async def lose() -> None:
-        raise AnswerLost("reset")
+        raise ResponseLost("reset")
 
     async def test(connection: aio.AsyncConnection) -> None:
         wire.before = lose

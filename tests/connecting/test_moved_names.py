@@ -15,7 +15,7 @@ import pytest
 import pyrqlite
 from pyrqlite import aio
 from pyrqlite._transport.blocking import Urllib3Transport
-from pyrqlite._transport.sans_io import AnswerLost, Request, Response
+from pyrqlite._transport.sans_io import Request, Response, ResponseLost
 from pyrqlite.node import Node
 from rqlite_embedded import EmbeddedServer
 from tests.support.rqlited import NodeOptions, User
@@ -147,7 +147,7 @@ def test_a_lost_write_is_not_sent_to_a_copy(
             writes.append(request)
             dns.point_to(green)
             run(URL, "SELECT 1", exactly_once=True)  # as another thread would
-            raise AnswerLost("cut")
+            raise ResponseLost("cut")
         return response
 
     with closing(pyrqlite.connect(URL, autocommit=True, exactly_once=True)) as connection:

@@ -29,7 +29,7 @@ from tests.support.connections import Connect
 from tests.support.servers import RunningServer
 
 OK = json.dumps({"results": [{"rows_affected": 1}]}).encode()
-Answer = tuple[int, dict[str, str], bytes]
+CannedResponse = tuple[int, dict[str, str], bytes]
 
 
 def write(connection: Connection) -> None:
@@ -42,9 +42,9 @@ def write(connection: Connection) -> None:
 class Liar:
     """An HTTP server that answers what a test wants, and keeps what it was asked."""
 
-    def __init__(self, answer: Callable[[str], Answer]) -> None:
+    def __init__(self, respond: Callable[[str], CannedResponse]) -> None:
         self.asked: list[tuple[str, dict[str, str]]] = []
-        self._server = ThreadingHTTPServer(("127.0.0.1", 0), self._handler(answer))
+        self._server = ThreadingHTTPServer(("127.0.0.1", 0), self._handler(respond))
         self._thread = threading.Thread(target=self._server.serve_forever, args=(0.01,))
 
     @property
@@ -60,14 +60,14 @@ class Liar:
         self._thread.join(10)
         self._server.server_close()
 
-    def _handler(self, answer: Callable[[str], Answer]) -> type[BaseHTTPRequestHandler]:
+    def _handler(self, respond: Callable[[str], CannedResponse]) -> type[BaseHTTPRequestHandler]:
         asked = self.asked
 
         class Handler(BaseHTTPRequestHandler):
             def do_POST(self) -> None:
                 self.rfile.read(int(self.headers.get("content-length", 0)))
                 asked.append((self.path, {k.lower(): v for k, v in self.headers.items()}))
-                status, headers, body = answer(self.path)
+                status, headers, body = respond(self.path)
                 self.send_response(status)
                 for name, value in {**headers, "Content-Length": str(len(body))}.items():
                     self.send_header(name, value)
@@ -83,15 +83,15 @@ class Liar:
 
 
 @pytest.fixture
-def liar() -> Iterator[Callable[[Callable[[str], Answer]], Liar]]:
+def liar() -> Iterator[Callable[[Callable[[str], CannedResponse]], Liar]]:
     with ExitStack() as stack:
-        yield lambda answer: stack.enter_context(Liar(answer))
+        yield lambda respond: stack.enter_context(Liar(respond))
 
 
-Lying = Callable[[Callable[[str], Answer]], Liar]
+Lying = Callable[[Callable[[str], CannedResponse]], Liar]
 
 
-def redirecting(url: str) -> Callable[[str], Answer]:
+def redirecting(url: str) -> Callable[[str], CannedResponse]:
     return lambda path: (301, {"Location": url}, b"")
 
 
@@ -113,7 +113,7 @@ class TestRedirects:
     def test_chain_without_end(self, liar: Lying, connect: Connect) -> None:
         liars: list[Liar] = []
 
-        def further(path: str) -> Answer:
+        def further(path: str) -> CannedResponse:
             number = int(path.rpartition("hop=")[2] or 0) if "hop=" in path else 0
             return (
                 301,
@@ -172,14 +172,14 @@ class TestListsOfNodes:
             "nodes": [{"id": "1"}],
         }
 
-        def answer(path: str) -> Answer:
+        def respond(path: str) -> CannedResponse:
             if path.startswith("/status"):
                 return 200, {}, json.dumps(store).encode()
             if path.startswith("/nodes"):
                 return 200, {}, listed if isinstance(listed, bytes) else json.dumps(listed).encode()
             return 200, {}, OK
 
-        return liar(answer)
+        return liar(respond)
 
     def looked(self, connect: Connect, leader: Liar) -> Cluster:
         connection = connect(f"http://{leader.address}", connect_timeout=0.2)

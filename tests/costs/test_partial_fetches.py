@@ -144,7 +144,7 @@ def test_a_change_of_the_chosen_rows_is_a_conflict(
 
 @pytest.mark.parametrize("script", ["text"], indirect=True)
 @pytest.mark.usefixtures("short_transactions")
-def test_the_first_rows_of_a_small_set_keep_its_regions(
+def test_the_first_rows_of_a_small_set_keep_its_conflict_ranges(
     own: pyrqlite.Connection, other: pyrqlite.Connection
 ) -> None:
     other.execute("UPDATE t SET name = 'x' WHERE id = 200 AND u = 200")

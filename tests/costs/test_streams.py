@@ -68,12 +68,12 @@ def by_django(url: str, order: str) -> Iterator[str]:
     "read", [by_cursor, by_arrow, by_sqlalchemy, by_sqlite_dialect, by_asyncio, by_django]
 )
 @pytest.mark.slow
-def test_rows_in_memory_and_in_one_answer(
+def test_rows_in_memory_and_in_one_response(
     url: str, read: Reader, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(stream, "_BATCH_BYTES", 8000)
     monkeypatch.setattr(stream, "_FIRST_PAGE_ROWS", 100)
-    monkeypatch.setattr(spool, "_LARGE_ANSWER", 20_000)
+    monkeypatch.setattr(spool, "_LARGE_RESPONSE", 20_000)
     monkeypatch.setattr(spool, "_PIECE", 1000)
     catalog.create(url, "article", ROWS)
     expected = [f"old {n + 1}" for n in range(ROWS)]

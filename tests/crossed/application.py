@@ -117,10 +117,10 @@ class Application:
 
     def check_who_answers(self, folder: Path) -> None:
         is_at_leader = self.ways["level"] in AT_LEADER
-        uses_file = self.ways["replica"] and self.ways["mode"] != "READ COMMITTED"
-        if is_at_leader or not uses_file:
+        uses_replica = self.ways["replica"] and self.ways["mode"] != "READ COMMITTED"
+        if is_at_leader or not uses_replica:
             self.check_targets(self.read())
-        if uses_file:
+        if uses_replica:
             options = {"level": "none"} if is_at_leader else {}
             assert not self.read(**options) or any(folder.iterdir()), "the replica is ignored"
             wait_until(lambda: not self.read(**options), what="a read from the file")
@@ -279,7 +279,7 @@ def run(ways: Configuration, url: str, folder: Path) -> None:
         # On a busy machine, the driver would give these reads to a node.
         stack.enter_context(
             mock.patch.multiple(
-                "pyrqlite._replica.file_reader", _MOST_SECONDS=60, _MOST_SECONDS_IN_LOOP=60
+                "pyrqlite._replica.replica_reader", _MOST_SECONDS=60, _MOST_SECONDS_IN_LOOP=60
             )
         )
         stack.enter_context(mock.patch("pyrqlite._replica.replica_reads.WAIT_SECONDS", 60))

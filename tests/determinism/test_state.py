@@ -108,8 +108,8 @@ class TestPragmas:
     def sticking(self, stated: RqlitedCluster) -> RqlitedCluster:
         statements = ["PRAGMA case_sensitive_like = ON", "SELECT json_extract('{}', 'no path')"]
         body = json.dumps(statements).encode()
-        answer = stated.leader().send("POST", "/db/execute?transaction", body).json
-        assert "error" in answer["results"][-1]
+        response = stated.leader().send("POST", "/db/execute?transaction", body).json
+        assert "error" in response["results"][-1]
         snapshot_all(stated)
         return stated
 

@@ -29,22 +29,22 @@ class Site:
         self.browser = requests.Session()
 
     def get(self, path: str) -> str:
-        answer = self.browser.get(self.address + path, timeout=30)
-        assert answer.status_code == 200, (path, answer.status_code)
-        return answer.text
+        response = self.browser.get(self.address + path, timeout=30)
+        assert response.status_code == 200, (path, response.status_code)
+        return response.text
 
     def post_form(self, path: str, **fields: str) -> str:
         """Fill in the form of a page, and send it."""
         found = re.search(r'name="csrfmiddlewaretoken" value="(\w+)"', self.get(path))
         assert found is not None
-        answer = self.browser.post(
+        response = self.browser.post(
             self.address + path,
             {"csrfmiddlewaretoken": found[1], **fields},
             headers={"Referer": self.address},
             timeout=30,
         )
-        assert answer.status_code == 200, (path, answer.status_code)
-        return answer.text
+        assert response.status_code == 200, (path, response.status_code)
+        return response.text
 
     def close(self) -> None:
         self.browser.close()

@@ -19,8 +19,8 @@ from django.db.utils import NotSupportedError
 from hypothesis import assume, given
 from hypothesis import strategies as st
 
-from django_rqlite.bindings import Place, bind, inline
 from django_rqlite.functions import TEMPLATES, reverse_without_loop, template_of
+from django_rqlite.let_expressions import Place, bind, inline
 from tests.django.values import Asker
 from tests.support.properties import examples
 
@@ -114,7 +114,7 @@ def test_remainder_without_a_loop(ask: Asker, quotient: float, y: float, step: i
         assert call_in_schema(ask, template, x, -y) == math.fmod(x, -y)
 
 
-def test_remainder_without_an_answer(ask: Asker) -> None:
+def test_remainder_without_a_response(ask: Asker) -> None:
     assert call(ask, "MOD", 5.5, 0) is None
     assert call(ask, "MOD", None, 2) is None
     assert ask.value(template_of("MOD", ()) % {"expressions": "9e999,%s"}, [2]) is None

@@ -92,8 +92,8 @@ class Served(uvicorn.Server):
         port = self.socket.getsockname()[1]
         data = None if body is None else json.dumps(body).encode()
         asked = urllib.request.Request(f"http://127.0.0.1:{port}{path}", data, method=method)
-        with urllib.request.urlopen(asked, timeout=60) as answer:
-            return json.load(answer)
+        with urllib.request.urlopen(asked, timeout=60) as response:
+            return json.load(response)
 
     def __enter__(self) -> Served:
         self.thread.start()
@@ -119,7 +119,7 @@ def test_todo_service(server: RunningServer, loop: Literal["asyncio", "uvloop"])
         swaps = [{"one": one, "other": other} for one, other in pairs]
         list(pool.map(lambda swap: service.ask("POST", "/swap", swap), swaps))
         done = pool.map(lambda _: service.ask("POST", f"/todos/{todos[0]['id']}/done"), range(8))
-        assert sum(answer["changed"] for answer in done) == 1
+        assert sum(response["changed"] for response in done) == 1
     connection = pyrqlite.connect(server.url, autocommit=True)
     places = connection.execute("SELECT place FROM todo ORDER BY place").fetchall()
     connection.close()

@@ -83,13 +83,13 @@ class Proxy:
 
     def forward(self, message: Message) -> bytes:
         """Hand the request to the server; its answer."""
-        answer = send_once(
+        response = send_once(
             self._upstream, message.method, message.target, message.body, message.headers
         )
-        location = answer.header("location")
-        head = [f"HTTP/1.1 {answer.status} -", f"Content-Length: {len(answer.body)}"]
+        location = response.header("location")
+        head = [f"HTTP/1.1 {response.status} -", f"Content-Length: {len(response.body)}"]
         head += [f"Location: {location}"] if location else []
-        return "\r\n".join([*head, "", ""]).encode("latin-1") + answer.body
+        return "\r\n".join([*head, "", ""]).encode("latin-1") + response.body
 
     def release_held(self) -> None:
         """Let the held requests go on, and wait until the server has answered one."""
@@ -163,7 +163,7 @@ def drop_request(proxy: Proxy, message: Message) -> Reply:
     return Reply()
 
 
-def drop_answer(proxy: Proxy, message: Message) -> Reply:
+def drop_response(proxy: Proxy, message: Message) -> Reply:
     """The server obeys, and the client hears nothing."""
     proxy.forward(message)
     return Reply()
@@ -176,7 +176,7 @@ def reset(proxy: Proxy, message: Message) -> Reply:
     return Reply()
 
 
-def cut_answer(proxy: Proxy, message: Message) -> Reply:
+def cut_response(proxy: Proxy, message: Message) -> Reply:
     """The end of the answer is missing."""
     return Reply(proxy.forward(message)[:-7])
 
@@ -193,7 +193,7 @@ def duplicate(proxy: Proxy, message: Message) -> Reply:
     return forward(proxy, message)
 
 
-def delay_answer(proxy: Proxy, message: Message) -> Reply:
+def delay_response(proxy: Proxy, message: Message) -> Reply:
     """The server obeys, and the answer comes when the client waits no longer."""
     data = proxy.forward(message)
     _wait_until_given_up(message)

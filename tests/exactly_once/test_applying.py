@@ -23,8 +23,8 @@ from pyrqlite._engine.execute import execute
 from pyrqlite._engine.transaction_control import commit_open
 from pyrqlite._plan.binding.system_table_names import IDEMPOTENCY_KEYS
 from pyrqlite._protocol.endpoints import EXECUTE
-from pyrqlite._protocol.messages import Answer
-from pyrqlite._transport.sans_io import AnswerLost, NotSent
+from pyrqlite._protocol.messages import BatchResult
+from pyrqlite._transport.sans_io import NotSent, ResponseLost
 from tests.unit.canned_writes import without_outside_changes  # noqa: F401
 from tests.unit.nodes import Answering, Nodes, Reply, failed_request, no_leader, results, session
 
@@ -33,7 +33,7 @@ TARGET = "/db/execute?blob_array&norwrandom&norwtime&noparse"
 CHANGED = {"rows_affected": 1, "last_insert_id": 9}
 TAKEN = results({"error": f"NOT NULL constraint failed: {IDEMPOTENCY_KEYS}.sequence"})
 REFUSED = results({"rows_affected": 1}, {"error": "CHECK constraint failed: n < 5"})
-LOST = AnswerLost("the connection was reset")
+LOST = ResponseLost("the connection was reset")
 CREATED = results(*[{}] * 6, {"last_insert_id": 1})
 
 
@@ -63,7 +63,7 @@ def prepared(tries: int = 3, **options: Any) -> EngineSession:
 
 def play(
     nodes: Nodes, items: Sequence[Any] = (WRITE,), made: EngineSession | None = None, **more: Any
-) -> Answer:
+) -> BatchResult:
     flow = send_write(made or prepared(), list(items), EXECUTE, 3.0, (), WriteForm(None, **more))
     try:
         return nodes.run(flow)
@@ -71,8 +71,8 @@ def play(
         nodes.expect_all_used()
 
 
-def counts_of(answer: Answer) -> list[tuple[int, int | None]]:
-    return [(result.rows_affected, result.last_insert_id) for result in answer.results]
+def counts_of(batch_result: BatchResult) -> list[tuple[int, int | None]]:
+    return [(result.rows_affected, result.last_insert_id) for result in batch_result.results]
 
 
 def sent_keys(nodes: Nodes) -> set[tuple[int, ...]]:
@@ -92,8 +92,8 @@ def paths(nodes: Nodes) -> list[str]:
 class TestSending:
     def test_without_the_option_nothing_is_added(self) -> None:
         nodes = Nodes(results(CHANGED))
-        answer = play(nodes, made=session(exactly_once=False))
-        assert counts_of(answer) == [(1, 9)]
+        batch_result = play(nodes, made=session(exactly_once=False))
+        assert counts_of(batch_result) == [(1, 9)]
         assert [(s.request.target, s.statements) for s in nodes.sent] == [
             (f"{TARGET}&transaction&redirect", [WRITE])
         ]
@@ -143,9 +143,11 @@ class TestSending:
             nodes.run(send_write(made, [WRITE], EXECUTE, None, (), WriteForm(None)))
         assert len(sent_keys(nodes)) == 2
 
-    def test_own_failure_is_the_answer(self) -> None:
-        answer = play(Nodes(REFUSED))
-        assert [result.error for result in answer.results] == ["CHECK constraint failed: n < 5"]
+    def test_own_failure_is_the_response(self) -> None:
+        batch_result = play(Nodes(REFUSED))
+        assert [result.error for result in batch_result.results] == [
+            "CHECK constraint failed: n < 5"
+        ]
 
     @pytest.mark.parametrize(
         ("reply", "error"),
@@ -183,7 +185,7 @@ class TestTable:
         assert [sent.statements[0][:12] for sent in nodes.sent[:1]] == ["CREATE TABLE"]
         assert "redirect" in nodes.sent[0].request.target
 
-    def test_lost_answer_is_asked_for_again(self) -> None:
+    def test_lost_response_is_asked_for_again(self) -> None:
         nodes = Nodes(LOST, CREATED, applied(CHANGED))
         assert counts_of(play(nodes, made=self.fresh())) == [(1, 9)]
         assert nodes.sent[0].statements == nodes.sent[1].statements
@@ -210,7 +212,7 @@ class TestTable:
             play(Nodes(reply))
 
 
-class TestLostAnswers:
+class TestLostResponses:
     def test_full_disk_at_the_retry(self) -> None:
         with pytest.raises(OutcomeUnknownError, match="Free disk space") as caught:
             play(Nodes(LOST, results({}, {"error": "database or disk is full"})))
@@ -238,16 +240,18 @@ class TestLostAnswers:
         assert paths(nodes) == ["/db/execute", "/db/execute", "/db/request"]
 
     def test_several_statements_applied_by_the_first_are_not_counted(self) -> None:
-        answer = play(Nodes(LOST, TAKEN, invalidated("[-1,null]")), [WRITE, WRITE, WRITE])
-        assert sum(result.rows_affected for result in answer.results) == -1
-        assert [result.error for result in answer.results] == [None] * 3
+        batch_result = play(Nodes(LOST, TAKEN, invalidated("[-1,null]")), [WRITE, WRITE, WRITE])
+        assert sum(result.rows_affected for result in batch_result.results) == -1
+        assert [result.error for result in batch_result.results] == [None] * 3
 
-    @pytest.mark.parametrize("answer", [results({"error": "no such table"}), invalidated(None)])
-    def test_table_that_was_dropped_meanwhile(self, answer: Reply) -> None:
+    @pytest.mark.parametrize(
+        "batch_result", [results({"error": "no such table"}), invalidated(None)]
+    )
+    def test_table_that_was_dropped_meanwhile(self, batch_result: Reply) -> None:
         """Even if another client has made it again: the id of what the first attempt has done is gone."""
         gone = results({"error": f"no such table: {IDEMPOTENCY_KEYS}"})
         with pytest.raises(OutcomeUnknownError, match="no such table"):
-            play(Nodes(LOST, gone, answer))
+            play(Nodes(LOST, gone, batch_result))
 
     def test_duplicated_on_the_way(self) -> None:
         assert counts_of(play(Nodes(TAKEN, invalidated("[1,4]")))) == [(1, 4)]
@@ -275,7 +279,7 @@ class TestLostAnswers:
     @pytest.mark.parametrize(
         "reply", [NotSent("refused"), Reply(401, b""), failed_request("stale read")]
     )
-    def test_unreachable_cluster_is_waited_for_once_an_answer_was_lost(
+    def test_unreachable_cluster_is_waited_for_once_a_response_was_lost(
         self, reply: Answering
     ) -> None:
         assert counts_of(play(Nodes(LOST, reply, applied(CHANGED)))) == [(1, 9)]
@@ -290,10 +294,12 @@ class TestLostAnswers:
 
 
 class TestInvalidation:
-    def test_failure_after_a_lost_answer_is_told_when_the_key_is_invalid(self) -> None:
+    def test_failure_after_a_lost_response_is_told_when_the_key_is_invalid(self) -> None:
         nodes = Nodes(LOST, REFUSED, invalidated(None))
-        answer = play(nodes)
-        assert [result.error for result in answer.results] == ["CHECK constraint failed: n < 5"]
+        batch_result = play(nodes)
+        assert [result.error for result in batch_result.results] == [
+            "CHECK constraint failed: n < 5"
+        ]
         invalidate, read = nodes.sent[-1].statements
         assert invalidate[0].startswith("REPLACE")
         assert read[0].startswith("SELECT")
@@ -320,8 +326,8 @@ class TestInvalidation:
         self, fault: Answering, stored: str | None
     ) -> None:
         nodes = Nodes(LOST, REFUSED, fault, fault, invalidated(stored))
-        answer = play(nodes)
-        assert (answer.results[0].error is None) is (stored is not None)
+        batch_result = play(nodes)
+        assert (batch_result.results[0].error is None) is (stored is not None)
         assert len({(sent.request.target, sent.request.body) for sent in nodes.sent[2:]}) == 1
 
     @pytest.mark.parametrize("before", [REFUSED, TAKEN])
@@ -344,7 +350,7 @@ class TestInvalidation:
         with pytest.raises(OutcomeUnknownError, match=said):
             play(Nodes(LOST, before, broken))
 
-    def test_definite_failures_without_a_lost_answer_invalidate_nothing(self) -> None:
+    def test_definite_failures_without_a_lost_response_invalidate_nothing(self) -> None:
         nodes = Nodes(REFUSED)
         play(nodes)
         assert paths(nodes) == ["/db/execute"]

@@ -12,7 +12,7 @@ import pyrqlite
 from pyrqlite._plan.binding.system_table_names import IDEMPOTENCY_KEYS
 from pyrqlite._plan.packing.captured_returning import MOST_BYTES
 from tests.exactly_once.conftest import Bank
-from tests.exactly_once.proxy import APPLY, Message, Proxy, Reply, drop_answer, forward
+from tests.exactly_once.proxy import APPLY, Message, Proxy, Reply, drop_response, forward
 
 pytestmark = pytest.mark.filterwarnings("ignore::pyrqlite.DeterminismWarning")
 
@@ -89,7 +89,7 @@ def test_rows_and_errors(enforcing: str, is_lost: bool, is_tracked: bool) -> Non
 
     def lose_first(proxy: Proxy, message: Message) -> Reply:
         bodies.append(message.body)
-        return (drop_answer if is_lost and len(bodies) == 1 else forward)(proxy, message)
+        return (drop_response if is_lost and len(bodies) == 1 else forward)(proxy, message)
 
     with (
         Proxy(enforcing, {APPLY: [lose_first] * 1000}) as proxy,

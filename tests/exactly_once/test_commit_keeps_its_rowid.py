@@ -11,7 +11,7 @@ from contextlib import closing
 import pytest
 
 from tests.exactly_once.conftest import Bank
-from tests.exactly_once.proxy import APPLY, drop_answer
+from tests.exactly_once.proxy import APPLY, drop_response
 from tests.support.worlds import asyncio_is_slow
 
 world = asyncio_is_slow
@@ -45,7 +45,7 @@ def test_rowid_that_sqlite_chooses_at_the_commit(bank: Bank, sql: str, name: str
         rowid = oracle.execute(sql, [name]).lastrowid
         rows = oracle.execute(ROWS).fetchall()
     bank.connect(bank.proxy({}), autocommit=True).executescript(SCHEMA)
-    proxy = bank.proxy({APPLY: [drop_answer]})
+    proxy = bank.proxy({APPLY: [drop_response]})
     connection = bank.connect(proxy, autocommit=False)
     cursor = connection.execute(sql, [name])
     connection.commit()

@@ -21,9 +21,9 @@ from tests.exactly_once.proxy import (
     Proxy,
     Reply,
     bad_gateway,
-    cut_answer,
-    drop_answer,
+    cut_response,
     drop_request,
+    drop_response,
     duplicate,
     forward,
     reset,
@@ -32,7 +32,7 @@ from tests.exactly_once.proxy import (
 pytestmark = pytest.mark.slow
 
 CLIENTS, WRITES = 4, 12
-FAULTS = (drop_request, drop_answer, reset, cut_answer, bad_gateway, duplicate)
+FAULTS = (drop_request, drop_response, reset, cut_response, bad_gateway, duplicate)
 STEPS = (TABLE, DRY_RUN, APPLY, INVALIDATE)
 
 

@@ -15,14 +15,14 @@ from pyrqlite import OutcomeUnknownError, dbapi2, sqlite3
 from pyrqlite._database.delivery.exactly_once import send_write
 from pyrqlite._database.delivery.write_request import WriteForm
 from pyrqlite._protocol.endpoints import EXECUTE
-from pyrqlite._protocol.messages import Answer
+from pyrqlite._protocol.messages import BatchResult
 from pyrqlite._runner import run
-from pyrqlite._transport.sans_io import AnswerLost, Request, Response
+from pyrqlite._transport.sans_io import Request, Response, ResponseLost
 from pyrqlite.node import Node
 from tests.unit.canned_writes import without_outside_changes  # noqa: F401
 from tests.unit.nodes import Answering, Nodes, applied, no_leader, session
 
-LOST = AnswerLost("the connection was reset")
+LOST = ResponseLost("the connection was reset")
 
 
 @pytest.mark.parametrize(
@@ -52,7 +52,9 @@ class Outage:
         self.now = 0.0
         self._monkeypatch = monkeypatch
 
-    def write(self, script: Callable[[Request], tuple[float, Answering]], **options: Any) -> Answer:
+    def write(
+        self, script: Callable[[Request], tuple[float, Answering]], **options: Any
+    ) -> BatchResult:
         def send(node: Node, request: Request) -> Response:
             seconds, reply = script(request)
             if request.timeout is not None and seconds > request.timeout:

@@ -18,11 +18,11 @@ from tests.exactly_once.proxy import (
     TABLE,
     Act,
     bad_gateway,
-    cut_answer,
-    delay_answer,
+    cut_response,
     delay_request,
-    drop_answer,
+    delay_response,
     drop_request,
+    drop_response,
     duplicate,
     forward,
     reset,
@@ -32,8 +32,8 @@ from tests.support.worlds import asyncio_is_slow
 
 world = asyncio_is_slow
 
-QUICK = (drop_request, drop_answer, reset, cut_answer, bad_gateway)
-DELAYS = (delay_answer, delay_request)
+QUICK = (drop_request, drop_response, reset, cut_response, bad_gateway)
+DELAYS = (delay_response, delay_request)
 QUICKLY = 0.9
 BEFORE = [(1, 0)]
 COUNT = "UPDATE t SET n = n + 1 WHERE id = 1"
@@ -147,14 +147,14 @@ class TestExactlyOnce:
         self.succeed(bank, work, {APPLY: [fault]}, 30.0)
 
     @few_works
-    @faults(drop_request, drop_answer)
+    @faults(drop_request, drop_response)
     def test_again_and_again(self, bank: Bank, work: Work, fault: Act) -> None:
         self.succeed(bank, work, {APPLY: [fault] * 3}, 30.0)
 
     @few_works
     @faults(*QUICK, duplicate)
     def test_looking_what_became_of_it(self, bank: Bank, work: Work, fault: Act) -> None:
-        self.succeed(bank, work, {APPLY: [drop_answer], INVALIDATE: twice(fault)}, 30.0)
+        self.succeed(bank, work, {APPLY: [drop_response], INVALIDATE: twice(fault)}, 30.0)
 
     @faults(*QUICK, duplicate)
     def test_making_the_table(self, bank: Bank, fault: Act) -> None:
@@ -163,7 +163,7 @@ class TestExactlyOnce:
     @pytest.mark.parametrize("step", [TABLE, APPLY, INVALIDATE])
     @faults(*DELAYS)
     def test_delays(self, bank: Bank, step: str, fault: Act) -> None:
-        acts: dict[str, list[Act]] = {APPLY: [drop_answer]} if step == INVALIDATE else {}
+        acts: dict[str, list[Act]] = {APPLY: [drop_response]} if step == INVALIDATE else {}
         self.succeed(bank, WORKS[0], {**acts, step: [fault]}, QUICKLY)
 
     @pytest.mark.parametrize(
@@ -212,7 +212,7 @@ class TestWithoutIt:
             work.run(connection)
         assert proxy.count(APPLY) == 1
         assert not any(IDEMPOTENCY_KEYS.encode() in message.body for message in proxy.seen)
-        if fault is delay_answer:  # the client may give up before the server has written
+        if fault is delay_response:  # the client may give up before the server has written
             wait_until(lambda: bank.rows() == work.after, what="the write is applied")
         elif fault is not delay_request:
             assert bank.rows() == (BEFORE if fault is drop_request else work.after)

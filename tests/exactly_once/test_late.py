@@ -14,8 +14,8 @@ from tests.exactly_once.proxy import (
     INVALIDATE,
     Act,
     around,
-    drop_answer,
     drop_request,
+    drop_response,
     forward,
     hold,
 )
@@ -49,10 +49,10 @@ def test_retry_succeeded(bank: Bank) -> None:
     assert bank.rows() == [(1, 1)]
 
 
-@pytest.mark.parametrize("answer", [[], [drop_answer], [drop_request, drop_answer]])
-def test_retry_failed_for_a_reason_of_its_own(bank: Bank, answer: list[Act]) -> None:
+@pytest.mark.parametrize("response", [[], [drop_response], [drop_request, drop_response]])
+def test_retry_failed_for_a_reason_of_its_own(bank: Bank, response: list[Act]) -> None:
     retry = around(bank.execute(INSERT), forward, bank.execute("DELETE FROM t WHERE id = 2"))
-    proxy = bank.proxy({APPLY: [hold, retry], INVALIDATE: answer})
+    proxy = bank.proxy({APPLY: [hold, retry], INVALIDATE: response})
     connection = bank.connect(proxy, timeout=SECONDS)
     with pytest.raises(IntegrityError):
         insert(connection)
@@ -61,10 +61,10 @@ def test_retry_failed_for_a_reason_of_its_own(bank: Bank, answer: list[Act]) -> 
     assert proxy.unused() == []
 
 
-@pytest.mark.parametrize("answer", [[], [drop_answer], [drop_request, drop_answer]])
-def test_retry_met_a_conflict(bank: Bank, answer: list[Act]) -> None:
+@pytest.mark.parametrize("response", [[], [drop_response], [drop_request, drop_response]])
+def test_retry_met_a_conflict(bank: Bank, response: list[Act]) -> None:
     retry = around(bank.execute("UPDATE t SET n = 50"), forward, nothing)
-    proxy = bank.proxy({APPLY: [hold, retry], INVALIDATE: answer})
+    proxy = bank.proxy({APPLY: [hold, retry], INVALIDATE: response})
     connection = bank.connect(proxy, timeout=SECONDS, autocommit=False)
     with pytest.raises(SerializationError):
         transfer(connection)
@@ -75,12 +75,12 @@ def test_retry_met_a_conflict(bank: Bank, answer: list[Act]) -> None:
     assert bank.rows() == [(1, 1)]
 
 
-@pytest.mark.parametrize("answer", [[], [drop_answer], [drop_request, drop_answer]])
-def test_retry_met_a_change_that_was_undone(bank: Bank, answer: list[Act]) -> None:
+@pytest.mark.parametrize("response", [[], [drop_response], [drop_request, drop_response]])
+def test_retry_met_a_change_that_was_undone(bank: Bank, response: list[Act]) -> None:
     """The commit is sent once more, with another id."""
     other = bank.execute("UPDATE t SET n = 50")
     retry = around(other, forward, bank.execute("UPDATE t SET n = 0"))
-    proxy = bank.proxy({APPLY: [hold, retry], INVALIDATE: answer})
+    proxy = bank.proxy({APPLY: [hold, retry], INVALIDATE: response})
     transfer(bank.connect(proxy, timeout=SECONDS, autocommit=False))
     assert proxy.count(APPLY) == 3
     proxy.release_held()
@@ -122,7 +122,7 @@ def test_a_clock_that_is_wrong_by_a_month(
             other._session.database.idempotency_keys.expire()
             other.execute("UPDATE t SET n = n + 100")
 
-    proxy = bank.proxy({APPLY: [around(nothing, drop_answer, trim)]})
+    proxy = bank.proxy({APPLY: [around(nothing, drop_response, trim)]})
     connection = bank.connect(proxy)
     with monkeypatch.context() as patch:
         patch.setattr(time, "time", lambda: min(now, now + days * 86400))

@@ -40,8 +40,8 @@ INSERT INTO t VALUES (7777, 1);
 
 def rows(node: RqlitedNode, table: str) -> list[list[Any]]:
     """What this node itself holds."""
-    answer = node.send("GET", f"/db/query?level=none&q=SELECT%20*%20FROM%20{table}").json
-    found: list[list[Any]] = answer["results"][0]["values"]
+    response = node.send("GET", f"/db/query?level=none&q=SELECT%20*%20FROM%20{table}").json
+    found: list[list[Any]] = response["results"][0]["values"]
     return found
 
 

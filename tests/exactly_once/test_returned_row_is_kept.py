@@ -9,7 +9,7 @@ import pytest
 
 from tests.costs.meter import measure
 from tests.exactly_once.conftest import Bank
-from tests.exactly_once.proxy import APPLY, drop_answer
+from tests.exactly_once.proxy import APPLY, drop_response
 
 WIDE = ", ".join(f"c{n} DEFAULT {n}" for n in range(120))
 SCHEMA = f"""
@@ -53,12 +53,12 @@ OTHERS: list[Write] = [
     "writes",
     [pytest.param(KEPT, id="kept"), pytest.param(OTHERS, id="others", marks=pytest.mark.slow)],
 )
-def test_rows_of_a_lost_answer(bank: Bank, writes: list[Write]) -> None:
+def test_rows_of_a_lost_response(bank: Bank, writes: list[Write]) -> None:
     oracle = apsw.Connection(":memory:")
     oracle.execute(f"{SCHEMA} CREATE TABLE t (id INTEGER PRIMARY KEY); INSERT INTO t VALUES (1)")
     bank.connect(bank.proxy({})).executescript(SCHEMA)
     for text, values in writes:
-        proxy = bank.proxy({APPLY: [drop_answer]})
+        proxy = bank.proxy({APPLY: [drop_response]})
         cursor = bank.connect(proxy).execute(text, values)
         expected = oracle.execute(text, values).fetchall()
         assert repr(cursor.fetchall()) == repr(expected), text

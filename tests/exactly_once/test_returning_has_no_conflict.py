@@ -9,7 +9,7 @@ from tests.exactly_once.proxy import (
     Message,
     Proxy,
     Reply,
-    drop_answer,
+    drop_response,
     forward,
 )
 
@@ -20,15 +20,15 @@ RETURNING = f"{COUNT} RETURNING n + 0"
 
 def test_a_row_that_always_changes(bank: Bank) -> None:
     """A rival counts before each request, unless the database is locked. Then the answer to the commit is lost."""
-    answers = [drop_answer]
+    responses = [drop_response]
     observer = bank.connect(bank.proxy({}))
     observer.execute(create(QUEUE))
 
     def rival(proxy: Proxy, message: Message) -> Reply:
-        if answers and not observer.execute(f"SELECT 1 FROM {QUEUE}").fetchall():
+        if responses and not observer.execute(f"SELECT 1 FROM {QUEUE}").fetchall():
             counted.append(bank.execute(COUNT)())
-        elif answers and COUNT.encode() in message.body:
-            return answers.pop()(proxy, message)
+        elif responses and COUNT.encode() in message.body:
+            return responses.pop()(proxy, message)
         return forward(proxy, message)
 
     counted: list[object] = []
@@ -36,4 +36,4 @@ def test_a_row_that_always_changes(bank: Bank) -> None:
     [(n,)] = connection.execute(RETURNING).fetchall()
     assert bank.rows() == [(1, len(counted) + 1)] == [(1, n)]
     assert counted
-    assert not answers
+    assert not responses

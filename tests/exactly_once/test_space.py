@@ -28,8 +28,8 @@ from tests.exactly_once.proxy import (
     Act,
     Proxy,
     around,
-    drop_answer,
     drop_request,
+    drop_response,
     forward,
 )
 from tests.support.plain_http import send_once
@@ -145,12 +145,12 @@ def test_clocks_that_disagree_do_not_expire_a_key(counter: Counter) -> None:
         for step in itertools.islice(itertools.cycle([MONTH, -2 * MONTH, MONTH]), 39):
             counter.add_in_new_processes(1, step)
 
-    with Proxy(counter.url, {APPLY: [around(bool, drop_answer, others)]}) as proxy:
+    with Proxy(counter.url, {APPLY: [around(bool, drop_response, others)]}) as proxy:
         counter.add(proxy.url)
     assert counter.value() == 40
 
 
-@pytest.mark.parametrize(("act", "applied"), [(drop_answer, 1), (drop_request, 0)])
+@pytest.mark.parametrize(("act", "applied"), [(drop_response, 1), (drop_request, 0)])
 def test_a_key_that_expires_before_the_retry(counter: Counter, act: Act, applied: int) -> None:
     def others() -> None:
         counter.add_in_new_processes(KEPT_GENERATIONS, MONTH)
@@ -177,7 +177,9 @@ def test_a_late_request_meets_a_copy_without_the_keys(counter: Counter) -> None:
 
 
 def test_a_retry_meets_a_copy_without_the_keys(counter: Counter) -> None:
-    with Proxy(counter.url, {APPLY: [around(bool, drop_answer, counter.move_out_and_in)]}) as proxy:
+    with Proxy(
+        counter.url, {APPLY: [around(bool, drop_response, counter.move_out_and_in)]}
+    ) as proxy:
         with pytest.raises(pyrqlite.OutcomeUnknownError, match="replaced"):
             counter.add(proxy.url)
         counter.add(proxy.url)

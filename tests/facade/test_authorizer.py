@@ -16,9 +16,9 @@ from tests.facade.conftest import Compare
 from tests.support.servers import RunningServer
 
 
-def answering(answer: int, action: int, *names: str) -> Any:
+def answering(verdict: int, action: int, *names: str) -> Any:
     def authorize(asked: int, *given: str) -> int:
-        return answer if (asked, given[: len(names)]) == (action, names) else standard.SQLITE_OK
+        return verdict if (asked, given[: len(names)]) == (action, names) else standard.SQLITE_OK
 
     return authorize
 
@@ -125,9 +125,9 @@ def test_vacuum_attaches_a_file(connection: sqlite3.Connection, sql: str) -> Non
         connection.execute(sql)
 
 
-@pytest.mark.parametrize("answer", [standard.SQLITE_DENY, standard.SQLITE_IGNORE])
-def test_no_dump_shows_a_secret(connection: sqlite3.Connection, answer: int) -> None:
-    connection.set_authorizer(answering(answer, standard.SQLITE_READ, "customer", "secret"))
+@pytest.mark.parametrize("verdict", [standard.SQLITE_DENY, standard.SQLITE_IGNORE])
+def test_no_dump_shows_a_secret(connection: sqlite3.Connection, verdict: int) -> None:
+    connection.set_authorizer(answering(verdict, standard.SQLITE_READ, "customer", "secret"))
     with pytest.raises(sqlite3.DatabaseError, match=r"prohibited|SQLITE_IGNORE"):
         next(connection.iterdump())
     assert any("log" in line for line in connection.iterdump(filter="log"))

@@ -19,7 +19,7 @@ import pyrqlite
 from pyrqlite import events, sqlite3
 from pyrqlite._database.system_tables import version_table
 from pyrqlite._protocol.chained_transactions import KEYS_OFF
-from pyrqlite._protocol.messages import Result
+from pyrqlite._protocol.messages import WireResult
 from rqlite_embedded import EmbeddedServer, Options
 from tests.support.servers import RunningServer
 
@@ -66,7 +66,7 @@ WRITES: list[Any] = [
 ]
 
 
-def answer(connection: Any, step: Any) -> object:
+def result_of(connection: Any, step: Any) -> object:
     try:
         if isinstance(step, tuple):
             return connection.executemany(*step).rowcount
@@ -85,7 +85,7 @@ def compare(url: str, steps: list[Any], **options: Any) -> None:
         closing(sqlite3.connect(url, isolation_level=None, **options)) as connection,
     ):
         for step in (FEEDS, *steps, *reads):
-            assert answer(connection, step) == answer(oracle, step), step
+            assert result_of(connection, step) == result_of(oracle, step), step
 
 
 @pytest.mark.parametrize("exactly_once", [True, False])
@@ -239,10 +239,12 @@ def test_sqlalchemy(url: str, is_async: bool, scheme: str, pragma: bool, left: i
 def test_the_time_of_a_write_with_keys_off_is_known() -> None:
     # By this time a later read finds out whether its node has the write.
     note = version_table.check_and_record(frozenset(), {}, 7, None)
-    items, index = KEYS_OFF.items([[note]]), len(KEYS_OFF.before)
-    done, failed = (Result(None, [], [], None, 0, error) for error in (None, "failed"))
-    assert version_table.written_time(note, index, [done] * len(items)) == 7
-    assert version_table.written_time(note, index, [failed] * (len(items) - 1) + [done]) == 0
+    wire_statements, index = KEYS_OFF.wire_statements([[note]]), len(KEYS_OFF.before)
+    done, failed = (WireResult(None, [], [], None, 0, error) for error in (None, "failed"))
+    assert version_table.written_time(note, index, [done] * len(wire_statements)) == 7
+    assert (
+        version_table.written_time(note, index, [failed] * (len(wire_statements) - 1) + [done]) == 0
+    )
 
 
 def check_the_pragma_turns_keys_on(execute: Any) -> None:

@@ -38,8 +38,8 @@ def add(spare: RqlitedNode, cluster: RqlitedCluster) -> RqlitedCluster:
 
 
 def remove(node: RqlitedNode, by: RqlitedNode) -> None:
-    answer = by.send("DELETE", "/remove", json.dumps({"id": node.raft_address}).encode())
-    assert answer.status == 200
+    response = by.send("DELETE", "/remove", json.dumps({"id": node.raft_address}).encode())
+    assert response.status == 200
 
 
 def look(connection: Connection) -> set[str]:

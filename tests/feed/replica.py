@@ -10,7 +10,7 @@ import apsw
 
 import pyrqlite
 from pyrqlite import quote_name
-from pyrqlite._replica.file_reader import POSITION
+from pyrqlite._replica.replica_reader import POSITION
 from tests.feed.consumer import opened, user_tables
 from tests.replica.sites import replica_of
 from tests.support.rqlited import wait_until
@@ -40,13 +40,13 @@ class Replica:
             expected = _content(server)
         state = replica_of(self.connection)
 
-        def is_answered_by_file() -> bool:
-            before = state.reader.answers
+        def is_served_by_replica() -> bool:
+            before = state.reader.hits
             for sql, rows in reads.items():
                 _assert_same(sql, _texts(query(self.connection, sql)), rows)
-            return state.reader.answers - before == len(reads)
+            return state.reader.hits - before == len(reads)
 
-        wait_until(is_answered_by_file, what="the replica answers")
+        wait_until(is_served_by_replica, what="the replica answers")
         with closing(apsw.Connection(str(self.path), apsw.SQLITE_OPEN_READONLY)) as file:
             file.set_busy_timeout(10_000)
             with file:

@@ -70,15 +70,15 @@ def gathering(kind: type = WriteRequest) -> Iterator[Gathering]:
             patch.setattr(group_commit.GroupQueues, "join", _JOIN)
             for key, queues in made.held.items():
                 if queues is group_commit._queues:
-                    _pass_turn(queues, key)
+                    _hand_over(queues, key)
                 else:
-                    loop().call_soon_threadsafe(_pass_turn, queues, key)
+                    loop().call_soon_threadsafe(_hand_over, queues, key)
             pool.shutdown()
 
 
-def _pass_turn(queues: group_commit.GroupQueues, key: Any) -> None:
+def _hand_over(queues: group_commit.GroupQueues, key: Any) -> None:
     with queues._lock:
-        flusher = queues._pass_turn(key, queues._queues[key])
+        flusher = queues._hand_over(key, queues._queues[key])
     queues._start_flusher(flusher)
 
 

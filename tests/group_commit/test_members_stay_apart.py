@@ -27,8 +27,8 @@ from tests.exactly_once.proxy import (
     Proxy,
     Reply,
     around,
-    drop_answer,
     drop_request,
+    drop_response,
     forward,
 )
 from tests.group_commit.conftest import SECONDS, Call, Site, gathering, together
@@ -170,11 +170,11 @@ def test_a_note_is_committed_with_the_rows_of_its_member(site: Site) -> None:
     site.create(TABLE)
     site.proxy.script(APPLY, drop_request)
     together(inserts(site, 1, 2, 3, exactly_once=False))
-    items = json.loads(site.writes[0].body)
-    ends = [number + 1 for number, each in enumerate(items) if each == "ROLLBACK"]
+    wire_statements = json.loads(site.writes[0].body)
+    ends = [number + 1 for number, each in enumerate(wire_statements) if each == "ROLLBACK"]
     seen = []
     for start, end in zip([0, *ends], ends, strict=False):  # a reader may come between any two
-        site.post(json.dumps(items[start:end]).encode())
+        site.post(json.dumps(wire_statements[start:end]).encode())
         seen.append((len(site.rows("SELECT * FROM t")), version(site, "t*"), version(site, "")))
     first = seen[1][1]
     assert seen[0][:2] == (0, 0)
@@ -253,9 +253,9 @@ def test_another_name_of_the_database_fails_each_member(site: Site) -> None:
     assert site.rows("SELECT * FROM t") == []
 
 
-def test_after_a_lost_answer_each_member_is_applied_once(site: Site) -> None:
+def test_after_a_lost_response_each_member_is_applied_once(site: Site) -> None:
     site.create(f"{TABLE}; INSERT INTO t VALUES (1, 0)")
-    site.proxy.script(APPLY, drop_answer)
+    site.proxy.script(APPLY, drop_response)
     add = "INSERT INTO warm VALUES (7)"
     first, failed, last = together([site.write(add), *inserts(site, 0), site.write(add)])
     assert (first, type(failed), last) == ((1, 3), IntegrityError, (1, 4))
@@ -267,9 +267,9 @@ def test_after_a_lost_answer_each_member_is_applied_once(site: Site) -> None:
 
 
 @blocking
-def test_without_keys_a_lost_answer_is_unknown_to_each_member(site: Site) -> None:
+def test_without_keys_a_lost_response_is_unknown_to_each_member(site: Site) -> None:
     site.create(TABLE)
-    site.proxy.script(APPLY, drop_answer)
+    site.proxy.script(APPLY, drop_response)
     calls = [*inserts(site, 1, 2, exactly_once=False), *inserts(site, 3)]
     first, second, third = together(calls)
     assert (type(first), type(second), third) == (OutcomeUnknownError, OutcomeUnknownError, (1, 3))
@@ -277,7 +277,7 @@ def test_without_keys_a_lost_answer_is_unknown_to_each_member(site: Site) -> Non
 
 
 @blocking
-def test_an_answer_that_lacks_results_is_a_lost_one(site: Site) -> None:
+def test_a_response_that_lacks_results_is_a_lost_one(site: Site) -> None:
     def shorten(proxy: Proxy, message: Message) -> Reply:
         proxy.forward(message)
         return Reply(b'HTTP/1.1 200 -\r\nContent-Length: 16\r\n\r\n{"results":[{}]}', True)
@@ -395,7 +395,7 @@ def test_an_insert_that_returns_only_its_key_is_a_member_too(site: Site, is_lost
         "INSERT INTO t DEFAULT VALUES RETURNING id",
     ]
     site.create(TABLE)
-    site.proxy.script(APPLY, drop_answer if is_lost else forward)
+    site.proxy.script(APPLY, drop_response if is_lost else forward)
     told = together([partial(returned, site.connect(), sql) for sql in writes])
     with closing(sqlite3.connect(":memory:")) as plain:
         plain.execute(TABLE)

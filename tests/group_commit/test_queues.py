@@ -16,7 +16,6 @@ import pytest
 from pyrqlite import _runner
 from pyrqlite._database import group_commit
 from pyrqlite._transport.sans_io import (
-    AnswerLost,
     Flow,
     Interrupted,
     NodeUnresponsive,
@@ -24,6 +23,7 @@ from pyrqlite._transport.sans_io import (
     Request,
     RequestKind,
     Response,
+    ResponseLost,
     Send,
     Split,
 )
@@ -59,7 +59,7 @@ class Sent:
         self.request, self.body = request, request.body
         self.outcome: Future[Response] = Future()
 
-    def answer(self) -> None:
+    def respond(self) -> None:
         self.outcome.set_result(Response(200, {}, self.body or b"", NODE))
 
 
@@ -146,7 +146,7 @@ def results(futures: Sequence[Future[bytes]]) -> list[bytes]:
 
 
 def answered(sent: Sent) -> bytes | None:
-    sent.answer()
+    sent.respond()
     return sent.body
 
 
@@ -161,7 +161,7 @@ def test_those_that_arrive_meanwhile_go_in_the_next_request(callers: Callers) ->
 
 def test_a_member_that_was_not_run_goes_alone(callers: Callers) -> None:
     first, waiting = callers.behind_one(b"a", b"-")
-    first.answer()
+    first.respond()
     assert [answered(callers.next()), answered(callers.next())] == [b"a -", b"-"]
     assert results(waiting) == [b"a", b"-"]
 
@@ -171,7 +171,7 @@ def test_a_full_group_does_not_wait_for_the_one_before(
 ) -> None:
     monkeypatch.setattr(group_commit, "MOST_MEMBERS", 2)
     first, waiting = callers.behind_one(b"a", b"b", b"c", b"d")
-    first.answer()
+    first.respond()
     assert {answered(each) for each in [callers.next(), callers.next()]} == {b"a b", b"c d"}
     assert results(waiting) == [b"a", b"b", b"c", b"d"]
 
@@ -185,22 +185,22 @@ def test_some_requests_wait_for_nobody(callers: Callers, fields: dict[str, Any])
     first, _ = callers.behind_one()
     own = callers.begin(b"a", **fields)
     assert answered(callers.next()) == own.result(SECONDS)
-    first.answer()
+    first.respond()
 
 
 def test_a_slow_request_loses_the_turn(callers: Callers, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(group_commit._Queue, "is_slow", IS_SLOW)
     stuck, [waiting] = callers.behind_one(b"a")
     assert answered(callers.next()) == waiting.result(SECONDS) == b"a"
-    stuck.answer()
+    stuck.respond()
 
 
 @pytest.mark.parametrize(
-    "error", [NotSent("no"), AnswerLost(timed_out=True), NodeUnresponsive(), KeyError("password")]
+    "error", [NotSent("no"), ResponseLost(timed_out=True), NodeUnresponsive(), KeyError("password")]
 )
 def test_each_member_gets_its_own_copy_of_a_failure(callers: Callers, error: Exception) -> None:
     first, waiting = callers.behind_one(b"a", b"b")
-    first.answer()
+    first.respond()
     callers.next().outcome.set_exception(error)
     a, b = (each.exception(SECONDS) for each in waiting)
     assert a is not b
@@ -214,12 +214,12 @@ def test_a_deadline_ends_only_its_member(callers: Callers, monkeypatch: pytest.M
     monkeypatch.setattr(group_commit, "monotonic", lambda: now)
     first, _ = callers.behind_one()
     hasty, patient = callers.join(b"a", until=now + 0.3), callers.join(b"b")
-    first.answer()
+    first.respond()
     group = callers.next()
     assert (group.request.timeout, group.request.until) == (SECONDS, None)
     now += 1
     error = hasty.exception(SECONDS)
-    assert isinstance(error, AnswerLost)
+    assert isinstance(error, ResponseLost)
     assert error.timed_out
     assert (answered(group), patient.result(SECONDS)) == (b"a b", b"b")
 
@@ -231,11 +231,11 @@ def test_the_watch_of_a_member_decides_for_its_group(callers: Callers) -> None:
         return False
 
     first, waiting = callers.behind_one(b"a", b"b", watch=watch)
-    first.answer()
+    first.respond()
     group = callers.next()
     assert group.request.watch is not None
     assert group.request.watch() is False
-    group.answer()
+    group.respond()
     results(waiting)
 
 
@@ -268,7 +268,7 @@ def test_a_blocking_call_does_not_wait_for_the_loop_that_it_stops(callers: Calle
     first, _ = callers.behind_one()
     blocking = asyncio.run_coroutine_threadsafe(block(), worlds.loop())
     assert answered(callers.next()) == blocking.result(SECONDS) == b"a"
-    first.answer()
+    first.respond()
 
 
 def echo(_: Node, request: Request) -> Response:
@@ -317,7 +317,7 @@ def test_without_a_new_thread_each_member_goes_alone(
 
     first, waiting = callers.behind_one(b"a", b"b")
     monkeypatch.setattr(threading.Thread, "start", refuse)
-    first.answer()
+    first.respond()
     assert {answered(callers.next()), answered(callers.next())} == {b"a", b"b"}
     assert results(waiting) == [b"a", b"b"]
 
@@ -333,7 +333,7 @@ def test_a_child_neither_waits_for_its_parent_nor_sends_its_requests(callers: Ca
         finally:
             os._exit(status)
     assert os.waitpid(child, 0)[1] == 0
-    first.answer()
+    first.respond()
     assert answered(callers.next()) == b"a b"
     results(waiting)
 
@@ -351,6 +351,6 @@ def test_a_finalizer_in_a_flusher_that_starts_may_send_a_request(
     start = threading.Thread.start
     first, waiting = callers.behind_one(b"a", b"b")
     monkeypatch.setattr(threading.Thread, "start", collect_and_start)
-    first.answer()
+    first.respond()
     assert [answered(callers.next()), answered(callers.next())] == [b"finalizer", b"a b"]
     assert results(waiting) == [b"a", b"b"]

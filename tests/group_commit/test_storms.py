@@ -15,7 +15,7 @@ import pytest
 from pyrqlite import Connection, OperationalError, OutcomeUnknownError, SerializationError
 from pyrqlite._database import group_commit
 from pyrqlite._transport import Transport
-from pyrqlite._transport.sans_io import AnswerLost, Request, RequestKind, Response
+from pyrqlite._transport.sans_io import Request, RequestKind, Response, ResponseLost
 from pyrqlite.node import Node
 from tests.determinism.nodes import differing_tables, replay, rows, settle
 from tests.group_commit.failures import CONTENTS, FAILURES, SCHEMA, SUCCESSES, oracle, outcome
@@ -140,7 +140,7 @@ class Lossy:
         response = self._transport.send(node, request)
         is_write = request.kind is RequestKind.WRITE and b"written" in (request.body or b"")
         if is_write and self._dice.random() < 0.15:
-            raise AnswerLost("the connection was reset")
+            raise ResponseLost("the connection was reset")
         return response
 
 

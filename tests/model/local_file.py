@@ -13,17 +13,17 @@ import pyrqlite
 from pyrqlite._database.state.database import forget_clusters
 from pyrqlite._database.system_tables.capture_triggers import LoggedTable
 from pyrqlite._feed.log_reader import Page
-from pyrqlite._replica import file_reader
-from pyrqlite._replica.file_writer import Copy
+from pyrqlite._replica import replica_reader
 from pyrqlite._replica.freshness import ReplicaFreshness
-from tests.replica.sites import from_file
+from pyrqlite._replica.replica_writer import Copy
+from tests.replica.sites import from_replica
 
 # No time ends, so that the load of the machine does not decide who answers.
 _PATIENCE = {
     "freshness.CLOCK_SECONDS": 1e6,
-    "file_reader._MOST_SECONDS": 1e6,
-    "file_reader._MOST_SECONDS_IN_LOOP": 1e6,
-    "file_reader._PAUSE_SECONDS": 0.0,
+    "replica_reader._MOST_SECONDS": 1e6,
+    "replica_reader._MOST_SECONDS_IN_LOOP": 1e6,
+    "replica_reader._PAUSE_SECONDS": 0.0,
     "replica_reads.WAIT_SECONDS": 60.0,
     "log_applier.POLL_SECONDS": 1e6,
     "log_applier.RETRY_SECONDS": 0.02,
@@ -57,20 +57,20 @@ class Replica:
         self._connection = stack.enter_context(closing(connection))
 
     @property
-    def answers(self) -> int:
+    def hits(self) -> int:
         """How many reads it has answered."""
-        reader = file_reader._files.get(self.path)
-        return reader.answers if reader else 0
+        reader = replica_reader._files.get(self.path)
+        return reader.hits if reader else 0
 
     def update(self, newest: int) -> None:
         """Take from the node what the mode allows."""
         if self.mode == "miss":
-            from_file(self._connection, "SELECT 1")  # this also waits for a download
+            from_replica(self._connection, "SELECT 1")  # this also waits for a download
         elif self.mode == "follow":
-            self.mode, before = "lag", self.answers
+            self.mode, before = "lag", self.hits
             self._connection._session.database.record_write(None)
             self._connection.execute("SELECT 1")
-            if self.answers > before:
+            if self.hits > before:
                 self.state = newest
 
 

@@ -57,7 +57,7 @@ class Oracle:
         self.db.execute(f"PRAGMA foreign_keys = {fk}; CREATE TEMP TABLE changed (x)")
         self.db.create_scalar_function("new_key", self._new_key, 1)
         self.db.create_scalar_function("py", py, 1)
-        self.db.exec_trace = self._note_columns
+        self.db.exec_trace = self._record_columns
         self.highest_key = 0  # before the last step that had automatic keys
         self.has_inserted_key = False  # the last step added a row with an INTEGER PRIMARY KEY
         self._keys: tuple[int | None, ...] = ()
@@ -170,7 +170,7 @@ class Oracle:
             raise
         return total
 
-    def _note_columns(self, cursor: apsw.Cursor, sql: str, parameters: object) -> bool:
+    def _record_columns(self, cursor: apsw.Cursor, sql: str, parameters: object) -> bool:
         # Afterwards apsw cannot describe a result without rows.
         self._columns = tuple(name for name, _ in cursor.get_description())
         return True

@@ -32,12 +32,12 @@ def on_file(mode: Mode, *lines: str) -> Program:
 
 SABOTAGES = {
     "its reads run again at the leader": Sabotage(
-        "_transaction.validation.commit.Commit._steps_to_recheck",
+        "_transaction.validation.commit.Commit._entries_to_recheck",
         returns([]),
         on_file("serializable", "0 miss", f"shell {RAISE}", f"0 {GET}", f"0 {WORD}", "0 commit"),
     ),
     "so do its fetches": Sabotage(
-        "_transaction.log.statement_log.Log.mark_follower_read",
+        "_transaction.log.statement_log.StatementLog.mark_follower_read",
         returns(None),
         on_file("serializable", "0 miss", f"shell {RAISE}", f"0 {RAISE} RETURNING n", "0 commit"),
     ),
@@ -75,7 +75,7 @@ SABOTAGES = {
         ),
     ),
     "the leader answers under a lock": Sabotage(
-        "_transaction.read_policy.ReadPolicy.accepts_file",
+        "_transaction.read_policy.ReadPolicy.may_read_replica",
         returns(True),
         on_file(
             "sqlite3",

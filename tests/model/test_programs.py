@@ -270,7 +270,9 @@ def test_the_next_key_of_an_earlier_state_must_not_be_committed(checker: Checker
     counts: Counter[str] = Counter()
     assert checker.difference(program, counts) is None
     assert counts["outdated keys"] == counts["conflicts"] == 1, counts
-    with mock.patch("pyrqlite._transaction.log.statement_log.Log.asserted", return_value={}):
+    with mock.patch(
+        "pyrqlite._transaction.log.statement_log.StatementLog.asserted", return_value={}
+    ):
         difference = checker.difference(program)
     assert difference
     assert difference.kind == "order of keys"

@@ -11,7 +11,7 @@ from unittest import mock
 import pytest
 
 from pyrqlite import SerializationError
-from pyrqlite._database.state.outcome import Outcome
+from pyrqlite._database.state.cursor_result import CursorResult
 from tests.model.histories import random_program
 from tests.model.program import Call, Difference, Mode, NewKeys, Program, Step
 from tests.model.search import Checker
@@ -46,7 +46,7 @@ def row_by_row(
     for row in found.rows:
         write, values = split.write(rows[0], [row], len(row))
         yield from run(write, [values])
-    return Outcome(rowcount=len(found.rows))
+    return CursorResult(rowcount=len(found.rows))
 
 
 def history(mode: Mode, *lines: str) -> Program:
@@ -82,7 +82,7 @@ MINE, FILL = "0 CREATE TEMP TABLE mine (k, v)", "0 INSERT INTO mine SELECT id, n
 TRANSACTION = "_transaction.transaction.Transaction"
 SABOTAGES = {
     "unknown is unknown": Sabotage(
-        "_database.state.outcome.ConnectionState.defer_rowid",
+        "_database.state.cursor_result.ConnectionState.defer_rowid",
         returns(None),
         history("serializable", "0 add", f"0 {WORD}", f"0 {ROWID}"),
     ),
@@ -153,7 +153,7 @@ SABOTAGES = {
     ),
     "failed stays failed": Sabotage(f"{TRANSACTION}._stay_failed", returns(None), STALE_READ),
     "the commit asserts versions": Sabotage(
-        "_transaction.log.statement_log.Log.asserted", returns({}), STALE_READ
+        "_transaction.log.statement_log.StatementLog.asserted", returns({}), STALE_READ
     ),
     "a lone client has no conflict": Sabotage(
         "_transaction.validation.commit.needs_replay",
@@ -180,7 +180,7 @@ SABOTAGES = {
         ),
     ),
     "first rows make up for changed ones": Sabotage(
-        "_sandbox.loaded_predicates.LoadedPredicates.note_write",
+        "_sandbox.loaded_predicates.LoadedPredicates.record_write",
         returns(None),
         history(
             "serializable",
@@ -190,7 +190,7 @@ SABOTAGES = {
         ),
     ),
     "a function sees the rows of the commit": Sabotage(
-        "_transaction.log.statement_log.Log.asserted",
+        "_transaction.log.statement_log.StatementLog.asserted",
         returns({}),
         history("serializable", "0 UPDATE t SET tag = py(n)", f"1 {RAISE}", "0 commit"),
     ),
@@ -208,7 +208,7 @@ SABOTAGES = {
         ),
     ),
     "known is known": Sabotage(
-        "_database.state.outcome.ConnectionState.record",
+        "_database.state.cursor_result.ConnectionState.record",
         lambda state, _: state.forget(),
         history("serializable", "0 add", f"0 {ROWID}"),
     ),
@@ -256,7 +256,7 @@ def test_report_is_a_small_program_that_fails(checker: Checker) -> None:
         ("autocommit",),
     )
     with Sabotage(
-        "_database.state.outcome.ConnectionState.record", returns(None), program
+        "_database.state.cursor_result.ConnectionState.record", returns(None), program
     ).applied():
         difference = checker.difference(program)
         assert difference

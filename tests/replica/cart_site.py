@@ -22,7 +22,7 @@ from django.core.management import call_command
 from django.http import JsonResponse
 from django.urls import path
 
-from pyrqlite._replica import file_reader
+from pyrqlite._replica import replica_reader
 
 # The status, the body, and the values of Set-Cookie.
 Response = tuple[int, bytes, list[str]]
@@ -91,7 +91,7 @@ def main(url: str, replica: str, task: str) -> None:
     if task == "migrate":
         call_command("migrate", verbosity=0)
         return
-    reader = file_reader.acquire(replica)
+    reader = replica_reader.acquire(replica)
     for line in sys.stdin:
         address, cookie = json.loads(line)
         status, body, cookies = (
@@ -99,7 +99,7 @@ def main(url: str, replica: str, task: str) -> None:
         )
         for each in cookies:
             cookie = f"sessionid={SimpleCookie(each)['sessionid'].value}"
-        print(json.dumps([status, json.loads(body), cookie, reader.answers]), flush=True)
+        print(json.dumps([status, json.loads(body), cookie, reader.hits]), flush=True)
 
 
 if __name__ == "__main__":

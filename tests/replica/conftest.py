@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from pyrqlite._replica import file_reader, freshness, log_applier, replica_reads
+from pyrqlite._replica import freshness, log_applier, replica_reader, replica_reads
 from tests.replica.sites import Site
 from tests.support.fake_clock import FakeClock
 from tests.support.servers import RunningServer, Server
@@ -26,9 +26,9 @@ CREATE INDEX line_t ON line (t);
 def patience(monkeypatch: pytest.MonkeyPatch, fake_clock: FakeClock) -> None:
     """On a busy machine no time ends either."""
     monkeypatch.setattr(freshness, "CLOCK_SECONDS", 1e6)
-    monkeypatch.setattr(file_reader, "_MOST_SECONDS", 1e6)
-    monkeypatch.setattr(file_reader, "_MOST_SECONDS_IN_LOOP", 1e6)
-    monkeypatch.setattr(file_reader, "_PAUSE_SECONDS", 0.0)
+    monkeypatch.setattr(replica_reader, "_MOST_SECONDS", 1e6)
+    monkeypatch.setattr(replica_reader, "_MOST_SECONDS_IN_LOOP", 1e6)
+    monkeypatch.setattr(replica_reader, "_PAUSE_SECONDS", 0.0)
     monkeypatch.setattr(log_applier, "POLL_SECONDS", 1e6)
     monkeypatch.setattr(log_applier, "STABLE_SCHEMA_SECONDS", 0.0)
     monkeypatch.setattr(log_applier, "RETRY_SECONDS", 0.02)

@@ -48,18 +48,18 @@ class Site:
     def warm(self, **options: Any) -> tuple[Connection, Counting]:
         """Return such a connection once the replica answers, and what it sends from then on."""
         connection = self.connect(**options)
-        from_file(connection)
+        from_replica(connection)
         return connection, counting(connection)
 
     def without_driver(self, *statements: str) -> None:
         """Run statements as another program does."""
-        answer = send_once(self.url, "POST", "/db/execute", json.dumps(statements).encode()).json
-        assert not any("error" in each for each in answer["results"]), answer
+        response = send_once(self.url, "POST", "/db/execute", json.dumps(statements).encode()).json
+        assert not any("error" in each for each in response["results"]), response
 
     def assert_same(self, connection: Connection, *queries: str) -> None:
         """Assert that the replica gets to the rows of the server, types and all."""
         for sql in queries or [ROWS]:
-            assert repr(from_file(connection, sql)) == repr(query(self.writer, sql))
+            assert repr(from_replica(connection, sql)) == repr(query(self.writer, sql))
 
     def stop(self) -> None:
         """Forget all that this process knows of the replica, as a new one would."""
@@ -88,14 +88,14 @@ def poll_next(connection: Connection) -> None:
     connection._session.database.record_write(None)
 
 
-def from_file(connection: Connection, sql: str = ROWS) -> list[Any]:
+def from_replica(connection: Connection, sql: str = ROWS) -> list[Any]:
     """Return the rows of a query after a poll, as soon as the replica answers it."""
     reader = replica_of(connection).reader
     poll_next(connection)
 
     def answered() -> list[list[Any]] | None:
-        before, rows = reader.answers, query(connection, sql)
-        if reader.answers > before:
+        before, rows = reader.hits, query(connection, sql)
+        if reader.hits > before:
             return [rows]
         replica_of(connection).ask(0)  # in place of a poll in the background
         return None

@@ -9,7 +9,7 @@ import pytest
 
 import pyrqlite
 from pyrqlite import Connection
-from tests.replica.sites import Site, from_file, replica_of
+from tests.replica.sites import Site, from_replica, replica_of
 
 TABLES = """
 CREATE TABLE item (
@@ -35,7 +35,7 @@ UPDATE item SET price = price + 0.2 WHERE code = 'y';
 UPDATE item SET pad = 'a  ' WHERE code = 'z';
 UPDATE note SET body = 'first!' WHERE body = 'first';
 """
-BY_FILE = """
+BY_REPLICA = """
 SELECT * FROM item
 SELECT rowid, * FROM note
 SELECT _rowid_, I.Code, (name), name COLLATE BINARY, +price, 1, 'a' "b c", NULL FROM item AS i
@@ -87,7 +87,7 @@ VALUES (1, 2), (3, 4)
 """
 
 
-def answer(connection: Connection, sql: str) -> tuple[Any, ...]:
+def result_of(connection: Connection, sql: str) -> tuple[Any, ...]:
     try:
         cursor = connection.execute(sql)
         return cursor.description, repr(cursor.fetchall())
@@ -101,19 +101,19 @@ def test_answers_are_those_of_the_server(site: Site) -> None:
     site.writer.executescript(TABLES)
     connection, _ = site.warm()
     site.writer.executescript(CHANGES)
-    from_file(connection)
+    from_replica(connection)
     reader, manual = replica_of(connection).reader, site.connect(autocommit=False)
     different, by_node = {}, set()
-    for sql in f"{BY_FILE}{BY_ANY[1:]}".strip().splitlines():
-        expected = answer(site.writer, sql)
+    for sql in f"{BY_REPLICA}{BY_ANY[1:]}".strip().splitlines():
+        expected = result_of(site.writer, sql)
         for each in (connection, connection, manual, manual):  # a known query takes a shorter way
-            before = reader.answers
-            if (found := answer(each, sql)) != expected:
+            before = reader.hits
+            if (found := result_of(each, sql)) != expected:
                 different[sql] = found, expected
-            if reader.answers == before and each is connection:
+            if reader.hits == before and each is connection:
                 by_node.add(sql)
     assert not different
-    assert not by_node.intersection(BY_FILE.splitlines())
+    assert not by_node.intersection(BY_REPLICA.splitlines())
 
 
 @pytest.mark.parametrize("key", [b"\x00\xff", b"", "x'00ff'", "é'", 2.5, math.inf])

@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 import pyrqlite
-from tests.replica.sites import from_file, replica_of, without_polls
+from tests.replica.sites import from_replica, replica_of, without_polls
 from tests.transactions.clients import Connect, counting, query
 
 AT_NODE = "SELECT count(*) FROM t WHERE sqlite_version() IS NOT NULL"
@@ -52,7 +52,7 @@ def test_a_schema_that_an_old_sqlite_cannot_read(connect: Connect, path: str) ->
     connection = connect(replica=path)
     connection.execute("ALTER TABLE line ADD COLUMN most DEFAULT 1_000")
     connection.execute("INSERT INTO t (id) VALUES (1)")
-    from_file(connection)
+    from_replica(connection)
     sent = counting(connection)
     assert query(connection, BY_KEY, 1)
     assert sent.paths == []
@@ -128,7 +128,7 @@ def test_no_read_is_older_than_the_last(connect: Connect, path: str) -> None:
     """Another client writes. Once this process has seen that over HTTP, the file has to show it too."""
     connection, other = connect(replica=path), connect()
     other.execute("INSERT INTO t (id, name) VALUES (1, 'a')")
-    assert from_file(connection)
+    assert from_replica(connection)
     other.execute("UPDATE t SET name = 'b' WHERE id = 1")
     clock = connection._session.database.clock
     before = clock.latest

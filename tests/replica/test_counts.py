@@ -25,13 +25,13 @@ SHOP = """
 import sys
 import django
 from django.conf import settings
-from pyrqlite._replica import freshness, file_reader
+from pyrqlite._replica import freshness, replica_reader
 from pyrqlite._replica import log_applier, replica_reads
 from tests.support.rqlited import wait_until
 from tests.transactions.clients import counting
 
 _, url, path = sys.argv
-replica_reads.WAIT_SECONDS = file_reader._MOST_SECONDS = 60
+replica_reads.WAIT_SECONDS = replica_reader._MOST_SECONDS = 60
 freshness.CLOCK_SECONDS = log_applier.POLL_SECONDS = 1e6
 entry = {"ENGINE": "django_rqlite", "NAME": url, "OPTIONS": {"replica": path}}
 settings.configure(DATABASES={"default": entry})

@@ -13,8 +13,8 @@ import pytest
 from pyrqlite import Connection
 from pyrqlite._database.system_tables import capture_triggers
 from pyrqlite._replica import log_applier
-from pyrqlite._transport.sans_io import AnswerLost, Request
-from tests.replica.sites import ROWS, Site, downloads, from_file, poll_next, replica_of
+from pyrqlite._transport.sans_io import Request, ResponseLost
+from tests.replica.sites import ROWS, Site, downloads, from_replica, poll_next, replica_of
 from tests.support.plain_http import send_once
 from tests.support.rqlited import wait_until
 from tests.transactions.clients import counting, query
@@ -71,7 +71,7 @@ def test_a_run_of_migrations(site: Site, monkeypatch: pytest.MonkeyPatch, is_new
 def test_timeout_does_not_end_it(any_site: Site) -> None:
     connection = any_site.connect(timeout=20)
     sent = counting(connection)
-    from_file(connection)
+    from_replica(connection)
     assert [each.timeout for each in sent.requests if each.path == "/db/backup"] == [600]
 
 
@@ -81,7 +81,7 @@ def test_a_node_that_may_still_copy_is_not_asked_again(
     def lose_after_a_minute(request: Request) -> None:
         if request.path == "/db/backup":
             monkeypatch.setattr(log_applier, "monotonic", lambda: monotonic() + 60)
-            raise AnswerLost("a proxy has closed the connection")
+            raise ResponseLost("a proxy has closed the connection")
 
     connection = any_site.connect()
     sent = counting(connection)
@@ -106,8 +106,8 @@ def test_after_the_last_close_only_a_read_causes_one(site: Site) -> None:
 
     def serve_request() -> bool:
         with closing(site.connect()) as brief:
-            before = replica.reader.answers
-            return query(brief, ROWS) == [(1, 0)] and replica.reader.answers > before
+            before = replica.reader.hits
+            return query(brief, ROWS) == [(1, 0)] and replica.reader.hits > before
 
     with pytest.MonkeyPatch.context() as patch:
         # The poller never happens to look during a request.

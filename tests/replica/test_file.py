@@ -19,11 +19,11 @@ import tenacity
 
 import pyrqlite
 from pyrqlite._replica import download, lock_file, log_applier, replica_reads
-from pyrqlite._replica.file_writer import Copy, ReplicaFile
 from pyrqlite._replica.path_check import APPLICATION_ID
+from pyrqlite._replica.replica_writer import Copy, ReplicaFile
 from pyrqlite._transport.sans_io import LocalFailure, Request
 from rqlite_embedded import EmbeddedServer, Options
-from tests.replica.sites import ROWS, Site, downloads, from_file, poll_next, replica_of
+from tests.replica.sites import ROWS, Site, downloads, from_replica, poll_next, replica_of
 from tests.support.rqlited import User, wait_until, write_users
 from tests.transactions.clients import counting, query
 
@@ -45,7 +45,7 @@ def test_only_the_owner_may_read_the_files(any_site: Site) -> None:
         any_site.path.touch()
         connection = any_site.connect()
         counting(connection).before = look
-        from_file(connection)
+        from_replica(connection)
     finally:
         os.umask(umask)
     look()
@@ -144,7 +144,7 @@ def test_files_that_are_deleted_while_in_use(
         for path in any_site.path.parent.glob(pattern):
             path.unlink()
         connection.execute("UPDATE t SET n = ?", (n,))
-        assert query(connection, ROWS) == from_file(connection) == [(1, n)]
+        assert query(connection, ROWS) == from_replica(connection) == [(1, n)]
         assert len(warnings_in(caplog)) == n
 
 

@@ -17,13 +17,13 @@ from pathlib import Path
 import django, sqlalchemy
 from django.conf import settings
 from sqlalchemy.ext.asyncio import create_async_engine
-from pyrqlite._replica import file_reader
+from pyrqlite._replica import replica_reader
 from pyrqlite._replica import replica_reads
 from pyrqlite.events import listeners
 from tests.support.rqlited import wait_until
 
 _, url, path, task = sys.argv
-file_reader._MOST_SECONDS = file_reader._MOST_SECONDS_IN_LOOP = 60
+replica_reader._MOST_SECONDS = replica_reader._MOST_SECONDS_IN_LOOP = 60
 replica_reads.WAIT_SECONDS = 60 if task == "create" else replica_reads.WAIT_SECONDS
 options = {"replica": Path(path), "level": "none"}
 settings.configure(DATABASES={"default": {"ENGINE": "django_rqlite", "NAME": url, "OPTIONS": options}})

@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from pyrqlite import OperationalError, aio
-from pyrqlite._replica import file_reader
+from pyrqlite._replica import replica_reader
 from rqlite_embedded import EmbeddedServer, Options
-from tests.replica.sites import ROWS, Site, from_file, poll_next, replica_of, without_polls
+from tests.replica.sites import ROWS, Site, from_replica, poll_next, replica_of, without_polls
 from tests.support.rqlited import wait_until
 from tests.support.worlds import World
 from tests.transactions.clients import counting, query
@@ -25,9 +25,9 @@ LONG = (
 @pytest.fixture(autouse=True)
 def no_time(patience: None, monkeypatch: pytest.MonkeyPatch) -> None:
     """A query is late when the reader first looks at the clock."""
-    monkeypatch.setattr(file_reader, "_STEPS", 20_000)
-    monkeypatch.setattr(file_reader, "_MOST_SECONDS", -1)
-    monkeypatch.setattr(file_reader, "_MOST_SECONDS_IN_LOOP", -1)
+    monkeypatch.setattr(replica_reader, "_STEPS", 20_000)
+    monkeypatch.setattr(replica_reader, "_MOST_SECONDS", -1)
+    monkeypatch.setattr(replica_reader, "_MOST_SECONDS_IN_LOOP", -1)
 
 
 def is_running() -> bool:
@@ -41,7 +41,7 @@ def test_in_a_report(site: Site, world: World) -> None:
     with connection.transaction():
         assert query(connection, LONG, 9000) == [(9000,)]
         other.execute("UPDATE t SET n = 1")
-        from_file(other)
+        from_replica(other)
         sent = counting(connection)
         assert query(connection, f"{LONG} LIMIT 1", 9000) == [(9000,)]
         assert query(connection, ROWS) == [(1, 0)]

@@ -15,8 +15,8 @@ import pyrqlite
 import pyrqlite.sqlite3
 from pyrqlite._feed.log_reader import LogReader
 from pyrqlite._replica import log_applier
-from pyrqlite._replica.file_writer import Copy
-from tests.replica.sites import ROWS, Site, downloads, from_file, replica_of
+from pyrqlite._replica.replica_writer import Copy
+from tests.replica.sites import ROWS, Site, downloads, from_replica, replica_of
 from tests.support.rqlited import wait_until
 from tests.support.servers import RunningServer
 from tests.support.worlds import ASYNCIO
@@ -38,7 +38,7 @@ def test_reads_send_nothing_and_one_poll_follows_an_own_write(site: Site) -> Non
 def test_the_first_read_gets_a_small_database(site: Site) -> None:
     connection = site.connect()
     assert query(connection, ROWS) == [(1, 0)]
-    assert replica_of(connection).reader.answers == 1
+    assert replica_of(connection).reader.hits == 1
 
 
 @pytest.mark.slow
@@ -62,9 +62,9 @@ def test_a_transaction_sees_earlier_own_writes(any_site: Site) -> None:
     connection = any_site.connect(autocommit=False)
     for n in range(4):
         writer.execute("UPDATE t SET n = ?", (n,), queue=n == 3, wait=n == 3)
-        before = replica_of(connection).reader.answers
+        before = replica_of(connection).reader.hits
         assert query(connection, ROWS) == [(1, n)]
-        assert replica_of(connection).reader.answers > before
+        assert replica_of(connection).reader.hits > before
         connection.commit()
 
 
@@ -97,7 +97,7 @@ def test_the_server_answers_for_its_own_tables(site: Site) -> None:
     site.writer.execute("CREATE TABLE a (id INTEGER PRIMARY KEY AUTOINCREMENT)")
     connection, _ = site.warm()
     connection.executescript("INSERT INTO a VALUES (7); DELETE FROM a")
-    assert from_file(connection, "SELECT * FROM a") == []
+    assert from_replica(connection, "SELECT * FROM a") == []
     for table in ("sqlite_sequence", "sqlite_schema", "_pyrqlite_versions"):
         sql = f"SELECT * FROM {table}"
         assert query(connection, sql) == query(site.writer, sql)
@@ -115,7 +115,7 @@ def test_an_event_loop_neither_downloads_nor_applies(
 
     monkeypatch.setattr(Copy, "state", record)
     connection = any_site.connect(ASYNCIO.connect)
-    from_file(connection)
+    from_replica(connection)
     connection.execute("UPDATE t SET n = 1")
     sent = counting(connection)
     assert query(connection, ROWS) == [(1, 1)]
@@ -129,7 +129,7 @@ def test_sqlalchemy(any_site: Site) -> None:
         assert connection.scalar(text("SELECT n FROM t")) == 0
         driver = connection.connection.driver_connection
         assert isinstance(driver, pyrqlite.Connection)
-        assert replica_of(driver).reader.answers
+        assert replica_of(driver).reader.hits
     engine.dispose()
 
 
@@ -153,7 +153,7 @@ def test_a_server_in_this_process(target: str, tmp_path: Path) -> None:
     first = pyrqlite.connect(target.format(tmp_path), autocommit=True)
     first.execute("CREATE TABLE t (id INTEGER PRIMARY KEY)")
     second = pyrqlite.connect(target.format(tmp_path), autocommit=True, replica=tmp_path / "app.db")
-    assert from_file(second) == []
+    assert from_replica(second) == []
     first.execute("INSERT INTO t VALUES (1)")
     assert query(second, ROWS) == [(1,)]
     first.close()
@@ -177,7 +177,7 @@ def test_a_forked_process_shares_the_file(any_site: Site) -> None:
     if not (child := os.fork()):
         try:
             connection.execute("UPDATE t SET n = 1")
-            is_right = from_file(connection) == [(1, 1)] and "/db/backup" not in sent.paths
+            is_right = from_replica(connection) == [(1, 1)] and "/db/backup" not in sent.paths
             os._exit(0 if is_right else 1)
         finally:
             os._exit(2)
@@ -205,13 +205,13 @@ def test_eight_processes_share_one_download_and_one_poll(
 
     def work() -> None:
         barrier.wait()  # the server of the parent must be idle during each fork
-        from_file(connection)
+        from_replica(connection)
         barrier.wait()
         barrier.wait()
         reader = replica_of(connection).reader
-        before = reader.answers
+        before = reader.hits
         assert connection.execute(ROWS, at_least=written.value).fetchall() == [(1, 1)]
-        assert reader.answers == before + 1
+        assert reader.hits == before + 1
 
     count(log_applier, "download", copies)
     count(LogReader, "read_page", polls)
@@ -238,7 +238,7 @@ def test_a_later_start_continues_the_file(any_site: Site) -> None:
     connection = any_site.connect()
     sent = counting(connection)
     assert query(connection, ROWS) == [(1, 1)]
-    assert (replica_of(connection).reader.answers > 0, downloads(sent)) == (True, 0)
+    assert (replica_of(connection).reader.hits > 0, downloads(sent)) == (True, 0)
 
 
 @pytest.mark.slow
@@ -247,5 +247,5 @@ def test_a_new_database(server: RunningServer, tmp_path: Path) -> None:
     assert query(connection, "SELECT 1") == [(1,)]
     assert replica_of(connection).problem is None
     connection.executescript("CREATE TABLE t (id); INSERT INTO t VALUES (1)")
-    assert query(connection, ROWS) == from_file(connection) == [(1,)]
+    assert query(connection, ROWS) == from_replica(connection) == [(1,)]
     connection.close()

@@ -13,7 +13,7 @@ import pytest
 from pyrqlite._database.state.session import CallOptions
 from pyrqlite._replica import freshness, log_applier, poller
 from pyrqlite._replica.lock_file import SUFFIX, mark_write
-from tests.replica.sites import ROWS, Site, from_file, replica_of, without_polls
+from tests.replica.sites import ROWS, Site, from_replica, replica_of, without_polls
 from tests.support.rqlited import wait_until
 from tests.transactions.clients import query
 
@@ -57,7 +57,7 @@ def test_a_write_of_a_connection_without_the_replica(site: Site, way: str) -> No
             other.execute(sql, queue=way == "queue", wait=way == "queue")
         other.commit()
         assert query(connection, ROWS) == [(1, n)]
-        from_file(connection)
+        from_replica(connection)
 
 
 def test_a_write_of_another_process(site: Site) -> None:
@@ -91,9 +91,9 @@ def test_the_file_answers_although_others_write_during_each_poll(
     query(connection, "SELECT 1")
     sent.before = lambda _: mark_write(str(any_site.path))
     write_in_other_process(any_site, 1)
-    answers = replica_of(connection).reader.answers
+    hits = replica_of(connection).reader.hits
     assert query(connection, ROWS) == [(1, 1)]
-    assert replica_of(connection).reader.answers == answers + 1
+    assert replica_of(connection).reader.hits == hits + 1
 
 
 @pytest.mark.parametrize("is_own_feed", [True, False])

@@ -16,8 +16,8 @@ from sqlalchemy.ext.asyncio import async_sessionmaker, create_async_engine
 from sqlalchemy.orm import sessionmaker
 
 from pyrqlite import Connection, SerializationError
-from pyrqlite._replica import file_snapshot
-from tests.replica.sites import Site, from_file, replica_of, without_polls
+from pyrqlite._replica import replica_snapshot
+from tests.replica.sites import Site, from_replica, replica_of, without_polls
 from tests.support.worlds import World
 from tests.transactions.clients import counting, query
 
@@ -32,7 +32,7 @@ def change(site: Site) -> Change:
 
     def add_one() -> None:
         other.execute("UPDATE t SET n = n + 1 WHERE id = 1")
-        from_file(other)
+        from_replica(other)
 
     return add_one
 
@@ -103,7 +103,7 @@ def test_calls_that_end_it(report: Connection, end: Callable[[Connection], None]
 
 def test_a_download_ends_it(site: Site, report: Connection, change: Change) -> None:
     site.writer.execute("CREATE TABLE other (id INTEGER PRIMARY KEY)")
-    from_file(site.connect(), "SELECT * FROM other")
+    from_replica(site.connect(), "SELECT * FROM other")
     assert not replica_of(report).reader.has_snapshots()
     assert query(report, N) == [(0,)]
     change()
@@ -114,7 +114,7 @@ def test_a_download_ends_it(site: Site, report: Connection, change: Change) -> N
 def test_a_large_wal_ends_it(
     site: Site, report: Connection, change: Change, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(file_snapshot, "MOST_WAL_BYTES", 100_000)
+    monkeypatch.setattr(replica_snapshot, "MOST_WAL_BYTES", 100_000)
     change()
     assert query(report, N) == [(0,)]
     site.writer.execute("INSERT INTO t VALUES (2, zeroblob(200000))")
@@ -194,7 +194,7 @@ import sys, django, pyrqlite
 from django.conf import settings
 from django.db import connection, models, transaction
 from pyrqlite._replica import replica_reads
-from tests.replica.sites import from_file
+from tests.replica.sites import from_replica
 
 _, url, path = sys.argv
 replica_reads.WAIT_SECONDS = 60
@@ -207,11 +207,11 @@ class T(models.Model):
         app_label, db_table = "app", "t"
 
 other = pyrqlite.connect(url, replica=path, autocommit=True)
-from_file(other)
+from_replica(other)
 with transaction.atomic():
     print(T.objects.get(pk=1).n)
     other.execute("UPDATE t SET n = 5")
-    from_file(other)
+    from_replica(other)
     print(T.objects.aggregate(n=models.Sum("n"))["n"], T.objects.filter(n=5).count())
 print(T.objects.get(pk=1).n)
 """

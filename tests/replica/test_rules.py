@@ -14,10 +14,10 @@ import pytest
 from pyrqlite import Connection
 from pyrqlite._feed import log_reader
 from pyrqlite._replica import log_applier
-from pyrqlite._replica.file_writer import Copy, ReplicaFile
 from pyrqlite._replica.lock_file import LockFile
+from pyrqlite._replica.replica_writer import Copy, ReplicaFile
 from pyrqlite._transport.sans_io import Request
-from tests.replica.sites import ROWS, Site, downloads, from_file, poll_next, replica_of
+from tests.replica.sites import ROWS, Site, downloads, from_replica, poll_next, replica_of
 from tests.support.plain_http import send_once
 from tests.support.rqlited import wait_until
 from tests.transactions.clients import counting, query
@@ -56,7 +56,7 @@ def test_a_restore_with_another_page_size(site: Site, tmp_path: Path) -> None:
             "PRAGMA page_size = 8192; CREATE TABLE t (id); INSERT INTO t VALUES ('restored')"
         )
     send_once(site.url, "POST", "/db/load", (tmp_path / "backup.db").read_bytes())
-    assert from_file(connection) == [("restored",)]
+    assert from_replica(connection) == [("restored",)]
 
 
 def test_tables_without_intact_triggers_are_left_to_the_server(site: Site) -> None:
@@ -68,7 +68,7 @@ def test_tables_without_intact_triggers_are_left_to_the_server(site: Site) -> No
     site.writer.admin.untrack("left_out")
     connection, _ = site.warm()
     connection.executescript("INSERT INTO words VALUES ('a'); INSERT INTO left_out VALUES ('a')")
-    from_file(connection)
+    from_replica(connection)
     for sql in ("words('a')", "left_out", "seen"):
         assert query(connection, f"SELECT * FROM {sql}") == [("a",)]
     assert query(connection, "SELECT count(*) FROM words_content") == [(1,)]
@@ -84,7 +84,7 @@ def test_the_first_poll_confirms_the_schema_of_a_download(site: Site, place: int
     connection = site.connect()
     sent = counting(connection)
     sent.before = migrate
-    assert from_file(connection, "SELECT * FROM late") == []
+    assert from_replica(connection, "SELECT * FROM late") == []
     assert {each.target for each in sent.requests if each.path == "/db/backup"} == {
         "/db/backup?fmt=delete&redirect"
     }
@@ -110,7 +110,9 @@ def test_a_download_is_caught_up_and_then_copied_in(
     with closing(apsw.Connection(str(site.path), apsw.SQLITE_OPEN_READONLY)) as open_reader:
         assert open_reader.execute(ROWS).fetchall() == [(1, 0)]
         site.without_driver("CREATE INDEX t_n ON t (n)")
-        assert from_file(connection) == copied == open_reader.execute(ROWS).fetchall() == [(1, 1)]
+        assert (
+            from_replica(connection) == copied == open_reader.execute(ROWS).fetchall() == [(1, 1)]
+        )
 
 
 def test_effects_do_not_happen_twice(enforcing: str, tmp_path: Path) -> None:
@@ -158,7 +160,7 @@ def test_pages_are_committed_together(site: Site, monkeypatch: pytest.MonkeyPatc
     with closing(apsw.Connection(str(site.path), apsw.SQLITE_OPEN_READONLY)) as file:
         sums = []
         sent.before = lambda _: sums.append(file.execute("SELECT sum(n) FROM t").get)
-        assert from_file(connection, "SELECT sum(n) FROM t") == [(6,)]
+        assert from_replica(connection, "SELECT sum(n) FROM t") == [(6,)]
     assert len(sums) >= 3
     assert set(sums) == {0}
     assert not downloads(sent)
@@ -178,7 +180,7 @@ def test_a_large_backlog_means_a_download(any_site: Site, monkeypatch: pytest.Mo
 def test_a_poll_without_changes_writes_nothing(any_site: Site) -> None:
     connection, _ = any_site.warm()
     before = version_of(connection)
-    from_file(connection)
+    from_replica(connection)
     assert version_of(connection) == before
 
 
@@ -200,7 +202,7 @@ def test_the_server_answers_during_a_download(site: Site) -> None:
     other = site.connect(connect_timeout=7)  # as another process, it finds the lock taken
     other_sent = counting(other)
     assert query(connection, ROWS) == query(other, ROWS) == [(1, 0, None)]
-    assert replica_of(other).reader.answers == 1  # that of `warm`
+    assert replica_of(other).reader.hits == 1  # that of `warm`
     may_end.set()
     site.assert_same(other)
     assert not downloads(other_sent)
@@ -214,7 +216,7 @@ def test_pauses_between_downloads_grow(any_site: Site, monkeypatch: pytest.Monke
     lock_file = LockFile(str(any_site.path))
     for doubled in (0.002, 0.004):
         any_site.without_driver(f'CREATE TABLE "{doubled}" (n)')
-        from_file(connection)
+        from_replica(connection)
         assert lock_file.read().pause == doubled
     wait_until(lock_file.try_lock, what="the lock is free")
     lock_file.write(pause=1e6)
@@ -231,7 +233,7 @@ def test_pauses_between_downloads_grow(any_site: Site, monkeypatch: pytest.Monke
 def test_polls_and_downloads_go_to_the_leader(any_site: Site) -> None:
     connection = any_site.connect(level="none")
     sent = counting(connection)
-    from_file(connection)
+    from_replica(connection)
     connection.execute("UPDATE t SET n = 1")
     assert query(connection, ROWS) == [(1, 1)]
     assert downloads(sent) == 1

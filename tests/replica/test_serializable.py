@@ -18,7 +18,7 @@ import pytest
 
 import pyrqlite
 from tests.replica import bank
-from tests.replica.sites import ROWS, Site, from_file
+from tests.replica.sites import ROWS, Site, from_replica
 from tests.support.plain_http import send_once
 from tests.support.rqlited import NodeOptions, wait_until
 from tests.support.servers import ClusterFactory
@@ -70,7 +70,7 @@ def test_eight_processes(cluster_factory: ClusterFactory, tmp_path: Path) -> Non
         connection = stack.enter_context(closing(pyrqlite.connect(url, autocommit=True)))
         connection.executescript(bank.SCHEMA)
         reader = stack.enter_context(closing(pyrqlite.connect(url, autocommit=True, replica=path)))
-        from_file(reader, "SELECT n FROM total")
+        from_replica(reader, "SELECT n FROM total")
         workers, command = [], [sys.executable, "-m", bank.__name__, url, str(path)]
         for _ in range(8):
             worker = subprocess.Popen(
@@ -95,6 +95,6 @@ def test_eight_processes(cluster_factory: ClusterFactory, tmp_path: Path) -> Non
         print(seen)
         assert not seen["impossible"]
         assert seen["from the file"]
-        assert from_file(reader, "SELECT n FROM total") == [(seen["increment"] + WRITES,)]
-        assert from_file(reader, "SELECT sum(n) FROM account") == [(0,)]
-        assert len(from_file(reader, "SELECT DISTINCT ward FROM doctor WHERE on_duty")) == 2
+        assert from_replica(reader, "SELECT n FROM total") == [(seen["increment"] + WRITES,)]
+        assert from_replica(reader, "SELECT sum(n) FROM account") == [(0,)]
+        assert len(from_replica(reader, "SELECT DISTINCT ward FROM doctor WHERE on_duty")) == 2

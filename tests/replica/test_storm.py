@@ -19,7 +19,7 @@ import pytest
 
 import pyrqlite
 from pyrqlite._replica.lock_file import LockFile
-from tests.replica.sites import from_file
+from tests.replica.sites import from_replica
 from tests.replica.worker import ACCOUNTS, SCHEMA
 from tests.support.rqlited import NodeOptions, wait_until
 from tests.support.servers import ClusterFactory
@@ -91,7 +91,7 @@ def test_storm(cluster_factory: ClusterFactory, tmp_path: Path) -> None:
         assert each["from the file"]
     with closing(pyrqlite.connect(urls, autocommit=True, replica=path)) as reader:
         for sql in ("SELECT * FROM account ORDER BY id", "SELECT * FROM counter ORDER BY id"):
-            assert from_file(reader, sql) == query(connection, sql)
+            assert from_replica(reader, sql) == query(connection, sql)
     increments = sum(each["increments"] for each in seen)
     assert query(connection, "SELECT n FROM counter WHERE id = 0") == [(increments,)]
     connection.close()

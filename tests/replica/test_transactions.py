@@ -6,7 +6,7 @@ import pytest
 
 from pyrqlite import Connection, SerializationError
 from pyrqlite._replica import optimistic_reads
-from pyrqlite._transaction.log.read_set import Reliance
+from pyrqlite._transaction.log.read_set import Dependency
 from tests.replica.sites import poll_next, without_polls
 from tests.transactions.clients import Connect, counting, query
 
@@ -90,7 +90,7 @@ def test_a_write_that_the_file_has_missed(local: Connection, connect: Connect) -
     assert transaction is not None
     read_set = transaction.log.read_set
     local.execute("SELECT 1")
-    seen, _ = read_set.steps(Reliance.SHOWN)
+    seen, _ = read_set.entries(Dependency.OBSERVED)
     connect().execute("UPDATE t SET name = 'b' WHERE id = 1")
     seen.time = read_set.time = 2**62
     local.execute("UPDATE t SET name = 'c' WHERE id = 2")

@@ -28,26 +28,26 @@ class Balancer:
     def __init__(self, machines: list[subprocess.Popen[str]]) -> None:
         self._turns, self._users, self._cookie = cycle(enumerate(machines)), count(), ""
         # How many reads the replica of each machine has answered.
-        self._answers = [0] * len(machines)
+        self._hits = [0] * len(machines)
 
     def get(self, address: str) -> Any:
         number, machine = next(self._turns)
         assert machine.stdout is not None
         print(json.dumps([address, self._cookie]), file=machine.stdin, flush=True)
-        status, page, self._cookie, self._answers[number] = json.loads(machine.stdout.readline())
+        status, page, self._cookie, self._hits[number] = json.loads(machine.stdout.readline())
         assert status == 200
         return page
 
     def shop(self, kills_leader_of: LocalCluster | None = None) -> bool:
         """Log a new user in, and fill the cart. Return whether both replicas have answered reads."""
-        name, self._cookie, before = f"user{next(self._users)}", "", [*self._answers]
+        name, self._cookie, before = f"user{next(self._users)}", "", [*self._hits]
         self.get(f"/login/{name}")
         for item in range(ITEMS):
             if kills_leader_of is not None and item == 1:
                 wait_until(lambda: kills_leader_of.leader, what="a leader").kill()
             assert self.get(f"/add/{item}") == {"user": name, "cart": [*range(item + 1)]}
         assert self.get("/") == {"user": name, "cart": [*range(ITEMS)]}
-        return all(now > then for now, then in zip(self._answers, before, strict=True))
+        return all(now > then for now, then in zip(self._hits, before, strict=True))
 
 
 @pytest.mark.parametrize(

@@ -18,7 +18,7 @@ from pyrqlite._database.system_tables import lock_tickets
 from pyrqlite._transport.sans_io import Request
 
 _TAKE = lock_tickets.take(0, ())[0]
-_COME_BACK = lock_tickets.come_back(0, lock_tickets.WHOLE_DATABASE)[0]
+_REQUEUE = lock_tickets.requeue(0, lock_tickets.WHOLE_DATABASE)[0]
 _ENDS = {lock_tickets.release([0])[0], lock_tickets.forget(())[0]}
 
 
@@ -57,17 +57,17 @@ def busy_writer(
 
     def send(cluster: Any, request: Request) -> Any:
         if threading.current_thread() is own:
-            items = json.loads(request.body or b"[]")
-            texts = [each if isinstance(each, str) else each[0] for each in items]
+            wire_statements = json.loads(request.body or b"[]")
+            texts = [each if isinstance(each, str) else each[0] for each in wire_statements]
             traffic.statements += texts
             if not traffic.is_locked:
                 pool.submit(write).result()
-            if _TAKE in texts and '["*"]' in items[texts.index(_TAKE)]:
+            if _TAKE in texts and '["*"]' in wire_statements[texts.index(_TAKE)]:
                 traffic.locks, traffic.is_locked = traffic.locks + (not traffic.is_locked), True
-            traffic.is_locked |= _COME_BACK in texts
+            traffic.is_locked |= _REQUEUE in texts
             # With foreign keys off, a statement is a part of a longer text.
             ends = any(end in text for end in _ENDS for text in texts)
-            traffic.is_locked &= _COME_BACK in texts or _TAKE in texts or not ends
+            traffic.is_locked &= _REQUEUE in texts or _TAKE in texts or not ends
         return send_request(cluster, request)
 
     with ThreadPoolExecutor(1) as pool, monkeypatch.context() as patch:

@@ -99,9 +99,11 @@ class PlainClient:
         if not chunked and (body is not None or method in {"POST", "PUT", "PATCH"}):
             connection.putheader("Content-Length", str(len(body or b"")))
         connection.endheaders(body, encode_chunked=chunked)
-        answer = connection.getresponse()
-        response = Response(answer.status, tuple(answer.getheaders()), answer.read())
-        if answer.will_close:
+        raw_response = connection.getresponse()
+        response = Response(
+            raw_response.status, tuple(raw_response.getheaders()), raw_response.read()
+        )
+        if raw_response.will_close:
             self.close()
         return response
 

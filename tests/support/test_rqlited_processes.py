@@ -31,8 +31,8 @@ def test_shared_node_is_emptied(rqlited_node: RqlitedNode) -> None:
 
 def test_each_kind_of_server_starts_empty(server: RunningServer) -> None:
     target = "/db/query?q=SELECT%20count(*)%20FROM%20sqlite_schema"
-    answer = send_once(server.url, "GET", target).json
-    assert answer["results"][0]["values"] == [[0]]
+    response = send_once(server.url, "GET", target).json
+    assert response["results"][0]["values"] == [[0]]
 
 
 def test_restart_keeps_address_and_data(rqlited_factory: NodeFactory) -> None:

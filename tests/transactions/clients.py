@@ -11,9 +11,9 @@ from unittest import mock
 
 from pyrqlite import Connection
 from pyrqlite._cluster.leader_probe import LEADER_READ
+from pyrqlite._transaction.log.log_entries import Write
 from pyrqlite._transaction.log.read_set import ReadSet
-from pyrqlite._transaction.log.statement_log import Log
-from pyrqlite._transaction.log.steps import Write
+from pyrqlite._transaction.log.statement_log import StatementLog
 from pyrqlite._transaction.validation.commit import Commit
 from pyrqlite._transaction.workspace.read_dependencies import Dependencies
 from pyrqlite._transport import Transport
@@ -63,12 +63,12 @@ def counting(connection: Connection) -> Counting:
 def without_assertions() -> Iterator[None]:
     """Commits that apply their writes and look at nothing again: what the assertions are worth."""
     with (
-        mock.patch.object(Log, "asserted", return_value={}),
-        mock.patch.object(ReadSet, "has_one_time", True),
-        mock.patch.object(ReadSet, "has_doubts", return_value=False),
+        mock.patch.object(StatementLog, "asserted", return_value={}),
+        mock.patch.object(ReadSet, "has_consistent_snapshot", True),
+        mock.patch.object(ReadSet, "has_possibly_stale", return_value=False),
         mock.patch("pyrqlite._transaction.validation.commit.needs_replay", return_value=False),
-        mock.patch.object(Commit, "_steps_to_recheck", return_value=[]),
-        mock.patch.object(Dependencies, "shows_doubted", return_value=False),
+        mock.patch.object(Commit, "_entries_to_recheck", return_value=[]),
+        mock.patch.object(Dependencies, "observes_possibly_stale", return_value=False),
         mock.patch.object(Write, "check"),
     ):
         yield

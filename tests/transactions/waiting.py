@@ -47,5 +47,7 @@ def keep(connection: Connection) -> None:
     run(flow, session.cluster.open_transport().send, send_all=_one_by_one)
 
 
-def _one_by_one(step: SendAll, send: Sender) -> list[SendResult]:
-    return [SendResult(each.node, send(each.node, each.request), 0.0) for each in step.sends]
+def _one_by_one(io_operation: SendAll, send: Sender) -> list[SendResult]:
+    return [
+        SendResult(each.node, send(each.node, each.request), 0.0) for each in io_operation.sends
+    ]

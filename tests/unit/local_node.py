@@ -31,8 +31,13 @@ class LocalNode:
         self._tamper = tamper
 
     def __call__(self, node: Node, request: Request) -> Reply:
-        items = json.loads(request.body or b"[]")
-        pairs = [(item, []) if isinstance(item, str) else (item[0], item[1:]) for item in items]
+        wire_statements = json.loads(request.body or b"[]")
+        pairs = [
+            (wire_statement, [])
+            if isinstance(wire_statement, str)
+            else (wire_statement[0], wire_statement[1:])
+            for wire_statement in wire_statements
+        ]
         if [sql for sql, _ in pairs] != list(SCHEMA_QUERIES):
             self.requests.append([sql for sql, _ in pairs])
         try:

@@ -178,9 +178,9 @@ KNOWN_SEARCHES = {
     # The driver's own first statement, which no text of a program can begin with.
     "pyrqlite/_database/delivery/dry_run.py": 1,
     # Django hands its backend compiled texts, not expressions. They are no statements yet, and have no tree.
-    "django_rqlite/bindings.py": 5,
+    "django_rqlite/let_expressions.py": 5,
     # So are these. They only choose whether to lock: after a wrong guess the commit is validated all the same.
-    "django_rqlite/own_blocks.py": 3,
+    "django_rqlite/internal_atomics.py": 3,
     # The one fixed text with which Django records a migration.
     "django_rqlite/migrate_command.py": 1,
     # Settings of `init_command` without an effect. One that is not recognized only costs a request.

@@ -19,13 +19,13 @@ from pyrqlite._fork_safety import with_lock
 from pyrqlite._protocol.endpoints import EXECUTE
 from pyrqlite._runner import run
 from pyrqlite._transport.sans_io import (
-    AnswerLost,
     DeadlineExceeded,
     Flow,
     NotSent,
     Request,
     RequestKind,
     Response,
+    ResponseLost,
     Send,
     SendAll,
     SendResult,
@@ -89,14 +89,14 @@ class TestTogether:
     def test_failures_arrive_too(self) -> None:
         def send(node: Node, request: Request) -> Response:
             if node.host == "a":
-                raise AnswerLost("gone")
+                raise ResponseLost("gone")
             if node.host == "b":
                 raise ZeroDivisionError("a fault of a hook, perhaps")
             return Response(200, {}, b"", node)
 
         arrivals = run(ask_all(10.0, 3), send)
         outcomes = {arrival.node.host: type(arrival.outcome) for arrival in arrivals}
-        assert outcomes == {"a": AnswerLost, "b": NotSent, "c": Response}
+        assert outcomes == {"a": ResponseLost, "b": NotSent, "c": Response}
 
 
 def test_flow_that_is_given_up_is_closed() -> None:
@@ -180,7 +180,7 @@ class TestDeadline:
         clock = Clock()
         made = session(exactly_once=True, exactly_once_retry=attempts(9))
         made.database.idempotency_keys.set_generation(1)
-        nodes = Slow(clock, AnswerLost("gone"), AnswerLost("gone"))
+        nodes = Slow(clock, ResponseLost("gone"), ResponseLost("gone"))
         flow = send_write(made, ["INSERT"], EXECUTE, 3.0, (), WriteForm(None))
         with pytest.raises(OutcomeUnknownError) as caught:
             nodes.play(with_deadline(flow, 1.5, clock))

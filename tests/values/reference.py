@@ -15,18 +15,18 @@ Columns = list[tuple[str, str | None]]
 
 
 @dataclass(frozen=True)
-class Answer:
+class QueryResult:
     """Rows and columns of a query, or that it failed."""
 
     rows: list[tuple[str, ...]]
     columns: Columns
     failed: bool = False
 
-    def as_bag(self) -> Answer:
-        return Answer(sorted(self.rows), self.columns, self.failed)
+    def as_bag(self) -> QueryResult:
+        return QueryResult(sorted(self.rows), self.columns, self.failed)
 
 
-FAILED = Answer([], [], failed=True)
+FAILED = QueryResult([], [], failed=True)
 
 
 class Reference:
@@ -47,7 +47,7 @@ class Reference:
             for sql, values in made.statements:
                 self.connection.execute(sql, values)
 
-    def ask(self, query: Query) -> Answer:
+    def ask(self, query: Query) -> QueryResult:
         try:
             info = apsw.ext.query_info(self.connection, query.sql)
             rows = [shown(row) for row in self.run(query.sql, query.values)]
@@ -56,4 +56,4 @@ class Reference:
         columns: Columns = [
             (name, declared.lower() if declared else None) for name, declared in info.description
         ]
-        return Answer(rows, columns)
+        return QueryResult(rows, columns)

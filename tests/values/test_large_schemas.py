@@ -12,7 +12,7 @@ import pytest
 
 import pyrqlite
 from pyrqlite.admin import check, verify
-from tests.replica.sites import Site, from_file
+from tests.replica.sites import Site, from_replica
 from tests.support.servers import ClusterFactory, RunningServer
 
 pytestmark = pytest.mark.slow
@@ -97,7 +97,7 @@ def compare_with_sqlite(url: str, folder: Path, workload: Workload) -> None:
         changes = list(site.writer.changes(after=snapshot[-1].position, follow=False))
 
         rows = sorted(oracle.execute("SELECT * FROM item"))
-        assert sorted(from_file(reader, "SELECT * FROM item")) == rows
+        assert sorted(from_replica(reader, "SELECT * FROM item")) == rows
         for feed in (snapshot, changes):
             latest = {each.key: each.row for each in feed if each.table == "item"}
             assert sorted(tuple(row) for row in latest.values() if row) == rows

@@ -14,13 +14,13 @@ from tests.support.properties import examples
 from tests.support.servers import fresh
 from tests.values.choices import Chooser, choosers
 from tests.values.queries import Query, database, query
-from tests.values.reference import FAILED, Answer, Reference
+from tests.values.reference import FAILED, QueryResult, Reference
 from tests.values.values import shown
 
 QUERIES = 12
 
 
-def asked(connection: Connection, query: Query) -> Answer:
+def asked(connection: Connection, query: Query) -> QueryResult:
     try:
         cursor = connection.execute(query.dressed, query.values)
     except pyrqlite.Error:
@@ -30,7 +30,7 @@ def asked(connection: Connection, query: Query) -> Answer:
     columns = [
         (name, None if code is None else str(code)) for name, code, *_ in cursor.description or ()
     ]
-    return Answer(rows, columns)
+    return QueryResult(rows, columns)
 
 
 @pytest.mark.slow

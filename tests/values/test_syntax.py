@@ -38,7 +38,7 @@ def pair(server: RunningServer) -> Iterator[list[Any]]:
         driver.rollback()
 
 
-def answer(connection: Any, sql: str) -> str:
+def result_of(connection: Any, sql: str) -> str:
     cursor = connection.execute(sql)
     return repr(([column[0] for column in cursor.description or ()], cursor.fetchall()))
 
@@ -46,7 +46,7 @@ def answer(connection: Any, sql: str) -> str:
 def compare(pair: list[Any], statements: Iterable[str]) -> None:
     oracle, driver = pair
     for sql in statements:
-        assert answer(driver, sql) == answer(oracle, sql), sql
+        assert result_of(driver, sql) == result_of(oracle, sql), sql
 
 
 def run_elsewhere(server: RunningServer, sql: str) -> None:

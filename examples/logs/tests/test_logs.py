@@ -66,8 +66,8 @@ def running(folder: Path, url: str = "") -> Iterator[tuple[int, int, str]]:
 
 def get(url: str, **parameters: object) -> Any:
     try:
-        with urllib.request.urlopen(f"{url}?{urlencode(parameters)}", timeout=20) as answer:
-            return json.load(answer)
+        with urllib.request.urlopen(f"{url}?{urlencode(parameters)}", timeout=20) as response:
+            return json.load(response)
     except urllib.error.HTTPError as error:
         return json.load(error)
 

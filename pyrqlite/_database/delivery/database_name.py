@@ -13,7 +13,7 @@ from pyrqlite import _monotonic
 from pyrqlite._database.state.session import Session, send_query, send_statements
 from pyrqlite._plan.binding.system_table_names import VERSIONS
 from pyrqlite._protocol.endpoints import QUERY
-from pyrqlite._protocol.messages import Item, Result
+from pyrqlite._protocol.messages import WireResult, WireStatement
 from pyrqlite._protocol.sql_errors import fail_with_value
 from pyrqlite._sql.minify import one_line
 from pyrqlite._sql.schema import INTERNAL_PREFIX
@@ -46,13 +46,13 @@ def _other_name(session: Session, recorded: str) -> ProgrammingError:
     )
 
 
-def record(session: Session) -> list[Item]:
+def record(session: Session) -> list[WireStatement]:
     """Return the statement that records the name of the connection, if it has one. It fails for another name."""
     name = session.options.name
     return [] if name is None else [[_RECORD, _PREFIX + name]]
 
 
-def raise_other_name(session: Session, results: Sequence[Result]) -> None:
+def raise_other_name(session: Session, results: Sequence[WireResult]) -> None:
     """Raise ProgrammingError if one of these results is the failure of `record`."""
     for result in results:
         if found := _OTHER.search(result.error or ""):
@@ -78,18 +78,18 @@ def check(session: Session) -> Flow[None]:
     try:
         # Any node answers, so that reads at the level none need no leader.
         endpoint = QUERY._replace(level="none")
-        answer = yield from send_statements(
+        batch_result = yield from send_statements(
             session, endpoint, [_FIND], timeout, RequestKind.ANY_NODE
         )
-        if _other_in(answer.results[0], name):  # this node may not have the last load yet
-            answer = yield from send_query(session, [_FIND])
-            if recorded := _other_in(answer.results[0], name):
+        if _other_in(batch_result.results[0], name):  # this node may not have the last load yet
+            batch_result = yield from send_query(session, [_FIND])
+            if recorded := _other_in(batch_result.results[0], name):
                 raise _other_name(session, recorded)
     except AccessDeniedError:
         pass  # a user who may only write: each write asserts the name
     session.database.checked_names[name] = _monotonic.now() + TRUSTED_SECONDS
 
 
-def _other_in(result: Result, name: str | None) -> str | None:
+def _other_in(result: WireResult, name: str | None) -> str | None:
     rows = [] if result.error else result.values  # a new database has no version table
     return next((row[0] for row in rows if row[0] != name), None)

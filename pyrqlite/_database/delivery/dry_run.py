@@ -31,7 +31,7 @@ from pyrqlite._protocol.endpoints import (
     Endpoint,
     Pragmas,
 )
-from pyrqlite._protocol.messages import Answer, Item, Result, item
+from pyrqlite._protocol.messages import BatchResult, WireResult, WireStatement, wire_statement
 from pyrqlite._protocol.sql_errors import fail_with_value
 from pyrqlite._sql.pragma import is_pragma
 from pyrqlite._transport.sans_io import Flow
@@ -47,8 +47,8 @@ _KEEP_IN_MEMORY = "PRAGMA cache_spill = 16384"
 class DryRun(NamedTuple):
     """The clock of the version table, and the results up to the statement at which the dry run has ended."""
 
-    clock: Result  # of CLOCK, before the statements
-    results: Sequence[Result]
+    clock: WireResult  # of CLOCK, before the statements
+    results: Sequence[WireResult]
 
     @property
     def time(self) -> int:
@@ -58,42 +58,47 @@ class DryRun(NamedTuple):
 
 def dry_run(
     session: Session,
-    items: Sequence[Item],
+    wire_statements: Sequence[WireStatement],
     *,
     pragmas: Pragmas = NO_PRAGMAS,
     ends_at_error: bool = True,
 ) -> Flow[DryRun]:
-    """Run `items` on the leader, with these PRAGMAs, and roll them back.
+    """Run `wire_statements` on the leader, with these PRAGMAs, and roll them back.
 
     With `ends_at_error`, the results stop at the first statement that fails; its error is in its result. Raises
     InternalError if the answer does not show that the request was aborted.
     """
     endpoint = REQUEST._replace(pragmas=pragmas)
     return retry_missing_table(
-        session, VERSIONS, lambda: _dry_run(session, items, endpoint, ends_at_error)
+        session, VERSIONS, lambda: _dry_run(session, wire_statements, endpoint, ends_at_error)
     )
 
 
 def _dry_run(
-    session: Session, items: Sequence[Item], endpoint: Endpoint, ends_at_error: bool
+    session: Session,
+    wire_statements: Sequence[WireStatement],
+    endpoint: Endpoint,
+    ends_at_error: bool,
 ) -> Flow[DryRun]:
     # rqlite's own transactions end at an error, so they cannot undo a setting.
     has_own_begin = bool(endpoint.pragmas) or not ends_at_error
-    is_parsed = any(_text(each).startswith(PREAMBLE) for each in items)
+    is_parsed = any(_text(each).startswith(PREAMBLE) for each in wire_statements)
     request = SqlRequest()
     request.add(TAKE_LOCK)
     clock = request.add(CLOCK)
     if not has_own_begin:
         request.add(_KEEP_IN_MEMORY)
-    own = request.extend(map(_keep_from_rewriter, items) if is_parsed else items)
-    abort = request.add(item(f"SELECT {fail_with_value('?')}", [_ABORT]))
+    own = request.extend(
+        map(_keep_from_rewriter, wire_statements) if is_parsed else wire_statements
+    )
+    abort = request.add(wire_statement(f"SELECT {fail_with_value('?')}", [_ABORT]))
     endpoint = endpoint._replace(is_parsed=is_parsed, is_transaction=not has_own_begin)
     if has_own_begin:
-        results = yield from _send_with_own_begin(session, request.items, endpoint)
+        results = yield from _send_with_own_begin(session, request.wire_statements, endpoint)
         if ends_at_error:
             results = until_error(results)
     else:
-        results = (yield from send_repeatable(session, request.items, endpoint)).results
+        results = (yield from send_repeatable(session, request.wire_statements, endpoint)).results
     failed = results[-1].error if results else None
     if failed is None or len(results) > abort + 1 or (results[abort:] and _ABORT not in failed):
         raise InternalError(
@@ -110,18 +115,20 @@ def _dry_run(
 
 
 def _send_with_own_begin(
-    session: Session, items: Sequence[Item], endpoint: Endpoint
-) -> Flow[list[Result]]:
+    session: Session, wire_statements: Sequence[WireStatement], endpoint: Endpoint
+) -> Flow[list[WireResult]]:
     """Return the results of all statements, also of those after an error."""
     if LEGACY_ALTER in endpoint.pragmas:
         # A failed ALTER TABLE leaves the setting on, which must affect neither the next item nor other clients.
-        with_resets = [each for statement in items for each in (statement, LEGACY_ALTER_OFF)]
+        with_resets = [
+            each for statement in wire_statements for each in (statement, LEGACY_ALTER_OFF)
+        ]
         endpoint = endpoint._replace(pragmas=endpoint.pragmas - {LEGACY_ALTER})
         return (yield from _send_with_own_begin(session, with_resets, endpoint))[::2]
     if FOREIGN_KEYS_OFF in endpoint.pragmas:
-        sent = foreign_keys_off.dry_run_request(items)
+        sent = foreign_keys_off.dry_run_request(wire_statements)
     else:
-        sent = [*foreign_keys_off.in_transaction(items), "ROLLBACK"]
+        sent = [*foreign_keys_off.in_transaction(wire_statements), "ROLLBACK"]
     if RECURSIVE_TRIGGERS in endpoint.pragmas:
         sent = [RECURSION_ON, *sent, RECURSION_OFF]
     # The embedded server refuses the PRAGMA, which must not end the dry run.
@@ -130,11 +137,11 @@ def _send_with_own_begin(
         turned_on, *results, _ = results
         turned_on.check()
     if FOREIGN_KEYS_OFF in endpoint.pragmas:
-        return foreign_keys_off.dry_run_answer(Answer(results)).results
+        return foreign_keys_off.dry_run_result(BatchResult(results)).results
     return results[1::2]
 
 
-def _keep_from_rewriter(statement: Item) -> Item:
+def _keep_from_rewriter(statement: WireStatement) -> WireStatement:
     """Return a statement in a form that rqlite runs as it is, although a RETURNING needs its parser.
 
     Before 10.2.7, `norwrandom` turns the rewriter of this endpoint on, so a dry run could differ from its commit.
@@ -145,8 +152,8 @@ def _keep_from_rewriter(statement: Item) -> Item:
         return statement
     if isinstance(statement, str):
         return f";{text}"
-    return type(statement)([f";{text}", *statement[1:]])  # it may be a SpooledItem
+    return type(statement)([f";{text}", *statement[1:]])  # it may be a SpooledStatement
 
 
-def _text(statement: Item) -> str:
+def _text(statement: WireStatement) -> str:
     return statement if isinstance(statement, str) else statement[0]

@@ -9,10 +9,10 @@ What the driver repeats, beyond a single request (which `_cluster/failover.py` s
     the leader's disk is full      disk is full, I/O error      OutcomeUnknownError               never
     a driver's table is missing    no such table                creates it, sends again           once
     the database is locked         LockedError                  takes a ticket, sends again       for `lock_timeout`
-    the schema is newer            NewerError                   loads it, prepares again          49 times
+    the schema is newer            VersionConflict                   loads it, prepares again          49 times
     a table or column is missing   no such table, column        the same: the schema may be old   once
     a reserved row key is taken    KeyTakenError                reserves others, prepares again   49 times
-    a commit meets newer data      NewerError                   validates again, commits again    29 times
+    a commit meets newer data      VersionConflict                   validates again, commits again    29 times
 
 The cases from "the database is locked" on are retried by the callers: `_database/writes/autocommit.py`, and the
 writes and the commit of a transaction.
@@ -62,12 +62,17 @@ from pyrqlite._plan.binding.system_table_names import (
     VERSIONS,
     create,
 )
-from pyrqlite._plan.conflicts.regions import MOST_BUCKETS, SCHEMA, Region, short_write_set
+from pyrqlite._plan.conflicts.conflict_ranges import (
+    MOST_BUCKETS,
+    SCHEMA,
+    ConflictRange,
+    short_write_set,
+)
 from pyrqlite._plan.keys.key_injection import FORGET_ROW_KEYS
 from pyrqlite._plan.packing.captured_returning import captured_rows
 from pyrqlite._protocol.endpoints import EXECUTE, REQUEST, Endpoint, as_transaction
 from pyrqlite._protocol.error_mapping import is_disk_error, statement_error
-from pyrqlite._protocol.messages import Answer, Item, Result, first_error
+from pyrqlite._protocol.messages import BatchResult, WireResult, WireStatement, first_error
 from pyrqlite._transport.sans_io import Flow, Interrupted, RequestKind
 from pyrqlite.errors import (
     Attempt,
@@ -81,7 +86,7 @@ from pyrqlite.events import record_retry
 
 T = TypeVar("T")
 # Of one attempt: the results of its statements, or what has ended it.
-_Outcome = list[Result] | Error | Interrupted | UnicodeEncodeError
+_Outcome = list[WireResult] | Error | Interrupted | UnicodeEncodeError
 
 # How often a write is prepared at most. SQLite has the same limit for a schema that keeps changing.
 MOST_PREPARATIONS = 50
@@ -89,28 +94,29 @@ MOST_PREPARATIONS = 50
 _NOTICE_SECONDS = 5.0
 # The least time for an attempt, even after the deadline: a cluster that has just answered can tell the outcome.
 _LAST_ATTEMPT_SECONDS = 1.0
-_SEQUENCES = Region.whole_table("sqlite_sequence")
+_SEQUENCES = ConflictRange.whole_table("sqlite_sequence")
 
 
 def send_write(
     session: Session,
-    items: Sequence[Item],
+    wire_statements: Sequence[WireStatement],
     endpoint: Endpoint,
     timeout: float | None,
-    notes: Sequence[Item],
+    version_bumps: Sequence[WireStatement],
     form: WriteForm,
-    turn: int | None = None,
-) -> Flow[Answer]:
-    """Send a write with its version records (`notes`, of `checked_notes`). Return a result for each of `items`.
+    ticket_id: int | None = None,
+) -> Flow[BatchResult]:
+    """Send a write with its version bumps (from `checked_version_bumps`). Return a result per statement.
 
     If the answer was lost and the write was applied, the results have only the counts of a single statement (the
     rowid only if it made one row), and -1 for several statements. They have rows only if the form `keeps_rows`.
 
-    `turn` is the ticket by which the caller holds the database lock. The write releases it, and the notes must
+    `ticket_id` is the ticket by which the caller holds the database lock. The write releases it, and the notes must
     not assert that the database is unlocked.
 
     Raises OutcomeUnknownError if the write may have been applied; with `exactly_once` only after the last retry.
-    Raises NewerError if the notes find that something else was written, OldSchemaError if the definitions are not
+    Raises VersionConflict if the notes find that something else was written, OldSchemaError if the definitions are
+    not
     those of the form, LockedError if another client has locked the database.
     """
     database, is_queued = session.database, endpoint.is_queued
@@ -123,7 +129,9 @@ def send_write(
         endpoint = as_transaction(endpoint)
     while True:
         key = keys.take() if is_idempotent else None
-        request = WriteRequest(session, items, endpoint, timeout, notes, form, turn, key)
+        request = WriteRequest(
+            session, wire_statements, endpoint, timeout, version_bumps, form, ticket_id, key
+        )
         pending_writes.set((PendingWrite(key, timeout),))
         sent_at = time.monotonic()
         outcome: _Outcome
@@ -145,7 +153,7 @@ def send_write(
                 raise missing.error from None
         finally:
             database.writes.discard(request)
-        yield from _create_write_tables(session, with_queue=turn is not None)
+        yield from _create_write_tables(session, with_queue=ticket_id is not None)
         has_created = True
 
 
@@ -168,33 +176,33 @@ def _record_name(session: Session) -> Flow[None]:
     """Record the name of the database before a queued write, which would be applied even if that failed."""
     name, recorded = session.options.name, session.database.recorded_names
     if name is not None and recorded.get(name, 0.0) <= _monotonic.now():
-        items = [create(VERSIONS), *database_name.record(session)]
-        answer = yield from send_repeatable(session, items)
-        database_name.raise_other_name(session, answer.results)
-        answer.results[-1].check()
+        wire_statements = [create(VERSIONS), *database_name.record(session)]
+        batch_result = yield from send_repeatable(session, wire_statements)
+        database_name.raise_other_name(session, batch_result.results)
+        batch_result.results[-1].check()
         recorded[name] = _monotonic.now() + database_name.TRUSTED_SECONDS
 
 
 def _conclude(
     session: Session, request: WriteRequest, outcome: _Outcome, sent_at: float
-) -> Flow[Answer]:
+) -> Flow[BatchResult]:
     """Return the answer to a write whose first attempt has not shown that it is applied."""
     try:
-        answer = yield from _final_answer(session, request, outcome, sent_at)
+        batch_result = yield from _final_result(session, request, outcome, sent_at)
     except _NodeFailedError as failed:
         yield from _move_clock(session)
         raise failed.error from None
-    error = first_error(answer.results)
+    error = first_error(batch_result.results)
     if error is None:
         record_commit()
     elif _may_be_applied_elsewhere(error):
         yield from _move_clock(session)
-    return answer
+    return batch_result
 
 
-def _final_answer(
+def _final_result(
     session: Session, request: WriteRequest, outcome: _Outcome, sent_at: float
-) -> Flow[Answer]:
+) -> Flow[BatchResult]:
     """Return the answer to a write, or raise its error. A write with an idempotency key is retried if needed.
 
     If the write may have been applied although it raises, no retry helper may repeat it.
@@ -203,15 +211,15 @@ def _final_answer(
     try:
         yield from _raise_disk_error(session, outcome)
         if request.key is not None and isinstance(outcome, list | Error):
-            answer = yield from write.settle(request, request.key, outcome, sent_at)
+            batch_result = yield from write.resolve_outcome(request, request.key, outcome, sent_at)
             if write.is_lost:
                 session.database.record_write(None)
-            return answer
+            return batch_result
         if isinstance(outcome, BaseException):
             raise outcome
         if not request.endpoint.is_queued:
             return _own_results(session, request, outcome)
-        return Answer(outcome)
+        return BatchResult(outcome)
     except OutcomeUnknownError:
         record_commit()
         session.database.record_write(None)  # the application will look whether it was applied
@@ -222,7 +230,7 @@ def _final_answer(
         else:
             pending_writes.set(())
         raise
-    except (UnicodeEncodeError, NewerError, LockedError, _MissingTableError):
+    except (UnicodeEncodeError, VersionConflict, LockedError, _MissingTableError):
         pending_writes.set(())  # nothing was sent, or applied
         raise
 
@@ -260,15 +268,15 @@ def _move_clock(session: Session) -> Flow[None]:
     """
     pending_writes.set(())
     with suppress(OperationalError):  # the error of the write matters more
-        watermark, note = version_table.watermark_and_record(session.database.clock, ())
-        yield from send_repeatable(session, [watermark, note], note=note)
+        watermark, version_bump = version_table.watermark_and_record(session.database.clock, ())
+        yield from send_repeatable(session, [watermark, version_bump], version_bump=version_bump)
 
 
-class NewerError(Exception):
+class VersionConflict(Exception):
     """The version table shows a conflicting write that is newer than this one allows: nothing was applied."""
 
 
-class OldSchemaError(NewerError):
+class OldSchemaError(VersionConflict):
     """A definition is not the one that a write was planned with: nothing was applied."""
 
 
@@ -299,18 +307,18 @@ class _NodeFailedError(Exception):
         self.error = error
 
 
-def _own_results(session: Session, request: WriteRequest, results: list[Result]) -> Answer:
+def _own_results(session: Session, request: WriteRequest, results: list[WireResult]) -> BatchResult:
     """Return the answer to the statements of the caller, from the results of all.
 
     Raises an error if a statement of the driver has failed, and with it the whole write.
     """
-    start, stop = request.start, request.start + len(request.items)
+    start, stop = request.start, request.start + len(request.wire_statements)
     if results[-1].error is not None:
         others = [*results[:start], *results[stop:]]
         if any(version_table.is_old_schema(result.error) for result in others):
             raise OldSchemaError
         if any(version_table.is_conflict(result.error) for result in others):
-            raise NewerError
+            raise VersionConflict
         if any(version_table.is_locked(result.error) for result in others):
             raise LockedError
         # A write with RETURNING names the version table too, and an INSERT that of the keys.
@@ -321,19 +329,19 @@ def _own_results(session: Session, request: WriteRequest, results: list[Result])
         if error is not None:
             raise _NodeFailedError(error)
     if session.database.replica is not None:  # then the last statement is version_table.is_latest
-        time = int(request.notes[-1][1])
+        time = int(request.version_bumps[-1][1])
         session.database.record_write(time if results[-1].rows_affected else None)
     else:
         session.database.tell_replicas()
     if request.form.keeps_rows and results[-1].error is None:
         stored = results[stop + 1].values  # see `IdempotencyKey.store_rows`
-        return _Counts.read(stored[0][0] if stored else None).answer(1)
-    return Answer(results[start:stop])
+        return _Counts.read(stored[0][0] if stored else None).batch_result(1)
+    return BatchResult(results[start:stop])
 
 
-def checked_notes(
-    session: Session, writes: frozenset[Region], assertion: str, inserted: str | None = None
-) -> list[Item]:
+def checked_version_bumps(
+    session: Session, writes: frozenset[ConflictRange], assertion: str, inserted: str | None = None
+) -> list[WireStatement]:
     """Return the statements that record a write. They fail unless the SQL `assertion` holds.
 
     They store a new time for each region of `writes` in the version table, where other transactions look for
@@ -345,43 +353,43 @@ def checked_notes(
     if len(writes) > MOST_BUCKETS:
         writes = short_write_set(writes)
     now = database.clock.last_sent = database.clock.next()
-    notes = [version_table.note(writes, assertion, now, inserted)]
+    version_bumps = [version_table.version_bump(writes, assertion, now, inserted)]
     if SCHEMA in writes:
-        notes.append(PRUNE_VERSIONS)
+        version_bumps.append(PRUNE_VERSIONS)
         if database.has_table(ROW_KEYS):
-            notes.append(FORGET_ROW_KEYS)
+            version_bumps.append(FORGET_ROW_KEYS)
     if database.replica is not None:
-        notes.append(version_table.is_latest(now))
+        version_bumps.append(version_table.is_latest(now))
         database.replica.expect(writes)
-    return notes
+    return version_bumps
 
 
 # Tables of the driver
 
 
 def _create_tables(
-    session: Session, tables: Iterable[str], then: Sequence[Item] = ()
-) -> Flow[Answer]:
+    session: Session, tables: Iterable[str], then: Sequence[WireStatement] = ()
+) -> Flow[BatchResult]:
     """Create the version table and these tables of the driver, and run `then`; again if an answer is lost."""
-    items: list[Item] = [create(VERSIONS)]
+    wire_statements: list[WireStatement] = [create(VERSIONS)]
     clock = session.database.clock
     if clock.latest:  # there was a version table: perhaps another program has replaced the database
-        items += [version_table.begin(clock.next()), version_table.raise_watermark(clock)]
-    items += [*map(create, tables), *then]
+        wire_statements += [version_table.begin(clock.next()), version_table.raise_watermark(clock)]
+    wire_statements += [*map(create, tables), *then]
     # All threads of a new process come here. Their values are only times and a random number: any will do.
     share = coalesce_identical(
-        session, *[each if isinstance(each, str) else each[0] for each in items]
+        session, *[each if isinstance(each, str) else each[0] for each in wire_statements]
     )
     try:
         write = IdempotentWrite(session, session.options.timeout)
-        answer = yield from write.send_statements(EXECUTE, items, share)
+        batch_result = yield from write.send_statements(EXECUTE, wire_statements, share)
     except OutcomeUnknownError as error:
         raise OperationalError(
             f"the driver could not create its tables, and the write was not sent: {error}"
         ) from error
-    for result in answer.results:
+    for result in batch_result.results:
         result.check()
-    return answer
+    return batch_result
 
 
 def _create_write_tables(
@@ -393,21 +401,21 @@ def _create_write_tables(
     if with_queue:
         tables.append(QUEUE)
     if session.options.exactly_once:
-        answer = yield from _create_tables(
+        batch_result = yield from _create_tables(
             session, [*tables, IDEMPOTENCY_KEYS, GENERATION], renewal()
         )
-        database.idempotency_keys.set_generation(answer.results[-1].last_insert_id or 0)
+        database.idempotency_keys.set_generation(batch_result.results[-1].last_insert_id or 0)
     else:
         yield from _create_tables(session, tables)
     if changes_schema:
         database.expire_schema()
 
 
-def _lacks_key_table(result: Result) -> bool:
+def _lacks_key_table(result: WireResult) -> bool:
     return result.error == f"no such table: {ROW_KEYS}"
 
 
-def lacks_version_table(result: Result) -> bool:
+def lacks_version_table(result: WireResult) -> bool:
     """Return whether a statement has failed because the version table is missing."""
     return result.error == f"no such table: {VERSIONS}"
 
@@ -445,12 +453,12 @@ class _Counts(NamedTuple):
                 return cls(changes, rowid, captured_rows(rows) if has_rows else None)
         return cls(-1, None)
 
-    def answer(self, count: int) -> Answer:
+    def batch_result(self, count: int) -> BatchResult:
         """Return the answer to a write of so many statements."""
         columns: list[str] | None = None if self.rows is None else []
-        first = Result(columns, [], self.rows or [], self.rowid, self.changes, None)
-        rest = [Result(None, [], [], None, 0, None)] * (count - 1)
-        return Answer([first, *rest])
+        first = WireResult(columns, [], self.rows or [], self.rowid, self.changes, None)
+        rest = [WireResult(None, [], [], None, 0, None)] * (count - 1)
+        return BatchResult([first, *rest])
 
 
 class IdempotentWrite:
@@ -466,19 +474,19 @@ class IdempotentWrite:
         self._attempts: list[Attempt] = []
         self._retries: Retries | None = None
 
-    def settle(
+    def resolve_outcome(
         self,
         request: WriteRequest,
         key: IdempotencyKey,
-        outcome: list[Result] | Error,
+        outcome: list[WireResult] | Error,
         sent_at: float,
-    ) -> Flow[Answer]:
+    ) -> Flow[BatchResult]:
         """Find the final answer to a write whose first attempt, sent at `sent_at`, has failed with `outcome`.
 
         If the answer was lost, send the request again with the same key. After a lost answer, a failure is
         reported only once the key is invalidated. Raises OutcomeUnknownError if the outcome cannot be found out.
         """
-        count = len(request.items)
+        count = len(request.wire_statements)
         try:
             if isinstance(outcome, Error):
                 yield from self._pause_after(outcome, sent_at)
@@ -491,7 +499,7 @@ class IdempotentWrite:
             self._keys.release(key, is_applied=counts is not None)
             if counts is None:
                 raise
-            return counts.answer(count)
+            return counts.batch_result(count)
         yield from _raise_disk_error(self._session, outcome)
         has_failed, key_error = outcome[-1].error is not None, outcome[0].error or ""
         is_refused = REFUSED in key_error
@@ -500,7 +508,7 @@ class IdempotentWrite:
             counts = yield from self.invalidate(key)
             if counts is not None:
                 self._keys.release(key, is_applied=True)
-                return counts.answer(count)
+                return counts.batch_result(count)
             if is_refused:
                 raise self._unknown(OperationalError("the database was replaced meanwhile"))
         self._keys.release(key, is_applied=not has_failed)
@@ -515,15 +523,24 @@ class IdempotentWrite:
             raise self._unknown(missing.error) from None
 
     def send_statements(
-        self, endpoint: Endpoint, items: Sequence[Item], share: Share | None = None
-    ) -> Flow[Answer]:
+        self,
+        endpoint: Endpoint,
+        wire_statements: Sequence[WireStatement],
+        share: Share | None = None,
+    ) -> Flow[BatchResult]:
         """Send statements that may be repeated without harm, until they are answered."""
         send = partial(
-            send_statements, self._session, endpoint, items, self._timeout, RequestKind.WRITE, share
+            send_statements,
+            self._session,
+            endpoint,
+            wire_statements,
+            self._timeout,
+            RequestKind.WRITE,
+            share,
         )
         return self.send_until_answered(send)
 
-    def send_until_answered(self, send: Callable[[], Flow[Answer]]) -> Flow[Answer]:
+    def send_until_answered(self, send: Callable[[], Flow[BatchResult]]) -> Flow[BatchResult]:
         """Repeat `send` until it is answered. Once an answer was lost, each failure leaves the outcome unknown."""
         while True:
             sent_at = time.monotonic()
@@ -547,7 +564,7 @@ class IdempotentWrite:
         yield from self._retries.next()
         record_retry()
 
-    def _in_time(self, attempt: Flow[Answer]) -> Flow[Answer]:
+    def _in_time(self, attempt: Flow[BatchResult]) -> Flow[BatchResult]:
         """Return the attempt; after a fault, with the time that the default policy has left.
 
         A policy is asked only between attempts, and one attempt may wait for a leader or for a frozen node.
@@ -564,18 +581,18 @@ class IdempotentWrite:
         """
         self._retries = None  # it has attempts of its own
         try:
-            answer = yield from self.send_statements(REQUEST, key.invalidate())
-            for result in answer.results:
+            batch_result = yield from self.send_statements(REQUEST, key.invalidate())
+            for result in batch_result.results:
                 result.check()
         except OutcomeUnknownError:
             raise
         except Error as error:
             raise self._unknown(error) from error
-        if not answer.results[-1].values:
+        if not batch_result.results[-1].values:
             self._keys.expire()
             gone = "its idempotency key has expired, or the database was replaced"
             raise self._unknown(OperationalError(gone))
-        text = answer.results[-1].values[0][0]
+        text = batch_result.results[-1].values[0][0]
         return None if text is None else _Counts.read(text)
 
     def _unknown(self, error: Error) -> OutcomeUnknownError:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from pyrqlite._protocol.messages import Item
+from pyrqlite._protocol.messages import WireStatement
 
 
 class SqlRequest:
@@ -18,18 +18,18 @@ class SqlRequest:
     rows = results[keys].values
     """
 
-    __slots__ = ("items",)
+    __slots__ = ("wire_statements",)
 
     def __init__(self) -> None:
-        self.items: list[Item] = []
+        self.wire_statements: list[WireStatement] = []
 
-    def add(self, item: Item) -> int:
+    def add(self, wire_statement: WireStatement) -> int:
         """Append a statement, and return the index of its result."""
-        self.items.append(item)
-        return len(self.items) - 1
+        self.wire_statements.append(wire_statement)
+        return len(self.wire_statements) - 1
 
-    def extend(self, items: Iterable[Item]) -> slice:
+    def extend(self, wire_statements: Iterable[WireStatement]) -> slice:
         """Append statements, and return the slice of their results. After an error it may be short or empty."""
-        start = len(self.items)
-        self.items += items
-        return slice(start, len(self.items))
+        start = len(self.wire_statements)
+        self.wire_statements += wire_statements
+        return slice(start, len(self.wire_statements))

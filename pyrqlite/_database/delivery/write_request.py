@@ -25,7 +25,7 @@ from pyrqlite._database.delivery import database_name
 from pyrqlite._database.state.session import Session, send_statements
 from pyrqlite._database.system_tables import capture_triggers, lock_tickets, version_table
 from pyrqlite._database.system_tables.idempotency_keys import IdempotencyKey
-from pyrqlite._plan.conflicts.regions import EVERYTHING, SCHEMA, Region
+from pyrqlite._plan.conflicts.conflict_ranges import SCHEMA, WRITES_ALL, ConflictRange
 from pyrqlite._plan.conflicts.schema_fingerprint import Fingerprint
 from pyrqlite._plan.effects.change_counters import set_rowid
 from pyrqlite._protocol.chained_transactions import KEYS_OFF, PLAIN, Chain, chain_of
@@ -35,7 +35,7 @@ from pyrqlite._protocol.endpoints import (
     Endpoint,
 )
 from pyrqlite._protocol.error_mapping import is_disk_error
-from pyrqlite._protocol.messages import Answer, Item, Result, dumps, loads
+from pyrqlite._protocol.messages import BatchResult, WireResult, WireStatement, dumps, loads
 from pyrqlite._sql.schema import Schema
 from pyrqlite._transport.sans_io import Flow, Request, RequestKind, Response, Split
 
@@ -44,15 +44,15 @@ _WRITE = RequestKind.WRITE
 _REFUSED_BODY = (400, 413)
 
 
-def may_join(schema: Schema | None, writes: frozenset[Region]) -> bool:
+def may_join(schema: Schema | None, writes: frozenset[ConflictRange]) -> bool:
     """Return whether INSERT, UPDATE and DELETE statements with this write set may join a group commit."""
     return schema is not None and writes.isdisjoint(schema.keep(_written_alone, schema))
 
 
-def _written_alone(schema: Schema) -> frozenset[Region]:
+def _written_alone(schema: Schema) -> frozenset[ConflictRange]:
     """Return the regions of DDL, of unknown tables, and of those whose counts a savepoint may change."""
     virtual = [name for name, table in schema.tables.items() if table.kind == "virtual"]
-    return frozenset({EVERYTHING, SCHEMA, *map(Region.whole_table, virtual)})
+    return frozenset({WRITES_ALL, SCHEMA, *map(ConflictRange.whole_table, virtual)})
 
 
 class WriteForm:
@@ -84,10 +84,12 @@ class WriteForm:
         capture: tuple[str, str] | None = None,
     ) -> None:
         self.makes_rowid, self.joins, self.keeps_rows = makes_rowid, joins, capture is not None
-        self.check: list[Item] = [] if expected is None else [version_table.assert_schema(expected)]
+        self.check: list[WireStatement] = (
+            [] if expected is None else [version_table.assert_schema(expected)]
+        )
         # These have no values.
-        self.opening: list[Item] = [] if begins_with_write else [version_table.TAKE_LOCK]
-        self.closing: list[Item] = []
+        self.opening: list[WireStatement] = [] if begins_with_write else [version_table.TAKE_LOCK]
+        self.closing: list[WireStatement] = []
         if schema is not None and schema.tracked:
             self.opening.append(capture_triggers.BEGIN)
             self.closing.append(capture_triggers.END)
@@ -103,50 +105,54 @@ class WriteRequest:
     """The statements of a write between those of the driver. `send_write` explains the fields."""
 
     session: Session
-    items: Sequence[Item]
+    wire_statements: Sequence[WireStatement]
     endpoint: Endpoint
     timeout: float | None
-    notes: Sequence[Item]
+    version_bumps: Sequence[WireStatement]
     form: WriteForm
-    turn: int | None
+    ticket_id: int | None
     key: IdempotencyKey | None
-    # `send` sets the fields below. `start` is the index of the first of `items` in the list of `results_in`.
+    # `send` sets the fields below. `start` is the index of the first of `wire_statements` in the list of
+    # `results_in`.
     start: int = 0
     kind: Hashable = None
     _head: Sequence[Any] = ()
-    _closing: Sequence[Item] = ()
+    _closing: Sequence[WireStatement] = ()
     _chain: Chain | None = None
 
-    def send(self) -> Flow[Answer]:
+    def send(self) -> Flow[BatchResult]:
         """Send the request once. Pass the answer to `results_in`."""
         session, endpoint, form, key = self.session, self.endpoint, self.form, self.key
-        self._head = head = _head_of(session, endpoint, self.turn)
+        self._head = head = _head_of(session, endpoint, self.ticket_id)
         sent, closing, share = [*head], form.closing, None
         if key is not None:
             sent.append(key.use())
             if form.keeps_rows:
                 closing = [*key.store_rows(), *closing]
-            elif len(self.items) == 1:
+            elif len(self.wire_statements) == 1:
                 closing = [key.store_counts(form.makes_rowid), *closing]
-        if self.turn is not None:
+        if self.ticket_id is not None:
             # An error of `lock_tickets.leave` is reported for the first statement, which must be the driver's.
             sent.append(version_table.TAKE_LOCK)
-            closing = [*closing, lock_tickets.release([self.turn])]
+            closing = [*closing, lock_tickets.release([self.ticket_id])]
         elif len(session.database.writes) > 1 and self._may_join():
             self.kind, share = (session.database.clock, session.options.name), lambda _: self
         sent += form.opening
         sent += form.check
         self.start, self._closing = len(sent) - len(head), closing
-        sent += self.items
+        sent += self.wire_statements
         sent += closing
-        sent += self.notes
-        note, index = self.notes[0] if self.notes else None, -len(self.notes)
+        sent += self.version_bumps
+        version_bump, index = (
+            self.version_bumps[0] if self.version_bumps else None,
+            -len(self.version_bumps),
+        )
         self._chain = chain = chain_of(endpoint)
         if chain is not None:
-            endpoint, sent = EXECUTE, chain.items([sent])
+            endpoint, sent = EXECUTE, chain.wire_statements([sent])
             index -= 2 + len(chain.after)  # the chain also appends COMMIT and ROLLBACK
         return send_statements(
-            session, endpoint, sent, self.timeout, _WRITE, share, True, note, index
+            session, endpoint, sent, self.timeout, _WRITE, share, True, version_bump, index
         )
 
     def _may_join(self) -> bool:
@@ -155,9 +161,9 @@ class WriteRequest:
             self.endpoint.pragmas - {FOREIGN_KEYS_OFF} or self.session.options.is_embedded
         )
 
-    def results_in(self, answer: Answer) -> list[Result]:
+    def results_in(self, batch_result: BatchResult) -> list[WireResult]:
         """Return the results without those of the head (see `_head_of`). If the head has failed, only its error."""
-        results, head = answer.results, self._head
+        results, head = batch_result.results, self._head
         if self._chain is not None:
             results = self._chain.results(results)
         if len(results) <= len(head):
@@ -171,7 +177,7 @@ class WriteRequest:
         """Return the request for a group of writes, and how to split its response."""
         watermark, times = version_table.times_of_group(self.session.database.clock, len(parts))
         leave_token, assert_token = version_table.group_token()
-        checks: list[Item | None] = []
+        checks: list[WireStatement | None] = []
         members = [
             each._as_member(assert_token, now, checks)
             for each, now in zip(parts, times, strict=True)
@@ -180,24 +186,28 @@ class WriteRequest:
         head = [watermark, *database_name.record(self.session), *distinct, leave_token]
         chain = KEYS_OFF if FOREIGN_KEYS_OFF in self.endpoint.pragmas else PLAIN
         parameters = {**request.parameters, "transaction": False}
-        merged = request._replace(body=dumps(chain.items([head, *members])), parameters=parameters)
+        merged = request._replace(
+            body=dumps(chain.wire_statements([head, *members])), parameters=parameters
+        )
         return merged, partial(_split, chain, parts, times, [len(head), *map(len, members)])
 
-    def _as_member(self, assert_token: str, now: int, checks: list[Item | None]) -> list[Item]:
+    def _as_member(
+        self, assert_token: str, now: int, checks: list[WireStatement | None]
+    ) -> list[WireStatement]:
         """Return this write's statements for a group commit, and append its preconditions to `checks`."""
         opening: list[Any] = [assert_token, *self.form.opening]
         if self.key is not None:
             key_check, use = self.key.use_in_group()
             opening.insert(1, use)
             checks.append(key_check)
-        note_check, note = version_table.note_in_group(self.notes[0], now)
-        checks += (*self.form.check, note_check)
+        bump_check, version_bump = version_table.version_bump_in_group(self.version_bumps[0], now)
+        checks += (*self.form.check, bump_check)
         # The server spends time on each item. In a joined text only one statement may have values.
-        note[0] = "; ".join([*self._closing, note[0]])  # type: ignore[list-item]
-        later = [[each[0], now] for each in self.notes[1:]]
-        return ["; ".join(opening), *self.items, note, *later]
+        version_bump[0] = "; ".join([*self._closing, version_bump[0]])  # type: ignore[list-item]
+        later = [[each[0], now] for each in self.version_bumps[1:]]
+        return ["; ".join(opening), *self.wire_statements, version_bump, *later]
 
-    def answer_of(self, results: list[dict[str, Any]], now: int) -> dict[str, Any] | None:
+    def response_of(self, results: list[dict[str, Any]], now: int) -> dict[str, Any] | None:
         """Convert this write's results in a group commit to the answer that it would have got alone.
 
         `now` is the time that it was recorded with. Return None if it was not run, and has to be sent alone.
@@ -205,7 +215,7 @@ class WriteRequest:
         opening, *own, commit = results
         if "error" in opening:
             return None
-        count = len(self.items)
+        count = len(self.wire_statements)
         own = (
             [{}] * (len(self._head) + self.start)
             + own[:count]
@@ -213,9 +223,10 @@ class WriteRequest:
             + own[count:]
         )
         if "error" not in commit:
-            for note in self.notes:  # later reads have to see the time that it has got
-                assert isinstance(note, list)
-                note[1] = now
+            # later reads have to see the time that it has got
+            for version_bump in self.version_bumps:
+                assert isinstance(version_bump, list)
+                version_bump[1] = now
         if FOREIGN_KEYS_OFF in self.endpoint.pragmas:
             return {"results": KEYS_OFF.around([*own, commit])}
         if "error" not in commit:
@@ -226,14 +237,14 @@ class WriteRequest:
         return {"results": [], "error": commit["error"]}  # a deferred foreign key
 
 
-def _head_of(session: Session, endpoint: Endpoint, turn: int | None) -> list[Item]:
+def _head_of(session: Session, endpoint: Endpoint, ticket_id: int | None) -> list[WireStatement]:
     """Return the first statements of a write that is sent alone. The watermark leads: it detects a restore."""
     watermark = version_table.raise_watermark(session.database.clock)
     if endpoint.is_queued:
         return [watermark]
-    if session.options.name is None and turn is None:  # each item costs both sides some time
+    if session.options.name is None and ticket_id is None:  # each item costs both sides some time
         return [[f"{watermark[0]}; {version_table.KEEP_SO_FAR}", watermark[1], watermark[2]]]
-    kept = () if turn is None else lock_tickets.leave(turn)
+    kept = () if ticket_id is None else lock_tickets.leave(ticket_id)
     # These stay even if the write fails, which it may do on some nodes only.
     return [watermark, *database_name.record(session), *kept, version_table.KEEP_SO_FAR]
 
@@ -251,15 +262,15 @@ def _split(
     """
     if response.status != 200:
         return [None if response.status in _REFUSED_BODY else response] * len(parts)
-    answer = loads(response.body)
-    if answer.get("error") is not None:
+    batch_result = loads(response.body)
+    if batch_result.get("error") is not None:
         return [response] * len(parts)
-    transactions = chain.split(answer["results"], counts)
+    transactions = chain.split(batch_result["results"], counts)
     if transactions is None:
         raise ValueError("the server has not given one result for each statement")
-    shares = [*map(WriteRequest.answer_of, parts, transactions[1:], times)]
+    shares = [*map(WriteRequest.response_of, parts, transactions[1:], times)]
     if failed := [at for at, results in enumerate(transactions[1:]) if "error" in results[-1]]:
-        errors = (result.get("error") for result in answer["results"])
+        errors = (result.get("error") for result in batch_result["results"])
         if disk_error := next(filter(is_disk_error, errors), None):
             # Other nodes may have applied any member that failed here, so none may be sent again.
             for at in failed:

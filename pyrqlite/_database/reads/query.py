@@ -13,12 +13,12 @@ from functools import partial
 from typing import Any
 
 from pyrqlite import _monotonic
-from pyrqlite._database.reads.snapshot import ItemSender, Snapshot
+from pyrqlite._database.reads.snapshot import Snapshot, StatementSender
 from pyrqlite._database.schema_loader import current_schema
 from pyrqlite._database.state.database import Database
 from pyrqlite._database.state.session import (
     CallOptions,
-    Outcome,
+    CursorResult,
     Replica,
     Session,
     send_query,
@@ -30,8 +30,16 @@ from pyrqlite._plan.packing.packed_query import RELOAD_SCHEMA, OldSchema, Packed
 from pyrqlite._plan.plan import ReadPlan
 from pyrqlite._protocol.capabilities import CAPABILITIES_QUERY
 from pyrqlite._protocol.endpoints import as_transaction
-from pyrqlite._protocol.messages import Answer, Item, Result, decode_rows, dumps, item, loads
-from pyrqlite._protocol.spool import SpooledItem
+from pyrqlite._protocol.messages import (
+    BatchResult,
+    WireResult,
+    WireStatement,
+    decode_rows,
+    dumps,
+    loads,
+    wire_statement,
+)
+from pyrqlite._protocol.spool import SpooledStatement
 from pyrqlite._sql.pragma import pragma_name
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Query, StatementKind
@@ -52,8 +60,10 @@ class SharedRead:
 
     __slots__ = ("_before", "_form", "_values", "kind")
 
-    def __init__(self, sender: Hashable, form: ManyKeys, items: Sequence[Item]) -> None:
-        self._before, self._values = items[:-1], items[-1][1:]
+    def __init__(
+        self, sender: Hashable, form: ManyKeys, wire_statements: Sequence[WireStatement]
+    ) -> None:
+        self._before, self._values = wire_statements[:-1], wire_statements[-1][1:]
         self._form = form
         self.kind: Hashable = (sender, form, *self._before)
 
@@ -85,7 +95,7 @@ def _split(count: int, response: Response) -> Sequence[Response | None]:
 
 def read(
     session: Session, query: Query, options: CallOptions, snapshot: Snapshot | None = None
-) -> Flow[Outcome]:
+) -> Flow[CursorResult]:
     """Return the exact rows of a SELECT or VALUES, from the local replica or from a node.
 
     The queries of `snapshot` run in the same snapshot, and it receives their results.
@@ -97,7 +107,7 @@ def read(
 
 def _read_recent(
     session: Session, query: Query, options: CallOptions, snapshot: Snapshot | None
-) -> Flow[Outcome]:
+) -> Flow[CursorResult]:
     """Read from the local file or from a node, if that has the writes that the read must see."""
     replica: Replica | None = session.database.replica
     if replica is not None:
@@ -114,10 +124,10 @@ def _read_not_older(
     query: Query,
     options: CallOptions,
     snapshot: Snapshot | None,
-    reader: Callable[[Session, Query, CallOptions, Snapshot | None], Flow[Outcome]],
-) -> Flow[Outcome]:
+    reader: Callable[[Session, Query, CallOptions, Snapshot | None], Flow[CursorResult]],
+) -> Flow[CursorResult]:
     """Return what `reader` returns from a node that has applied the write of `options.at_least`."""
-    if session.database.replica is not None and (snapshot is None or not snapshot.items):
+    if session.database.replica is not None and (snapshot is None or not snapshot.wire_statements):
         stored = yield from session.database.replica.offline_result(
             session, query.statement.text, options
         )
@@ -125,33 +135,35 @@ def _read_not_older(
             return decode(stored)
     if options.at_least is None:
         return (yield from reader(session, query, options, snapshot))
-    if snapshot is None or not snapshot.items:
+    if snapshot is None or not snapshot.wire_statements:
         snapshot = Snapshot([version_table.CLOCK])
     clock = session.database.clock
     try:
-        outcome = yield from reader(session, query, options, snapshot)
+        cursor_result = yield from reader(session, query, options, snapshot)
     except DatabaseError:  # perhaps because of what the node has not applied yet
         if not snapshot.results or clock.read(snapshot.results[0]) >= options.at_least:
             raise
     else:
         if clock.read(snapshot.results[0]) >= options.at_least:
-            return outcome
+            return cursor_result
     # A new leader may not have applied the write either: at this level it does that first.
     options = options.replace(level="linearizable", freshness=None, freshness_strict=False)
     return (yield from reader(session, query, options, snapshot))
 
 
-def send_read(session: Session, options: CallOptions, items: Sequence[Item]) -> Flow[Answer]:
+def send_read(
+    session: Session, options: CallOptions, wire_statements: Sequence[WireStatement]
+) -> Flow[BatchResult]:
     """Send queries for one snapshot to the node that the options ask for."""
     endpoint = options.read_endpoint
-    if len(items) > 1:
+    if len(wire_statements) > 1:
         endpoint = as_transaction(endpoint)
-    return send_statements(session, endpoint, items, options.timeout, options.read_kind)
+    return send_statements(session, endpoint, wire_statements, options.timeout, options.read_kind)
 
 
 def _read_at_node(
     session: Session, query: Query, options: CallOptions, snapshot: Snapshot | None
-) -> Flow[Outcome]:
+) -> Flow[CursorResult]:
     database = session.database
     cache = database.schema_cache
     is_fresh = _monotonic.now() < cache.expires_at
@@ -168,21 +180,26 @@ def _read_at_node(
             if snapshot or not (packed.is_by_key and database.capabilities.has_exact_json_reals):
                 send, spools = partial(send_read, session, options), options.batch_rows > 0
                 return (yield from read_rows(session, query, send, snapshot, packed, spools=spools))
-            items = [item(packed.text, query.values)]
-            share, under_way, own = None, database.reads_by_key, id(items)
+            wire_statements = [wire_statement(packed.text, query.values)]
+            share, under_way, own = None, database.reads_by_key, id(wire_statements)
             if len(under_way) >= MOST_ALONE and packed.many is not None:
                 share = partial(SharedRead, (database, options.timeout), packed.many)
             try:
                 under_way.add(own)
-                answer = yield from send_statements(
-                    session, options.read_endpoint, items, options.timeout, options.read_kind, share
+                batch_result = yield from send_statements(
+                    session,
+                    options.read_endpoint,
+                    wire_statements,
+                    options.timeout,
+                    options.read_kind,
+                    share,
                 )
             finally:
                 under_way.discard(own)
             if not database.capabilities.has_exact_json_reals:
                 continue  # only this answer has shown that a node is old
-            rows = packed.rows_by_key(answer.results[0])
-            return Outcome(packed.described, rows, len(rows))
+            rows = packed.rows_by_key(batch_result.results[0])
+            return CursorResult(packed.described, rows, len(rows))
         except WrongForm as wrong:
             packed = _other_form(database, query, packed, wrong)
         except OldSchema:
@@ -230,46 +247,50 @@ def writing_query_error() -> NotSupportedError:
 
 def last_write(session: Session) -> Flow[int]:
     """Return the time of the last write to the database, for the option `at_least`."""
-    answer = yield from send_query(session, [version_table.CLOCK], "linearizable")
-    return session.database.clock.read(answer.results[0])
+    batch_result = yield from send_query(session, [version_table.CLOCK], "linearizable")
+    return session.database.clock.read(batch_result.results[0])
 
 
 def read_rows(
     session: Session,
     query: Query,
-    send: ItemSender,
+    send: StatementSender,
     snapshot: Snapshot | None = None,
     read: PackedRead | None = None,
     *,
     spools: bool = False,
-) -> Flow[Outcome]:
+) -> Flow[CursorResult]:
     """Return the rows of a query that is sent by `send`, exact. If it `spools`, many rows stay in a file."""
     database = session.database
     read = read or _packed(database, query, None, asks=True)
     capabilities = database.capabilities
     errors = "surrogateescape" if session.has_text_factory else "strict"
     for _ in range(5):
-        items = read.items(query.values)
+        wire_statements = read.wire_statements(query.values)
         if spools and read.is_by_column:
-            items[-1] = SpooledItem(items[-1])
+            wire_statements[-1] = SpooledStatement(wire_statements[-1])
         is_first = capabilities.sqlite_version is None
         if is_first:
-            items.append(CAPABILITIES_QUERY)
+            wire_statements.append(CAPABILITIES_QUERY)
         if snapshot is None:
-            results: Sequence[Result] = (yield from send(items)).results
-        elif read.is_by_key and len(items) == len(snapshot.items) == 1 and database.clock.latest:
-            results = yield from snapshot.send_by_key(send, items[0])
+            results: Sequence[WireResult] = (yield from send(wire_statements)).results
+        elif (
+            read.is_by_key
+            and len(wire_statements) == len(snapshot.wire_statements) == 1
+            and database.clock.latest
+        ):
+            results = yield from snapshot.send_by_key(send, wire_statements[0])
         else:
-            results = yield from snapshot.send(send, items)
-        if is_first and len(results) == len(items):  # a dry run ends at an error
+            results = yield from snapshot.send(send, wire_statements)
+        if is_first and len(results) == len(wire_statements):  # a dry run ends at an error
             *results, found = results
             capabilities.record_result(found)
         if not (read.long_reals or capabilities.has_exact_json_reals):
             read = PackedRead(query, read.columns, read.width, read.packing, long_reals=True)
             continue
         try:
-            described, rows = read.answer(results, errors)
-            return Outcome(described, rows, len(rows))
+            described, rows = read.unpack_results(results, errors)
+            return CursorResult(described, rows, len(rows))
         except WrongForm as wrong:
             read = _other_form(database, query, read, wrong)
     raise InternalError(
@@ -279,14 +300,14 @@ def read_rows(
 
 def read_plain(
     session: Session, query: Query, options: CallOptions, snapshot: Snapshot | None = None
-) -> Flow[Outcome]:
+) -> Flow[CursorResult]:
     """Return the rows of a PRAGMA or EXPLAIN, which cannot be packed."""
     return _read_not_older(session, query, options, snapshot, _read_plain_at_node)
 
 
 def _read_plain_at_node(
     session: Session, query: Query, options: CallOptions, snapshot: Snapshot | None
-) -> Flow[Outcome]:
+) -> Flow[CursorResult]:
     # Only the server's parser recognizes an EXPLAIN.
     is_explain = query.statement.kind is StatementKind.EXPLAIN
     endpoint = options.read_endpoint._replace(is_transaction=True, is_parsed=is_explain)
@@ -297,18 +318,18 @@ def _read_plain_at_node(
     ):
         text = "SELECT * FROM pragma_journal_mode"  # older servers take the PRAGMA for a write
     # PRAGMA index_list and its like do not notice by themselves that the schema has changed.
-    items = [RELOAD_SCHEMA, item(text, query.values)]
+    wire_statements = [RELOAD_SCHEMA, wire_statement(text, query.values)]
     send = partial(
         send_statements, session, endpoint, timeout=options.timeout, kind=options.read_kind
     )
-    results = yield from (snapshot or Snapshot()).send(send, items)
+    results = yield from (snapshot or Snapshot()).send(send, wire_statements)
     return decode(results[-1])
 
 
-def decode(result: Result) -> Outcome:
+def decode(result: WireResult) -> CursorResult:
     """Convert a result in rqlite's own encoding to rows. Raises the statement's error."""
     result.check()
     if result.columns is None:
-        return Outcome()
+        return CursorResult()
     rows = decode_rows(result)
-    return Outcome(list(zip(result.columns, result.types, strict=True)), rows, len(rows))
+    return CursorResult(list(zip(result.columns, result.types, strict=True)), rows, len(rows))

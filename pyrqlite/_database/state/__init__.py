@@ -7,6 +7,6 @@ read_your_writes  which server is known to have applied the writes of the proces
 retry_hints       the precautions that a transaction takes after a conflict
 server_versions   which version of rqlite each node runs
 session           the state of one connection, and the functions that send its statements
-outcome           the result of a statement, and the change counters of a connection
+cursor_result     the result of a statement, and the change counters of a connection
 transaction_mode  what `autocommit` and `isolation_level` mean together
 """

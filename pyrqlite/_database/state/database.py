@@ -24,7 +24,7 @@ from pyrqlite._database.system_tables.idempotency_keys import IdempotencyKeys
 from pyrqlite._database.system_tables.tracked_tables import TrackedNames
 from pyrqlite._database.system_tables.version_table import Clock
 from pyrqlite._fork_safety import with_lock
-from pyrqlite._plan.conflicts.regions import Region
+from pyrqlite._plan.conflicts.conflict_ranges import ConflictRange
 from pyrqlite._protocol.capabilities import Capabilities
 from pyrqlite._sql.planner_statistics import Statistics
 from pyrqlite._sql.schema import Schema
@@ -59,10 +59,11 @@ class SchemaCache:
         # The leader's statistics at the last load; None if it has none.
         self.statistics: Statistics | None = None
         self.tracked_names = TrackedNames()
-        # A hash of the answer that last confirmed the schema. Until `doubted_until`, an equal hash saves a full
+        # A hash of the answer that last confirmed the schema. Until `possibly_stale_until`, an equal hash saves a
+        # full
         # load.
         self.digest = 0
-        self.doubted_until = 0.0
+        self.possibly_stale_until = 0.0
         # A hash of the last load, with its answer, and the schema from that.
         self.loaded: tuple[int, Schema] | None = None
         # Until this time a load needs no Raft entry, since this process has just changed the schema.
@@ -97,7 +98,7 @@ class SchemaCache:
 
     def expire(self) -> None:
         """Load the schema again before its next use."""
-        self.expires_at = self.doubted_until = self.at_node_until = 0.0
+        self.expires_at = self.possibly_stale_until = self.at_node_until = 0.0
 
     def record_own_ddl(self) -> None:
         """Record that a leader has applied DDL of this process."""
@@ -108,10 +109,10 @@ class SchemaCache:
         if self.schema is None:
             self.expire()
 
-    def doubt(self) -> None:
+    def mark_possibly_stale(self) -> None:
         """Compare the schema with that of the leader before its next use."""
         if self.schema is not None and self.expires_at:
-            self.expires_at, self.doubted_until = 0.0, self.expires_at
+            self.expires_at, self.possibly_stale_until = 0.0, self.expires_at
 
 
 class SharedReplica(Protocol):
@@ -120,7 +121,7 @@ class SharedReplica(Protocol):
     Each higher layer extends this protocol by the methods that take its own types: see `Replica` for the next.
     """
 
-    def expect(self, writes: frozenset[Region]) -> None:
+    def expect(self, writes: frozenset[ConflictRange]) -> None:
         """Record that this process is about to send a write to these regions."""
 
     def record_write(self, *, knows_time: bool) -> None:
@@ -266,7 +267,7 @@ def check_same_server(options: Options, database: Database[ReplicaT], transport:
     if options.is_embedded or _databases.users(options.shared_by()) > 1:
         return
     if not getattr(transport, "has_idle_socket", False):  # a user's HTTP session lacks it
-        database.schema_cache.doubt()
+        database.schema_cache.mark_possibly_stale()
         database.row_keys.clear()
 
 

@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING, Any, TypeAlias
 from pyrqlite._database.system_tables import lock_tickets as tickets
 from pyrqlite._database.system_tables.wait_graph import next_ticket_id
 from pyrqlite._fork_safety import with_lock
-from pyrqlite._protocol.messages import Item
+from pyrqlite._protocol.messages import WireStatement
 
 if TYPE_CHECKING:
     from asyncio import Task
@@ -32,7 +32,7 @@ Caller: TypeAlias = "Task[Any] | threading.Thread"
 # that comes back has no heartbeat, so a waiter evicts it.
 _REMEMBERED_TICKETS = 16
 # While a process has tickets, a working cluster answers one of its polls or heartbeats at least this often.
-_ANSWER_SECONDS = 1.0
+_RESPONSE_SECONDS = 1.0
 
 
 def current_caller() -> Caller:
@@ -184,13 +184,13 @@ class LocalQueue:
             if each.is_alive is is_alive and (each.is_of_caller or each.has_lost_caller):
                 self.leave(each)
 
-    def forget(self) -> Item:
+    def forget(self) -> WireStatement:
         """Return the statement that deletes the tickets that have left. If it fails, set `has_forgotten`."""
         with self._lock:
             self.has_forgotten = False
             return tickets.forget(self._released)
 
-    def record_answer(self) -> None:
+    def record_response(self) -> None:
         """Record that the cluster has just answered a poll or a heartbeat."""
         with self._lock:
             self._outage_seconds, self._answered_at = self.outage_seconds(), monotonic()
@@ -198,7 +198,7 @@ class LocalQueue:
     def outage_seconds(self) -> float:
         """Return for how long answers have been overdue, in all. Only differences during a wait have a meaning."""
         with self._lock:
-            overdue = monotonic() - self._answered_at - _ANSWER_SECONDS
+            overdue = monotonic() - self._answered_at - _RESPONSE_SECONDS
             return self._outage_seconds + max(overdue, 0.0)
 
     def claim_renewal(self) -> bool:

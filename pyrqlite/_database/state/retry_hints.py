@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from pyrqlite._plan.conflicts.regions import is_unspecified_rows
+from pyrqlite._plan.conflicts.conflict_ranges import is_unspecified_rows
 from pyrqlite.errors import SerializationError
 
 

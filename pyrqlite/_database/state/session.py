@@ -1,6 +1,6 @@
 """The state of a connection, the options of a call, and the functions that send statements.
 
-`send_statements` turns SQL into a request to the cluster, and the response into an `Answer`. It also adapts the
+`send_statements` turns SQL into a request to the cluster, and the response into a `BatchResult`. It also adapts the
 request to the server's version, and repeats a read that may have missed a write of this process. Without that, a
 program could fail to see its own commit after a change of leader.
 """
@@ -19,14 +19,14 @@ from pyrqlite import _monotonic
 from pyrqlite._cluster.cluster import Cluster
 from pyrqlite._cluster.failover import attempt_at, request_error_at, send_request, unknown_outcome
 from pyrqlite._database.group_commit import Coalesced
+from pyrqlite._database.state.cursor_result import ConnectionState as ConnectionState
+from pyrqlite._database.state.cursor_result import CursorResult as CursorResult
 from pyrqlite._database.state.database import Database, SharedReplica
 from pyrqlite._database.state.lock_queue import Caller
-from pyrqlite._database.state.outcome import ConnectionState as ConnectionState
-from pyrqlite._database.state.outcome import Outcome as Outcome
 from pyrqlite._database.state.read_your_writes import OwnWrites
 from pyrqlite._database.state.retry_hints import RetryHints
 from pyrqlite._database.state.server_versions import list_versions
-from pyrqlite._database.state.transaction_mode import PEP_249, Conventions, Mode
+from pyrqlite._database.state.transaction_mode import PEP_249, CompatibilityFlags, Mode
 from pyrqlite._database.system_tables import version_table
 from pyrqlite._database.system_tables.idempotency_keys import IdempotencyKey
 from pyrqlite._logging import logger
@@ -41,8 +41,15 @@ from pyrqlite._protocol.endpoints import (
     query_endpoint,
 )
 from pyrqlite._protocol.error_mapping import is_sqlite_error
-from pyrqlite._protocol.messages import Answer, Item, Result, dumps, first_error, parse_answer
-from pyrqlite._protocol.spool import Spool, SpooledItem
+from pyrqlite._protocol.messages import (
+    BatchResult,
+    WireResult,
+    WireStatement,
+    dumps,
+    first_error,
+    parse_batch_result,
+)
+from pyrqlite._protocol.spool import Spool, SpooledStatement
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Query
 from pyrqlite._transport.sans_io import (
@@ -62,7 +69,7 @@ if TYPE_CHECKING:
 
 DEFAULT: Any = object()
 # Returns what the statements of a request add to a request that several threads or tasks share.
-Share = Callable[[Sequence[Item]], Part]
+Share = Callable[[Sequence[WireStatement]], Part]
 _READ = RequestKind.READ
 _WRITES = (RequestKind.WRITE, RequestKind.REPEATABLE_WRITE)
 _KINDS = {"none": RequestKind.ANY_NODE, "auto": RequestKind.AUTO}
@@ -204,7 +211,9 @@ class Replica(SharedReplica, Protocol):
     A method that returns None leaves the read to a node. `TransactionReplica` adds the reads of transactions.
     """
 
-    def read(self, session: Session, query: Query, options: CallOptions) -> Flow[Outcome | None]:
+    def read(
+        self, session: Session, query: Query, options: CallOptions
+    ) -> Flow[CursorResult | None]:
         """Return the rows of a query outside of a transaction. If the file is late, wait for one poll."""
 
     def options_for_node(self, session: Session, options: CallOptions) -> CallOptions:
@@ -215,7 +224,7 @@ class Replica(SharedReplica, Protocol):
 
     def offline_result(
         self, session: Session, text: str, options: CallOptions
-    ) -> Flow[Result | None]:
+    ) -> Flow[WireResult | None]:
         """Return the stored result of a query about the server, if its level is none and no leader answers."""
 
 
@@ -232,7 +241,7 @@ class Session:
     is_alive: Callable[[], bool] = lambda: True
     # Makes sure that the locks of this process are kept between calls: see `_lease_renewal.py`.
     start_lease_renewal: Callable[[Session], None] = lambda _: None
-    conventions: Conventions = PEP_249
+    compatibility: CompatibilityFlags = PEP_249
     # The program decodes texts itself. Bytes that are not UTF-8 are then lone surrogates, and no error.
     has_text_factory: bool = False
     # New rows get SQLite's next key in any mode. Concurrent INSERTs then conflict, so this is meant for tests.
@@ -250,11 +259,11 @@ class Session:
     # poll that began later.
     polled_after: float = field(default_factory=monotonic)
 
-    def begin_unit(self) -> None:
+    def begin_consistency_scope(self) -> None:
         """Begin a unit of work: its reads from the replica see all commits so far. The first waits for a poll."""
         self.polled_after = monotonic()
 
-    def end_unit(self) -> None:
+    def end_consistency_scope(self) -> None:
         """Let the next read begin a unit of work. Most pools do not tell of a checkout, but roll back before it."""
         self.polled_after = inf
 
@@ -275,19 +284,19 @@ def lock_timeout(session: Session) -> float | None:
 def send_statements(
     session: Session,
     endpoint: Endpoint,
-    items: Sequence[Item],
+    wire_statements: Sequence[WireStatement],
     timeout: float | None,
     kind: RequestKind,
     share: Share | None = None,
     needs_own_writes: bool = True,
-    note: Item | None = None,
+    version_bump: WireStatement | None = None,
     note_index: int = -1,
-) -> Flow[Answer]:
+) -> Flow[BatchResult]:
     """Send statements and return the answer. A read at the level weak sees all writes of this process.
 
     `needs_own_writes=False` waives that check. With `share`, the statements may go in one request with those of
-    other threads or tasks. `timeout` is in seconds. A write passes `note`, its version table update,
-    and the position of that statement in `items`, so that later reads can check for the write.
+    other threads or tasks. `timeout` is in seconds. A write passes `version_bump`, its version table update,
+    and the position of that statement in `wire_statements`, so that later reads can check for the write.
 
     Raises the error of the request as a whole; the errors of statements are in their results.
     """
@@ -300,15 +309,25 @@ def send_statements(
     if is_weak and needs_own_writes and own is not None:
         confirmed = own.trusted(cluster.failed_at, sent_at)
         if confirmed is None and own.has_any:
-            return (yield from _read_own_writes(session, own, endpoint, items, timeout, share))
-    request = _request_of(session, endpoint, items, timeout, kind, share)
+            return (
+                yield from _read_own_writes(session, own, endpoint, wire_statements, timeout, share)
+            )
+    request = _request_of(session, endpoint, wire_statements, timeout, kind, share)
     try:
         response = yield from send_request(cluster, request)
     except OperationalError as error:
         strong = _endpoint_after(error, endpoint)
         return (
             yield from send_statements(
-                session, strong, items, timeout, kind, share, False, note, note_index
+                session,
+                strong,
+                wire_statements,
+                timeout,
+                kind,
+                share,
+                False,
+                version_bump,
+                note_index,
             )
         )
     version = response.headers.get("x-rqlite-version", "") or ""
@@ -317,23 +336,37 @@ def send_statements(
     if not capabilities.has_linearizable_reads and _was_too_old_for(request, capabilities):
         return (
             yield from send_statements(
-                session, endpoint, items, timeout, kind, None, False, note, note_index
+                session,
+                endpoint,
+                wire_statements,
+                timeout,
+                kind,
+                None,
+                False,
+                version_bump,
+                note_index,
             )
         )
-    answer = _answer_in(response, request, items)
+    batch_result = _batch_result_in(response, request, wire_statements)
     if cluster.nodes.proxy is None:
-        answer.server = response.node, response.headers.get("x-rqlite-served-by", "")
+        batch_result.server = response.node, response.headers.get("x-rqlite-served-by", "")
     else:
-        yield from _check_leader(session, request, response, items)
+        yield from _check_leader(session, request, response, wire_statements)
     if own is None:
-        return answer
+        return batch_result
     if confirmed is not None:
-        if answer.server != confirmed.server or cluster.failed_at >= confirmed.at:
-            return (yield from _read_confirming(session, own, endpoint, items, timeout, share))
+        if batch_result.server != confirmed.server or cluster.failed_at >= confirmed.at:
+            return (
+                yield from _read_confirming(session, own, endpoint, wire_statements, timeout, share)
+            )
     elif kind in _WRITES and not endpoint.is_queued:
-        clock = version_table.written_time(note, note_index, answer.results) if note else 0
-        own.record_write(answer.server, sent_at, clock)
-    return answer
+        clock = (
+            version_table.written_time(version_bump, note_index, batch_result.results)
+            if version_bump
+            else 0
+        )
+        own.record_write(batch_result.server, sent_at, clock)
+    return batch_result
 
 
 def _refresh_versions(database: Database[Replica], kind: RequestKind) -> Flow[None]:
@@ -362,7 +395,7 @@ def _endpoint_after(error: OperationalError, endpoint: Endpoint) -> Endpoint:
 
 
 def _check_leader(
-    session: Session, request: Request, response: Response, items: Sequence[Item]
+    session: Session, request: Request, response: Response, wire_statements: Sequence[WireStatement]
 ) -> Flow[None]:
     """Ask a new leader behind a proxy what its SQLite supports.
 
@@ -373,17 +406,17 @@ def _check_leader(
     is_read = request.kind.led and request.kind.repeatable and request.path != EXECUTE.path
     if not (is_read and leader) or leader in capabilities.leaders:
         return
-    if CAPABILITIES_QUERY in items:
+    if CAPABILITIES_QUERY in wire_statements:
         capabilities.leaders.add(leader)
     elif capabilities.has_exact_json_reals:
-        answer = yield from send_query(session, [CAPABILITIES_QUERY])
-        capabilities.record_result(answer.results[0])
+        batch_result = yield from send_query(session, [CAPABILITIES_QUERY])
+        capabilities.record_result(batch_result.results[0])
 
 
 def _request_of(
     session: Session,
     endpoint: Endpoint,
-    items: Sequence[Item],
+    wire_statements: Sequence[WireStatement],
     timeout: float | None,
     kind: RequestKind,
     share: Share | None,
@@ -396,13 +429,13 @@ def _request_of(
         if endpoint.level == "linearizable":
             endpoint = endpoint._replace(level="strong")
     path, parameters, target = _url_of(endpoint, kind.led)
-    body = dumps(items)
+    body = dumps(wire_statements)
     request = Request("POST", path, body, kind, timeout, parameters, kind.led, target)
     if share is not None:
-        request.part = share(items)
+        request.part = share(wire_statements)
     if kind.repeatable:  # the answer to a write is never spooled
-        for each in items:
-            if type(each) is SpooledItem:
+        for each in wire_statements:
+            if type(each) is SpooledStatement:
                 request.download = Spool()
                 break
     if session.cluster.log_values:
@@ -417,74 +450,90 @@ def _url_of(endpoint: Endpoint, wants_redirect: bool) -> tuple[str, Parameters, 
     return endpoint.path, parameters, target_of(endpoint.path, parameters, wants_redirect)
 
 
-def _answer_in(response: Response, request: Request, items: Sequence[Item]) -> Answer:
+def _batch_result_in(
+    response: Response, request: Request, wire_statements: Sequence[WireStatement]
+) -> BatchResult:
     """Return the answer in a response. Raises the error of the request as a whole."""
     try:
-        answer = parse_answer(response.body)
+        batch_result = parse_batch_result(response.body)
     except InternalError as error:
         if request.kind.repeatable:
             error.node = str(response.node)
             error.attempts = (attempt_at(response.node, str(error)),)
             raise
         raise unknown_outcome(response.node, str(error)) from error
-    if answer.error is not None:
-        if request.kind.repeatable or is_sqlite_error(answer.error):
-            raise request_error_at(response.node, answer.error)
-        raise unknown_outcome(response.node, f"200 {answer.error}")
-    results = answer.results
-    if len(results) != len(items) and not (first_error(results) or "queue" in request.parameters):
-        raise InternalError(f"the server gave {len(results)} results for {len(items)} statements")
+    if batch_result.error is not None:
+        if request.kind.repeatable or is_sqlite_error(batch_result.error):
+            raise request_error_at(response.node, batch_result.error)
+        raise unknown_outcome(response.node, f"200 {batch_result.error}")
+    results = batch_result.results
+    if len(results) != len(wire_statements) and not (
+        first_error(results) or "queue" in request.parameters
+    ):
+        raise InternalError(
+            f"the server gave {len(results)} results for {len(wire_statements)} statements"
+        )
     if request.download is not None and isinstance(request.download, Spool):
-        request.download.restore(items, results)
-    return answer
+        request.download.restore(wire_statements, results)
+    return batch_result
 
 
 def _read_own_writes(
     session: Session,
     own: OwnWrites,
     endpoint: Endpoint,
-    items: Sequence[Item],
+    wire_statements: Sequence[WireStatement],
     timeout: float | None,
     share: Share | None,
-) -> Flow[Answer]:
+) -> Flow[BatchResult]:
     """Read at the level weak, with the clock; at a higher level if that may lack a write of this process."""
     cluster = session.cluster
     confirmed, sent_at = own.confirmation(), perf_counter()
     if confirmed is not None and cluster.failed_at < confirmed.at:
-        answer, clock = yield from _read_with_clock(session, endpoint, items, timeout, share)
+        batch_result, clock = yield from _read_with_clock(
+            session, endpoint, wire_statements, timeout, share
+        )
         is_current = own.check(confirmed, sent_at, clock)
-        if is_current and answer.server == confirmed.server and cluster.failed_at < confirmed.at:
-            return answer
-    return (yield from _read_confirming(session, own, endpoint, items, timeout, share))
+        if (
+            is_current
+            and batch_result.server == confirmed.server
+            and cluster.failed_at < confirmed.at
+        ):
+            return batch_result
+    return (yield from _read_confirming(session, own, endpoint, wire_statements, timeout, share))
 
 
 def _read_confirming(
     session: Session,
     own: OwnWrites,
     endpoint: Endpoint,
-    items: Sequence[Item],
+    wire_statements: Sequence[WireStatement],
     timeout: float | None,
     share: Share | None,
-) -> Flow[Answer]:
+) -> Flow[BatchResult]:
     """Read at a level at which the server has applied the complete log, and trust that server from now on."""
     sent_at = perf_counter()
     endpoint = endpoint._replace(level="linearizable")
-    answer, clock = yield from _read_with_clock(session, endpoint, items, timeout, share)
-    own.confirm(answer.server, sent_at, clock)
-    return answer
+    batch_result, clock = yield from _read_with_clock(
+        session, endpoint, wire_statements, timeout, share
+    )
+    own.confirm(batch_result.server, sent_at, clock)
+    return batch_result
 
 
 def _read_with_clock(
     session: Session,
     endpoint: Endpoint,
-    items: Sequence[Item],
+    wire_statements: Sequence[WireStatement],
     timeout: float | None,
     share: Share | None,
-) -> Flow[tuple[Answer, int]]:
+) -> Flow[tuple[BatchResult, int]]:
     """Return the answer to queries, and the clock of the server's version table."""
-    with_time = [version_table.TIME, *items]
-    answer = yield from send_statements(session, endpoint, with_time, timeout, _READ, share, False)
-    return answer, version_table.time_in(answer.results.pop(0))
+    with_time = [version_table.TIME, *wire_statements]
+    batch_result = yield from send_statements(
+        session, endpoint, with_time, timeout, _READ, share, False
+    )
+    return batch_result, version_table.time_in(batch_result.results.pop(0))
 
 
 def coalesce_identical(session: Session, *kind: Hashable) -> Share | None:
@@ -498,26 +547,39 @@ def coalesce_identical(session: Session, *kind: Hashable) -> Share | None:
 
 
 def send_query(
-    session: Session, items: Sequence[Item], level: str = "weak", share: Share | None = None
-) -> Flow[Answer]:
+    session: Session,
+    wire_statements: Sequence[WireStatement],
+    level: str = "weak",
+    share: Share | None = None,
+) -> Flow[BatchResult]:
     """Ask the leader for the rows of these queries, in one snapshot."""
-    endpoint = query_endpoint(level, len(items) > 1)
-    return send_statements(session, endpoint, items, session.options.timeout, _READ, share)
+    endpoint = query_endpoint(level, len(wire_statements) > 1)
+    return send_statements(
+        session, endpoint, wire_statements, session.options.timeout, _READ, share
+    )
 
 
 def send_repeatable(
     session: Session,
-    items: Sequence[Item],
+    wire_statements: Sequence[WireStatement],
     endpoint: Endpoint = EXECUTE,
     *,
-    note: Item | None = None,
-) -> Flow[Answer]:
+    version_bump: WireStatement | None = None,
+) -> Flow[BatchResult]:
     """Send writes that do no harm if they are applied twice: they are sent again if an answer is lost.
 
-    If one of `items` updates the version table, also pass that statement as `note`.
+    If one of `wire_statements` updates the version table, also pass that statement as `version_bump`.
     """
     timeout = session.options.timeout
-    index = -1 if note is None else items.index(note) - len(items)
+    index = (
+        -1 if version_bump is None else wire_statements.index(version_bump) - len(wire_statements)
+    )
     return send_statements(
-        session, endpoint, items, timeout, RequestKind.REPEATABLE_WRITE, note=note, note_index=index
+        session,
+        endpoint,
+        wire_statements,
+        timeout,
+        RequestKind.REPEATABLE_WRITE,
+        version_bump=version_bump,
+        note_index=index,
     )

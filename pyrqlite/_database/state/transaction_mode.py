@@ -22,7 +22,7 @@ class Isolation(enum.Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class Rules:
+class LockingPolicy:
     """How transactions begin and wait. Only the two values below exist."""
 
     # Reads begin no transaction. INSERT, REPLACE, UPDATE and DELETE do, but not after WITH.
@@ -39,13 +39,13 @@ class Rules:
     conflict_needs_rollback: bool = False
 
 
-OPTIMISTIC = Rules()
+OPTIMISTIC = LockingPolicy()
 # The rules of `sqlite3.LEGACY_TRANSACTION_CONTROL`.
-LEGACY = Rules(True, True, True, True, True, True)
+LEGACY = LockingPolicy(True, True, True, True, True, True)
 
 
 @dataclass(frozen=True, slots=True)
-class Conventions:
+class CompatibilityFlags:
     """Where the interfaces of PEP 249 and of `sqlite3` differ, in any mode. Only the two values below exist."""
 
     # `lastrowid` is that of the connection, and only `execute` sets it.
@@ -61,12 +61,12 @@ class Conventions:
     allows_attach: bool = False
     # The client computes the mathematical functions that the server lacks.
     emulates_math: bool = False
-    # After a conflict in the commit, statements fail until a rollback, whatever the `Rules` say.
+    # After a conflict in the commit, statements fail until a rollback, whatever the `LockingPolicy` say.
     conflict_needs_rollback: bool = False
 
 
-PEP_249 = Conventions()
-SQLITE3 = Conventions(True, True, True, True, True, True, True, True)
+PEP_249 = CompatibilityFlags()
+SQLITE3 = CompatibilityFlags(True, True, True, True, True, True, True, True)
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,7 +76,7 @@ class Mode:
     # Only BEGIN, SAVEPOINT and a transaction block begin a transaction.
     autocommit: bool = False
     isolation: Isolation = Isolation.SERIALIZABLE
-    rules: Rules = OPTIMISTIC
+    locking_policy: LockingPolicy = OPTIMISTIC
     # The `isolation_level` of `sqlite3`. As there, it is kept while `autocommit` overrides it.
     sqlite3_level: str | None = ""
 
@@ -104,15 +104,15 @@ class Mode:
     def with_autocommit(self, value: int) -> Mode:
         """Return the mode after `Connection.autocommit` is set to True, False or LEGACY_TRANSACTION_CONTROL."""
         if value == LEGACY_TRANSACTION_CONTROL:
-            return replace(self, rules=LEGACY, autocommit=self.sqlite3_level is None)
+            return replace(self, locking_policy=LEGACY, autocommit=self.sqlite3_level is None)
         if not self.is_legacy and self.autocommit == value:
             return self
-        return replace(self, rules=OPTIMISTIC, autocommit=bool(value))
+        return replace(self, locking_policy=OPTIMISTIC, autocommit=bool(value))
 
     @property
     def is_legacy(self) -> bool:
         """Whether `autocommit` and `isolation_level` have the values and the meanings of `sqlite3`."""
-        return self.rules is LEGACY
+        return self.locking_policy is LEGACY
 
     @property
     def isolation_level(self) -> str | None:
@@ -124,7 +124,7 @@ class Mode:
     @property
     def is_always_open(self) -> bool:
         """Whether every statement belongs to a transaction."""
-        return not (self.autocommit or self.rules.begins_at_first_write)
+        return not (self.autocommit or self.locking_policy.begins_at_first_write)
 
     @property
     def begins_with_lock(self) -> bool:

@@ -17,7 +17,7 @@ from weakref import WeakKeyDictionary
 
 from pyrqlite._plan.binding.result_columns import MAX_ARGUMENTS
 from pyrqlite._plan.binding.system_table_names import CHANGES, VERSIONS
-from pyrqlite._plan.conflicts.regions import ANYTHING, Partition, Region
+from pyrqlite._plan.conflicts.conflict_ranges import READS_ALL, ConflictRange, Partition
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold, quote_name, quote_text
 from pyrqlite._sql.minify import one_line
@@ -109,7 +109,9 @@ def is_intact(schema: Schema, name: str) -> bool:
 
 def log_triggers() -> Triggers:
     """Return the triggers of the log itself. One trims it. One gives the writes of other programs a version."""
-    regions = ", ".join(f"new.name || {quote_text(region)}" for region in _write_set(""))
+    conflict_ranges = ", ".join(
+        f"new.name || {quote_text(conflict_range)}" for conflict_range in _write_set("")
+    )
     trim = one_line(f"""
         AFTER INSERT ON {CHANGES} WHEN new.seq % {min(KEPT_ROWS, 1024)} = 0
         BEGIN
@@ -119,29 +121,29 @@ def log_triggers() -> Triggers:
         END
     """)
     # The server compiles it for each write, also for those of the driver. An upsert would take twice as long.
-    note = one_line(f"""
+    version_bump = one_line(f"""
         AFTER INSERT ON {CHANGES} WHEN NOT EXISTS (SELECT 1 FROM {VERSIONS} WHERE name = 'driver')
         BEGIN
             UPDATE {VERSIONS}
             -- The clock plus one: the time of day would differ between nodes.
-            SET n = 1 + (SELECT n FROM {VERSIONS} WHERE name = '{ANYTHING}')
-            WHERE name IN ('{ANYTHING}', {regions});
+            SET n = 1 + (SELECT n FROM {VERSIONS} WHERE name = '{READS_ALL}')
+            WHERE name IN ('{READS_ALL}', {conflict_ranges});
         END
     """)
     suffix = f"{_BEFORE_FORMAT}{FORMAT}"
-    return {name + suffix: sql for name, sql in _named([trim, note], suffix).items()}
+    return {name + suffix: sql for name, sql in _named([trim, version_bump], suffix).items()}
 
 
 def add_versions(table: str) -> str:
     """Return the statement that makes the rows which the log's trigger updates for a table (folded)."""
-    rows = ", ".join(f"({quote_text(region)}, 0)" for region in _write_set(table))
+    rows = ", ".join(f"({quote_text(conflict_range)}, 0)" for conflict_range in _write_set(table))
     return f"INSERT OR IGNORE INTO {VERSIONS} VALUES {rows}"
 
 
-def _write_set(table: str) -> tuple[Region, ...]:
+def _write_set(table: str) -> tuple[ConflictRange, ...]:
     return (
-        Region.unspecified_rows(table),
-        Region.whole_table(table),
+        ConflictRange.unspecified_rows(table),
+        ConflictRange.whole_table(table),
         Partition.by_existence(table).unspecified,
     )
 
@@ -251,8 +253,8 @@ class _TriggerWriter:
             f"{select} WHERE {join_terms(' AND ', self._collisions(each))}" for each in indexes
         ]
         columns = sorted({name for index in indexes for name in self._table.depends_on(index)})
-        if doubt := self._doubt_of_generated(columns):
-            lookups.append(f"{select} WHERE {doubt}")
+        if may_be_stale := self._stale_generated_condition(columns):
+            lookups.append(f"{select} WHERE {may_be_stale}")
         is_own = join_terms(" AND ", (f"{each} COLLATE BINARY IS old.{each}" for each in self._key))
         of_indexes = _update_of([*columns, *self._rowid_names])
         return [
@@ -262,7 +264,7 @@ class _TriggerWriter:
             ),
         ]
 
-    def _doubt_of_generated(self, names: Sequence[str]) -> str | None:
+    def _stale_generated_condition(self, names: Sequence[str]) -> str | None:
         """Return the condition under which `new` may have a wrong generated value; None if no column is generated.
 
         REPLACE stores a default for a NULL only after the triggers. The condition also names all these columns:

@@ -26,7 +26,7 @@ from typing import Any
 from pyrqlite._fork_safety import with_lock
 from pyrqlite._plan.binding.system_table_names import GENERATION, IDEMPOTENCY_KEYS
 from pyrqlite._plan.packing.captured_returning import CAPTURED_TEXT
-from pyrqlite._protocol.messages import Item
+from pyrqlite._protocol.messages import WireStatement
 from pyrqlite._protocol.sql_errors import fail_with
 from pyrqlite._sql.minify import one_line
 
@@ -76,7 +76,7 @@ _DELETE_EXPIRED = one_line(f"""
 _COUNT_RENEWAL = f"REPLACE INTO {GENERATION} SELECT number, began, renewals + 1 FROM {GENERATION}"
 
 
-def renewal() -> list[Item]:
+def renewal() -> list[WireStatement]:
     """Return the statements that begin a new generation if it is time.
 
     The rowid in the last result is the current generation. So a user who may not read learns it too.
@@ -100,14 +100,14 @@ class IdempotencyKey:
     # None until the outcome is known. After that, the row of the slot may be that of a later write.
     is_applied: bool | None = None
 
-    def use(self) -> Item:
+    def use(self) -> WireStatement:
         """Return the statement that stores this key.
 
         It fails with OTHER_EPOCH, or with REFUSED if the key is used up or has expired.
         """
         return [_USE, self.slot, self.sequence, self.generation]
 
-    def use_in_group(self) -> tuple[Item, str]:
+    def use_in_group(self) -> tuple[WireStatement, str]:
         """Return `use` as two statements: one that keys of the same generation can share, and a shorter one."""
         slot, sequence = self.slot, self.sequence
         is_used = f"EXISTS (SELECT 1 FROM {IDEMPOTENCY_KEYS} WHERE slot = {slot} AND sequence >= {sequence})"
@@ -119,7 +119,7 @@ class IdempotencyKey:
             self.generation,
         ], f"REPLACE INTO {IDEMPOTENCY_KEYS} VALUES ({row})"
 
-    def store_counts(self, makes_rowid: bool) -> Item:
+    def store_counts(self, makes_rowid: bool) -> WireStatement:
         """Return the statement that stores changes() and the rowid of the preceding statement with this key.
 
         A client whose response was lost reads them from there.
@@ -129,7 +129,7 @@ class IdempotencyKey:
         update = f"UPDATE {IDEMPOTENCY_KEYS} SET counts = json_array(changes(), {rowid})"
         return f"{update} WHERE slot = {self.slot}"
 
-    def store_rows(self) -> list[Item]:
+    def store_rows(self) -> list[WireStatement]:
         """Return two statements: one stores the counts, a line break and the captured rows; one returns that text.
 
         They are two since old servers go on, and commit, after the failure of a statement that returns rows.
@@ -140,7 +140,7 @@ class IdempotencyKey:
             f"UPDATE {IDEMPOTENCY_KEYS} SET sequence = sequence WHERE slot = {self.slot} RETURNING counts",
         ]
 
-    def invalidate(self) -> list[Item]:
+    def invalidate(self) -> list[WireStatement]:
         """Return the statements that use up this key, and read its counts.
 
         These are NULL if the write was not applied. There is no row if the key has expired.

@@ -29,7 +29,7 @@ from pyrqlite._fork_safety import cached_property
 from pyrqlite._plan.binding.system_table_names import CHANGES, VERSIONS, create
 from pyrqlite._plan.conflicts.schema_fingerprint import Fingerprint, fingerprint
 from pyrqlite._protocol.chained_transactions import as_legacy_alter
-from pyrqlite._protocol.messages import Item, Result
+from pyrqlite._protocol.messages import WireResult, WireStatement
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold, quote_name, quote_text
 from pyrqlite._sql.schema import INTERNAL_PREFIX, Schema, Table
@@ -56,7 +56,7 @@ class TrackedNames:
     text: str = "{}"
 
     @classmethod
-    def read(cls, result: Result) -> TrackedNames:
+    def read(cls, result: WireResult) -> TrackedNames:
         """Return the names in the result of CLOCK_AND_NAMES; none if there is no version table yet."""
         return cls() if result.error is not None else cls(result.values[0][1])
 
@@ -89,7 +89,7 @@ class TrackedNames:
         return self.has_all or name in schema.tracked
 
 
-def track(table: str | None) -> list[Item]:
+def track(table: str | None) -> list[WireStatement]:
     """Return the statements that make a name tracked; for None, all names."""
     return [
         f"DELETE FROM {VERSIONS} WHERE {_rows_of(table)} AND n = {_UNTRACKED}",
@@ -97,7 +97,7 @@ def track(table: str | None) -> list[Item]:
     ]
 
 
-def untrack(table: str | None) -> list[Item]:
+def untrack(table: str | None) -> list[WireStatement]:
     """Return the statements that make a name untracked; for None, all names."""
     return [
         f"UPDATE {VERSIONS} SET n = {_UNTRACKED} WHERE {_rows_of(table)}",
@@ -179,7 +179,7 @@ def _forget(name: str) -> str:
     return f"DELETE FROM {VERSIONS} WHERE name = {_row(name)}"
 
 
-def log_resets(tables: Iterable[str]) -> list[Item]:
+def log_resets(tables: Iterable[str]) -> list[WireStatement]:
     """Return the statements that tell change log readers to reload these tables, spelled as in the schema."""
     append = f"INSERT INTO {CHANGES} (stamp, name, reset)"
     return [
@@ -188,7 +188,7 @@ def log_resets(tables: Iterable[str]) -> list[Item]:
     ]
 
 
-def renewal(schema: Schema, names: TrackedNames) -> list[Item]:
+def renewal(schema: Schema, names: TrackedNames) -> list[WireStatement]:
     """Return the statements that bring the log and the triggers up to date; none if they are.
 
     They fail if the schema or the names have changed: SQLite accepts a trigger for an old definition, and then
@@ -199,22 +199,26 @@ def renewal(schema: Schema, names: TrackedNames) -> list[Item]:
     wanted = _wanted(schema, names)
     unwanted = sorted(schema.tracked.keys() - wanted.keys() - {CHANGES})
     outdated, gone = _outdated(schema, names, wanted), _gone(names, wanted)
-    items = _drop_triggers(schema, [*unwanted, *outdated])
+    wire_statements = _drop_triggers(schema, [*unwanted, *outdated])
     # If all tables are tracked, a new table with this name needs no row to be tracked again.
-    items += (_forget(name) if names.has_all else _set_state(name, _WANTED) for name in gone)
+    wire_statements += (
+        _forget(name) if names.has_all else _set_state(name, _WANTED) for name in gone
+    )
     if wanted or _keeps_unused_log(schema, names, unwanted):
-        items += _start_logging(schema, outdated)
+        wire_statements += _start_logging(schema, outdated)
         # Changes may be missing from the log, and DDL changes rows without a trigger.
         stopped = [schema.objects[name][0].name for name in unwanted]
-        items += log_resets([*gone, *stopped, *(table.name for table in outdated.values())])
+        wire_statements += log_resets(
+            [*gone, *stopped, *(table.name for table in outdated.values())]
+        )
     elif CHANGES in schema.tables:
-        items.append(f"DROP TABLE {CHANGES}")
-    if not items:
+        wire_statements.append(f"DROP TABLE {CHANGES}")
+    if not wire_statements:
         return []
     definitions = fingerprint(schema, frozenset([*unwanted, *outdated, CHANGES]))
     differs = f"{definitions.differs} OR (SELECT {_NAMES}) != ?"
     expected = Fingerprint(differs, (*definitions.values, names.text))
-    return [version_table.assert_schema(expected), *items]
+    return [version_table.assert_schema(expected), *wire_statements]
 
 
 def _wanted(schema: Schema, names: TrackedNames) -> dict[str, Table]:
@@ -252,7 +256,7 @@ def _keeps_unused_log(schema: Schema, names: TrackedNames, unwanted: Sequence[st
     return names.has_all or (CHANGES in schema.tables and names.has_any and not unwanted)
 
 
-def _drop_triggers(schema: Schema, tables: Iterable[str]) -> list[Item]:
+def _drop_triggers(schema: Schema, tables: Iterable[str]) -> list[WireStatement]:
     return [drop(each) for name in tables for each in schema.tracked.get(name, ())]
 
 

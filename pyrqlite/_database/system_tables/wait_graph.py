@@ -16,7 +16,7 @@ A ticket moves to the front if all its edges are soft and lead back to its own t
 from __future__ import annotations
 
 from pyrqlite._plan.binding.system_table_names import QUEUE
-from pyrqlite._protocol.messages import Item
+from pyrqlite._protocol.messages import WireStatement
 from pyrqlite._sql.minify import one_line
 
 # The ticket ids of one transaction differ only in these low bits. The remaining bits identify the transaction.
@@ -59,17 +59,17 @@ def next_ticket_id(previous: int) -> int:
     return (previous & ~mask) | ((previous + 1) & mask)
 
 
-def may_overtake(ticket: int) -> Item:
+def may_overtake(ticket: int) -> WireStatement:
     """Return a query whose value is 1 if `overtake` would move this ticket."""
     return [_MAY_OVERTAKE, ticket]
 
 
-def overtake(ticket: int) -> Item:
+def overtake(ticket: int) -> WireStatement:
     """Return the statement that moves a ticket to the front if only soft cycles block it."""
     front = f"(SELECT min(number) - 1 FROM {QUEUE})"
     return [f"UPDATE {QUEUE} SET number = {front} WHERE ticket = ?1 AND ({_MAY_OVERTAKE})", ticket]
 
 
-def is_deadlocked(ticket: int) -> Item:
+def is_deadlocked(ticket: int) -> WireStatement:
     """Return a query whose value is 1 if this ticket is in a cycle of hard edges."""
     return [_IS_DEADLOCKED, ticket]

@@ -15,9 +15,9 @@ from pyrqlite._database.delivery import database_name
 from pyrqlite._database.delivery.exactly_once import (
     MOST_PREPARATIONS,
     LockedError,
-    NewerError,
     OldSchemaError,
-    checked_notes,
+    VersionConflict,
+    checked_version_bumps,
     retry_missing_table,
     schema_keeps_changing,
     send_write,
@@ -33,7 +33,7 @@ from pyrqlite._database.schema_loader import (
 )
 from pyrqlite._database.state.session import (
     CallOptions,
-    Outcome,
+    CursorResult,
     Session,
     send_query,
     send_repeatable,
@@ -52,8 +52,8 @@ from pyrqlite._database.writes.multi_row_insert import as_written, can_run_by_ro
 from pyrqlite._database.writes.returning import capture_texts, finds_no_row
 from pyrqlite._database.writes.write_batch import Batch, make_batch
 from pyrqlite._plan.binding.system_table_names import ROW_KEYS, VERSIONS
-from pyrqlite._plan.conflicts.read_write_sets import DEFINITION, UNKNOWN, ReadWriteSets
-from pyrqlite._plan.conflicts.regions import SCHEMA, Region
+from pyrqlite._plan.conflicts.conflict_ranges import SCHEMA, ConflictRange
+from pyrqlite._plan.conflicts.read_write_sets import DDL, UNKNOWN, ReadWriteSets
 from pyrqlite._plan.conflicts.schema_fingerprint import Fingerprint
 from pyrqlite._plan.effects.change_counters import NO_ROWID
 from pyrqlite._plan.effects.foreign_key_uses import may_use_keys
@@ -72,7 +72,13 @@ from pyrqlite._protocol.endpoints import (
     RECURSIVE_TRIGGERS,
     Endpoint,
 )
-from pyrqlite._protocol.messages import Answer, Item, Result, first_error, item
+from pyrqlite._protocol.messages import (
+    BatchResult,
+    WireResult,
+    WireStatement,
+    first_error,
+    wire_statement,
+)
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import quote_text
 from pyrqlite._sql.schema import Schema
@@ -112,14 +118,14 @@ class NeedsTransactionError(Exception):
 
 def write(
     session: Session, statement: Statement, rows: Rows, options: CallOptions
-) -> Flow[Outcome]:
+) -> Flow[CursorResult]:
     """Apply an INSERT, REPLACE, UPDATE or DELETE once for each row of values: for all of them, or for none.
 
     Raises NeedsTransactionError if it has RETURNING and needs a setting of the server, or a lost answer
     would lose its rows. A transaction knows them before its commit.
     """
     if not rows:
-        return Outcome(rowcount=0)
+        return CursorResult(rowcount=0)
     database, is_schema_new = session.database, False
     for _ in range(MOST_PREPARATIONS):
         try:
@@ -139,7 +145,7 @@ def write(
         except KeyTakenError as taken:
             database.row_keys.clear()
             failure = taken.error
-        except NewerError:
+        except VersionConflict:
             database.expire_schema()
             is_schema_new, failure = True, schema_keeps_changing()
         except ProgrammingError as error:
@@ -167,33 +173,33 @@ def _may_be_stale_schema(session: Session, error: ProgrammingError) -> bool:
 
 def _attempt_returning(
     session: Session, plan: WritePlan, schema: Schema | None, rows: Rows, options: CallOptions
-) -> Flow[Outcome]:
+) -> Flow[CursorResult]:
     """Apply a write with RETURNING once. If that only asks for the new rowid, send the write without it."""
     plain = None if options.multi_row_sql else plan.without_returning
     if plain is not None or options.queue:
-        outcome = yield from _attempt(session, plain or plan, schema, rows, options)
+        cursor_result = yield from _attempt(session, plain or plan, schema, rows, options)
         if not options.queue:
-            _show_rowid(outcome, plan)
-        return outcome
+            _show_rowid(cursor_result, plan)
+        return cursor_result
     if not (session.options.exactly_once or options.pragmas):
         return (yield from _attempt(session, plan, schema, rows, options))
     if (yield from _is_still_idle(session, plan, rows, options)):
-        return _with_counts(Outcome([*plan.returning.columns], [], 0), plan, 1)
+        return _with_counts(CursorResult([*plan.returning.columns], [], 0), plan, 1)
     if options.pragmas or plan.capture is None:
         raise NeedsTransactionError(plan)
     try:
-        outcome = yield from _attempt(session, plan, schema, rows, options, plan.capture)
+        cursor_result = yield from _attempt(session, plan, schema, rows, options, plan.capture)
     except DatabaseError as error:
         if TOO_LARGE in str(error):
             raise NeedsTransactionError(plan) from None
         raise
-    record_if_idle(plan, rows, outcome)
-    return outcome
+    record_if_idle(plan, rows, cursor_result)
+    return cursor_result
 
 
-def record_if_idle(plan: WritePlan, rows: Rows, outcome: Outcome) -> None:
+def record_if_idle(plan: WritePlan, rows: Rows, cursor_result: CursorResult) -> None:
     """Remember whether a write with RETURNING has found no row. If so, its next run looks by a read first."""
-    plan.idle_values = None if outcome.rowcount else tuple(rows[0])
+    plan.idle_values = None if cursor_result.rowcount else tuple(rows[0])
 
 
 def _is_still_idle(
@@ -209,10 +215,12 @@ def _is_still_idle(
     return (yield from finds_no_row(session, prepared, _expected(plan), level))
 
 
-def _show_rowid(outcome: Outcome, plan: WritePlan) -> None:
+def _show_rowid(cursor_result: CursorResult, plan: WritePlan) -> None:
     """Give the outcome of an INSERT the row that its RETURNING would have shown."""
-    outcome.columns = columns = [*plan.returning.columns]
-    outcome.rows = [(outcome.lastrowid,) * len(columns)] if outcome.rowcount else []
+    cursor_result.columns = columns = [*plan.returning.columns]
+    cursor_result.rows = (
+        [(cursor_result.lastrowid,) * len(columns)] if cursor_result.rowcount else []
+    )
 
 
 def _attempt(
@@ -222,7 +230,7 @@ def _attempt(
     rows: Rows,
     options: CallOptions,
     capture: Capture | None = None,
-) -> Flow[Outcome]:
+) -> Flow[CursorResult]:
     """Make one attempt at a write that was planned with the cached `schema`. `write` handles the retries."""
     if session.state.settings:  # this may be a newer schema than the one that was checked
         refuse_other_effect(plan.statement, plan.schema, session.state.settings)
@@ -248,18 +256,18 @@ def _attempt(
     batch.makes_rowid = form.makes_rowid
     endpoint = EXECUTE_RETURNING if returns_rows else EXECUTE
     try:
-        answer = yield from send_with_versions(
-            session, batch.items, options, rw_sets, schema, form, endpoint
+        batch_result = yield from send_with_versions(
+            session, batch.wire_statements, options, rw_sets, schema, form, endpoint
         )
-        results = answer.results
-        outcome = Outcome() if is_queued else batch.outcome(results)
+        results = batch_result.results
+        cursor_result = CursorResult() if is_queued else batch.cursor_result(results)
     except DatabaseError as error:
         if keyed is not None:
             check_key_taken(keyed, error)
         raise
     if (runs := len(rows)) > 1:
-        _count_last_run(outcome, batch, results, runs)
-    return _with_counts(outcome, plan, runs)
+        _count_last_run(cursor_result, batch, results, runs)
+    return _with_counts(cursor_result, plan, runs)
 
 
 def _probe_level(options: CallOptions, *, is_poll: bool) -> str:
@@ -272,15 +280,15 @@ def _probe_level(options: CallOptions, *, is_poll: bool) -> str:
     return "weak" if is_poll and not wants_latest else "linearizable"
 
 
-def _with_counts(outcome: Outcome, plan: WritePlan, runs: int) -> Outcome:
+def _with_counts(cursor_result: CursorResult, plan: WritePlan, runs: int) -> CursorResult:
     """Complete an outcome with what its row count implies for the counters of the connection."""
     counts = plan.counts
-    outcome.infer_changes(counts, runs)
-    if outcome.lastrowid is None:
-        outcome.infer_rowid(counts)
-    elif outcome.lastrowid == NO_ROWID:
-        outcome.lastrowid = None
-    return outcome
+    cursor_result.infer_changes(counts, runs)
+    if cursor_result.lastrowid is None:
+        cursor_result.infer_rowid(counts)
+    elif cursor_result.lastrowid == NO_ROWID:
+        cursor_result.lastrowid = None
+    return cursor_result
 
 
 def _check_schema_before_queuing(session: Session, plan: WritePlan) -> Flow[None]:
@@ -289,10 +297,12 @@ def _check_schema_before_queuing(session: Session, plan: WritePlan) -> Flow[None
         raise OldSchemaError
 
 
-def _count_last_run(outcome: Outcome, batch: Batch, results: Sequence[Result], runs: int) -> None:
+def _count_last_run(
+    cursor_result: CursorResult, batch: Batch, results: Sequence[WireResult], runs: int
+) -> None:
     """Set `changes` after `executemany`. It is known only if each run was a statement of its own."""
-    if outcome.rowcount >= 0 and len(batch.items) == runs:
-        outcome.changes = results[-1].rows_affected
+    if cursor_result.rowcount >= 0 and len(batch.wire_statements) == runs:
+        cursor_result.changes = results[-1].rows_affected
 
 
 def _expected(plan: WritePlan) -> Fingerprint | None:
@@ -323,22 +333,24 @@ def _finish_form(plan: WritePlan) -> WriteForm:
     return form
 
 
-def change_database(session: Session, prepared: Prepared, options: CallOptions) -> Flow[Outcome]:
+def change_database(
+    session: Session, prepared: Prepared, options: CallOptions
+) -> Flow[CursorResult]:
     """Apply DDL, maintenance or a PRAGMA. These do not depend on the cached schema, and may change anything."""
     statement = prepared.statement
     if statement.verb == "VACUUM":
         lock = Lock(session)
         yield from lock.release_after(_vacuum(session, lock, statement.text))
-        return Outcome()
-    items = [item(with_tracking(statement), prepared.values)]
+        return CursorResult()
+    wire_statements = [wire_statement(with_tracking(statement), prepared.values)]
     form = WriteForm(session.database.schema_cache.schema, begins_with_write=False)
-    answer = yield from send_with_versions(
-        session, items, options, DEFINITION, None, form, unless=no_effect_query(statement)
+    batch_result = yield from send_with_versions(
+        session, wire_statements, options, DDL, None, form, unless=no_effect_query(statement)
     )
-    check_all(answer.results)
-    if statement.kind is StatementKind.DEFINITION or statement.verb == "ANALYZE":
+    check_all(batch_result.results)
+    if statement.kind is StatementKind.DDL or statement.verb == "ANALYZE":
         yield from expire_after_ddl(session, has_analyzed=statement.verb == "ANALYZE")
-    return Outcome()
+    return CursorResult()
 
 
 def _vacuum(session: Session, lock: Lock, text: str) -> Flow[None]:
@@ -346,14 +358,18 @@ def _vacuum(session: Session, lock: Lock, text: str) -> Flow[None]:
 
     VACUUM cannot run in a transaction, so a failed assertion that the database is unlocked would not stop it.
     """
-    yield from lock.wait_for_turn()
-    watermark, note = version_table.watermark_and_record(session.database.clock, UNKNOWN.write_set)
-    answer = yield from send_repeatable(session, [text, watermark, note], note=note)
+    yield from lock.wait_for_grant()
+    watermark, version_bump = version_table.watermark_and_record(
+        session.database.clock, UNKNOWN.write_set
+    )
+    batch_result = yield from send_repeatable(
+        session, [text, watermark, version_bump], version_bump=version_bump
+    )
     session.database.record_write(None)
-    check_all(answer.results)
+    check_all(batch_result.results)
 
 
-def check_all(results: Sequence[Result]) -> None:
+def check_all(results: Sequence[WireResult]) -> None:
     """Raise the error of the first statement that failed, if one did."""
     error = first_error(results)
     if error is not None:
@@ -362,7 +378,7 @@ def check_all(results: Sequence[Result]) -> None:
 
 def send_with_versions(
     session: Session,
-    items: list[Item],
+    wire_statements: list[WireStatement],
     options: CallOptions,
     rw_sets: ReadWriteSets,
     schema: Schema | None,
@@ -370,41 +386,47 @@ def send_with_versions(
     endpoint: Endpoint = EXECUTE,
     waits: bool = True,
     unless: str | None = None,
-) -> Flow[Answer]:
+) -> Flow[BatchResult]:
     """Send writes in one request that also raises the versions of their write set, for open transactions to see.
 
     If it `waits`, it waits for a transaction that has locked the database. But if the query `unless` is true then,
     it has nothing to do, and its answer has no results.
 
-    Raises NewerError, with nothing applied, if `schema` is not the current one.
+    Raises VersionConflict, with nothing applied, if `schema` is not the current one.
     """
     if options.pragmas or options.queue:
         endpoint = _with_options(endpoint, options)
     time, timeout = session.database.schema_cache.time_of(schema), options.timeout
     if options.queue:
-        notes = _queued_notes(session, rw_sets, time)
-        return (yield from send_write(session, items, endpoint, timeout, notes, form))
+        version_bumps = _queued_version_bumps(session, rw_sets, time)
+        return (
+            yield from send_write(session, wire_statements, endpoint, timeout, version_bumps, form)
+        )
     write_set, inserted = rw_sets.write_set, rw_sets.inserted
     relied = None if schema is None or SCHEMA in write_set else time
     try:
-        notes = checked_notes(
+        version_bumps = checked_version_bumps(
             session, write_set, version_table.schema_assertion(relied, waits), inserted
         )
-        return (yield from send_write(session, items, endpoint, timeout, notes, form))
+        return (
+            yield from send_write(session, wire_statements, endpoint, timeout, version_bumps, form)
+        )
     except LockedError:
         pass  # it has to take a ticket
     if unless is not None:
-        answer = yield from send_query(session, [unless], "strong")
-        if answer.results[0].check().values[0][0]:
-            return Answer([])
+        batch_result = yield from send_query(session, [unless], "strong")
+        if batch_result.results[0].check().values[0][0]:
+            return BatchResult([])
 
-    def send(turn: int | None) -> Flow[Answer]:
-        assertion = version_table.schema_assertion(relied, waits and turn is None)
-        notes = checked_notes(session, write_set, assertion, inserted)
-        return send_write(session, items, endpoint, timeout, notes, form, turn)
+    def send(ticket_id: int | None) -> Flow[BatchResult]:
+        assertion = version_table.schema_assertion(relied, waits and ticket_id is None)
+        version_bumps = checked_version_bumps(session, write_set, assertion, inserted)
+        return send_write(
+            session, wire_statements, endpoint, timeout, version_bumps, form, ticket_id
+        )
 
     lock = Lock(session)
-    return (yield from lock.release_after(_send_in_turn(lock, send)))
+    return (yield from lock.release_after(_send_when_granted(lock, send)))
 
 
 def _with_options(endpoint: Endpoint, options: CallOptions) -> Endpoint:
@@ -422,23 +444,29 @@ def _with_options(endpoint: Endpoint, options: CallOptions) -> Endpoint:
     )
 
 
-def _queued_notes(session: Session, rw_sets: ReadWriteSets, schema_time: int) -> list[Item]:
+def _queued_version_bumps(
+    session: Session, rw_sets: ReadWriteSets, schema_time: int
+) -> list[WireStatement]:
     """Return the version records of a queued write. They assert nothing: it is applied even if they fail."""
     write_set = rw_sets.write_set
     if rw_sets.inserted is not None:
         # The note also follows an INSERT that has failed. The last rowid then differs between nodes.
-        write_set |= {Region.unspecified_rows(rw_sets.inserted)}
-    notes = checked_notes(session, write_set, version_table.schema_assertion(None, False))
-    return [*notes, version_table.raise_all_if_newer(schema_time)]
+        write_set |= {ConflictRange.unspecified_rows(rw_sets.inserted)}
+    version_bumps = checked_version_bumps(
+        session, write_set, version_table.schema_assertion(None, False)
+    )
+    return [*version_bumps, version_table.raise_all_if_newer(schema_time)]
 
 
-def _send_in_turn(lock: Lock, send: Callable[[int | None], Flow[Answer]]) -> Flow[Answer]:
+def _send_when_granted(
+    lock: Lock, send: Callable[[int | None], Flow[BatchResult]]
+) -> Flow[BatchResult]:
     while True:
-        yield from lock.wait_for_turn()
+        yield from lock.wait_for_grant()
         with suppress(LockedError):  # this process was frozen, and has lost its turn
-            answer = yield from send(lock.turn_id)
-            lock.abandon(is_deleted=first_error(answer.results) is None)
-            return answer
+            batch_result = yield from send(lock.ticket_id)
+            lock.abandon(is_deleted=first_error(batch_result.results) is None)
+            return batch_result
 
 
 def invalidate_transactions(session: Session, timeout: float | None) -> Flow[None]:
@@ -449,18 +477,20 @@ def invalidate_transactions(session: Session, timeout: float | None) -> Flow[Non
     if (schema := (yield from current_schema(session))) is not None:
         # A load fires no trigger, so the readers of the change log have to read all tables anew.
         resets = log_resets(table.name for table in logged_tables(schema).values())
-        items = [database_name.FORGET, *resets]
+        wire_statements = [database_name.FORGET, *resets]
         yield from retry_missing_table(
-            session, VERSIONS, lambda: _write_new_version(session, items, timeout)
+            session, VERSIONS, lambda: _write_new_version(session, wire_statements, timeout)
         )
 
 
 def _write_new_version(
-    session: Session, items: Sequence[Item], timeout: float | None
+    session: Session, wire_statements: Sequence[WireStatement], timeout: float | None
 ) -> Flow[None]:
-    notes = checked_notes(
-        session, DEFINITION.write_set, version_table.schema_assertion(None, False)
+    version_bumps = checked_version_bumps(
+        session, DDL.write_set, version_table.schema_assertion(None, False)
     )
     form = WriteForm(session.database.schema_cache.schema)
-    answer = yield from send_write(session, items, EXECUTE, timeout, notes, form)
-    check_all(answer.results)
+    batch_result = yield from send_write(
+        session, wire_statements, EXECUTE, timeout, version_bumps, form
+    )
+    check_all(batch_result.results)

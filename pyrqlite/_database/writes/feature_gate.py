@@ -18,7 +18,7 @@ from pyrqlite.errors import DeterminismWarning, NotSupportedError, warn
 # The statements that all nodes run.
 LOGGED_KINDS = (
     StatementKind.WRITE,
-    StatementKind.DEFINITION,
+    StatementKind.DDL,
     StatementKind.MAINTENANCE,
     StatementKind.UNKNOWN,
 )
@@ -54,8 +54,8 @@ def admit_write(session: Session, *statements: Statement) -> Flow[None]:
             _warn_of_copy(session, statement)
     if any(each.statistics for each in special):
         # A node makes sqlite_stat1 when it optimizes its database, and each does that at another time.
-        answer = yield from send_repeatable(session, [_MAKE_STATISTICS])
-        answer.results[0].check()
+        batch_result = yield from send_repeatable(session, [_MAKE_STATISTICS])
+        batch_result.results[0].check()
 
 
 def _refusal(statement: Statement, capabilities: Capabilities) -> str | None:

@@ -20,7 +20,7 @@ from pyrqlite._database.system_tables.version_table import (
     watermark_and_record,
 )
 from pyrqlite._plan.binding.system_table_names import ROW_KEYS, VERSIONS
-from pyrqlite._plan.conflicts.regions import Region
+from pyrqlite._plan.conflicts.conflict_ranges import ConflictRange
 from pyrqlite._plan.keys.key_injection import (
     KEY_TAKEN,
     LARGEST_KEY,
@@ -30,7 +30,7 @@ from pyrqlite._plan.keys.key_injection import (
 )
 from pyrqlite._plan.plan import WritePlan
 from pyrqlite._protocol.endpoints import REQUEST
-from pyrqlite._protocol.messages import Item, Result
+from pyrqlite._protocol.messages import WireResult, WireStatement
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import Table
 from pyrqlite._transport.sans_io import Flow, Sleep
@@ -43,8 +43,8 @@ _PAUSES = (0.001, 0.002, 0.002, 0.005, 0.01, 0.02, 0.04, 0.08, 0.16)
 class Piggyback(NamedTuple):
     """Queries to send along with a check or reservation of keys, and the callback for their results."""
 
-    items: Sequence[Item] = ()
-    take: Callable[[Sequence[Result]], None] = lambda _: None
+    wire_statements: Sequence[WireStatement] = ()
+    take: Callable[[Sequence[WireResult]], None] = lambda _: None
 
 
 NO_PIGGYBACK = Piggyback()
@@ -73,7 +73,9 @@ def reserve_keys(
     avoids_leader = (
         session.database.replica is not None or not call_options(session.options).read_kind.led
     )
-    size = ranges.size(name, count, is_far=avoids_leader and not session.mode.rules.gapless_keys)
+    size = ranges.size(
+        name, count, is_far=avoids_leader and not session.mode.locking_policy.gapless_keys
+    )
     reserve = partial(_reserve, session, table, size, after, piggyback)
     with ranges.reserving(name):
         following = yield from retry_missing_table(
@@ -99,8 +101,8 @@ def key_to_follow(session: Session, table: Table, piggyback: Piggyback) -> Flow[
     # A program may have given one of these keys to a row, and deleted it. That leaves no other trace.
     may_be_spent = before and table.autoincrement
     deleted = request.extend([deleted_since_reservation(name, before)] if may_be_spent else ())
-    carried = request.extend(piggyback.items)
-    results = (yield from send_query(session, request.items)).results
+    carried = request.extend(piggyback.wire_statements)
+    results = (yield from send_query(session, request.wire_statements)).results
     piggyback.take(results[carried])
     result = results[last]
     # If a table is missing, the next reservation makes it or reports it.
@@ -133,23 +135,25 @@ def _reserve(
     """Reserve `size` keys on the server. Return the key after the last one; None if there is no room."""
     request = SqlRequest()
     reserving = request.extend(reservation(table, size, after))
-    watermark, note = _notes(session, table)
-    request.extend([watermark, note])
-    carried = request.extend(piggyback.items)
-    answer = yield from send_repeatable(session, request.items, REQUEST, note=note)
-    results = [result.check() for result in answer.results]
+    watermark, version_bump = _version_bumps(session, table)
+    request.extend([watermark, version_bump])
+    carried = request.extend(piggyback.wire_statements)
+    batch_result = yield from send_repeatable(
+        session, request.wire_statements, REQUEST, version_bump=version_bump
+    )
+    results = [result.check() for result in batch_result.results]
     piggyback.take(results[carried])
     *_, update, query = results[reserving]
     following: int = query.values[0][0]
     return following if update.rows_affected and following < LARGEST_KEY else None
 
 
-def _notes(session: Session, table: Table) -> list[Item]:
+def _version_bumps(session: Session, table: Table) -> list[WireStatement]:
     """Return the statements that record a reservation in the version table.
 
     A dry run may have shown one of these keys to another transaction, which has to notice the conflict.
     """
-    return watermark_and_record(session.database.clock, [Region.sequence(fold(table.name))])
+    return watermark_and_record(session.database.clock, [ConflictRange.sequence(fold(table.name))])
 
 
 @dataclass(slots=True)
@@ -224,7 +228,7 @@ def avoid_reserved_keys(
     # The server finds the key of the first row, and the others follow it, unless that row is skipped.
     if insert is None or len(insert.numbers) == 1 or not insert.may_skip_rows:
         return keyed
-    if session.mode.rules.gapless_keys:  # its programs expect no gaps
+    if session.mode.locking_policy.gapless_keys:  # its programs expect no gaps
         return keyed
     first = yield from reserve_keys(session, insert.table, len(insert.numbers) * len(rows))
     return keyed if first is None else with_keys(plan, rows, first)

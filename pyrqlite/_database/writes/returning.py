@@ -15,14 +15,14 @@ from typing import NoReturn
 from pyrqlite._database.delivery.dry_run import dry_run
 from pyrqlite._database.prepare import Prepared
 from pyrqlite._database.schema_loader import current_schema, learn_columns
-from pyrqlite._database.state.session import Outcome, Session, send_query
+from pyrqlite._database.state.session import CursorResult, Session, send_query
 from pyrqlite._plan.binding.result_columns import EXACT, HEX, with_long_reals
 from pyrqlite._plan.conflicts.schema_fingerprint import Fingerprint
 from pyrqlite._plan.packing.captured_returning import Capture
 from pyrqlite._plan.packing.packed_returning import PackedReturning, view_returned
 from pyrqlite._plan.plan import WritePlan
 from pyrqlite._protocol.error_mapping import statement_error
-from pyrqlite._protocol.messages import Result, item
+from pyrqlite._protocol.messages import WireResult, wire_statement
 from pyrqlite._sql import tree
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement
@@ -75,17 +75,19 @@ def finds_no_row(
     if probe is None or expected is None:
         return False
     queries = [
-        item(f"SELECT 1 FROM ({probe.query.text}) LIMIT 1", probe.query_values(prepared.values)),
+        wire_statement(
+            f"SELECT 1 FROM ({probe.query.text}) LIMIT 1", probe.query_values(prepared.values)
+        ),
         [f"SELECT 1 WHERE {expected.differs}", *expected.values],
     ]
-    answer = yield from send_query(session, queries, level)
-    if any(each.values or each.error for each in answer.results):
+    batch_result = yield from send_query(session, queries, level)
+    if any(each.values or each.error for each in batch_result.results):
         return False
     session.database.tell_replicas()  # later reads must show why there was no row
     return True
 
 
-def returned(result: Result, packed: PackedReturning) -> Outcome:
+def returned(result: WireResult, packed: PackedReturning) -> CursorResult:
     """Return the rows of a RETURNING. Raises NotSupportedError if the result lacks them."""
     if result.columns is None:
         raise NotSupportedError(
@@ -93,7 +95,7 @@ def returned(result: Result, packed: PackedReturning) -> Outcome:
             "read them by a SELECT"
         )
     rows, lastrowid = packed.rows(result.values)
-    return Outcome(list(packed.columns), rows, len(rows), lastrowid)
+    return CursorResult(list(packed.columns), rows, len(rows), lastrowid)
 
 
 def _is_missing(name: tree.ObjectName, schema: Schema | None) -> bool:
@@ -102,7 +104,7 @@ def _is_missing(name: tree.ObjectName, schema: Schema | None) -> bool:
 
 def _refuse(session: Session, statement: Statement) -> Flow[NoReturn]:
     """Raise the error for syntax that the grammar does not know: SQLite's, if it has one."""
-    explain = item(f"EXPLAIN {statement.text}", [None] * statement.placeholders.count)
+    explain = wire_statement(f"EXPLAIN {statement.text}", [None] * statement.placeholders.count)
     [result] = (yield from dry_run(session, [explain])).results
     # What is missing may be in an open transaction.
     if not (result.error or "").startswith("no such "):

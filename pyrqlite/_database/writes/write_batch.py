@@ -11,14 +11,14 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 from pyrqlite._database.prepare import Prepared, Rows
-from pyrqlite._database.state.session import CallOptions, Outcome, Session
+from pyrqlite._database.state.session import CallOptions, CursorResult, Session
 from pyrqlite._database.system_tables.tracked_tables import with_tracking
 from pyrqlite._database.writes.returning import returned, returning_text
 from pyrqlite._plan.keys.key_injection import UnkeyedInsert
 from pyrqlite._plan.packing import bulk_insert
 from pyrqlite._plan.packing.packed_returning import PackedReturning
 from pyrqlite._plan.plan import WritePlan
-from pyrqlite._protocol.messages import Item, Result, item
+from pyrqlite._protocol.messages import WireResult, WireStatement, wire_statement
 from pyrqlite._sql.parameters import apply_templates, bind_stored
 from pyrqlite._sql.statement import Statement, parse_once
 from pyrqlite._transport.sans_io import Flow
@@ -28,7 +28,7 @@ from pyrqlite._transport.sans_io import Flow
 class Batch:
     """The statements that do one write."""
 
-    items: list[Item]
+    wire_statements: list[WireStatement]
     counts_rows: bool = True  # for DDL the server repeats the count of an earlier write
     makes_rowid: bool = False  # if not, the server repeats the rowid of an earlier write
     packed: PackedReturning | None = None  # how to unpack the rows of its RETURNING
@@ -38,7 +38,7 @@ class Batch:
         """Whether its result has rows."""
         return self.packed is not None
 
-    def outcome(self, results: Sequence[Result]) -> Outcome:
+    def cursor_result(self, results: Sequence[WireResult]) -> CursorResult:
         """Return what the results of the items mean, or raise the error of the first that failed."""
         count = 0
         for result in results:
@@ -46,12 +46,12 @@ class Batch:
         if self.packed is not None:
             return returned(results[0], self.packed)
         if not self.counts_rows:
-            return Outcome()
+            return CursorResult()
         if not self.makes_rowid or count <= 0:
-            return Outcome(rowcount=count)
+            return CursorResult(rowcount=count)
         # The server leaves out a rowid of 0. If an answer was lost, only that of a single row is there.
         lastrowid = results[-1].last_insert_id or (0 if count == 1 else None)
-        return Outcome(None, (), count, lastrowid)
+        return CursorResult(None, (), count, lastrowid)
 
 
 def make_batch(
@@ -78,13 +78,14 @@ def make_batch(
         # The limit is for `executemany` only.
         limit = sys.maxsize if options.multi_row_sql else session.options.max_request_bytes
         plan = completed.variant(prepared.frozen)
-        items = (
+        wire_statements = (
             None
             if options.queue or not plan.is_packable
-            else _packed_items(session, prepared, unkeyed, limit)
+            else _packed_statements(session, prepared, unkeyed, limit)
         )
         return Batch(
-            items or _listed_items(_with_next_key(plan, unkeyed).statement, prepared.rows, limit),
+            wire_statements
+            or _listed_statements(_with_next_key(plan, unkeyed).statement, prepared.rows, limit),
             makes_rowid=bool(options.multi_row_sql) and completed.makes_rowid,
         )
     plan = completed
@@ -93,21 +94,23 @@ def make_batch(
     statement = plan.statement
     if is_captured:
         packed = plan.returning
-        return Batch([item(f";{packed.head}{packed.tail}", prepared.values)], packed=packed)
+        return Batch(
+            [wire_statement(f";{packed.head}{packed.tail}", prepared.values)], packed=packed
+        )
     if statement.has_returning and not (options.queue or session.is_pipelined):
         text, packed = yield from returning_text(session, plan)
-        return Batch([item(text, prepared.values)], packed=packed)
+        return Batch([wire_statement(text, prepared.values)], packed=packed)
     text = statement.text if statement.is_dml else with_tracking(statement)
-    return Batch([item(text, prepared.values)], statement.is_dml, completed.makes_rowid)
+    return Batch([wire_statement(text, prepared.values)], statement.is_dml, completed.makes_rowid)
 
 
 def _with_next_key(plan: WritePlan, unkeyed: UnkeyedInsert | None) -> WritePlan:
     return plan if unkeyed is None else plan.with_key(unkeyed.place, unkeyed.next_key)
 
 
-def _packed_items(
+def _packed_statements(
     session: Session, prepared: Prepared, unkeyed: UnkeyedInsert | None, limit: int
-) -> list[Item] | None:
+) -> list[WireStatement] | None:
     """Return a few statements for many rows; None if they would not mean the same."""
     try:
         packed = bulk_insert.pack(
@@ -122,16 +125,16 @@ def _packed_items(
     return [*packed]
 
 
-def _listed_items(statement: Statement, rows: Rows, limit: int) -> list[Item]:
+def _listed_statements(statement: Statement, rows: Rows, limit: int) -> list[WireStatement]:
     """Return one statement for each row."""
-    items: list[Item] = []
+    wire_statements: list[WireStatement] = []
     size = 0
     for bound in map(bind_stored, rows):
         text = apply_templates(statement.text, statement.placeholders, bound.templates)
-        items.append(item(text, bound.values))
+        wire_statements.append(wire_statement(text, bound.values))
         size += len(text) + sum(
             len(value) if isinstance(value, (str, bytes)) else 8 for value in bound.values
         )
         if size > limit:
             raise bulk_insert.too_large(limit)
-    return items
+    return wire_statements

@@ -35,14 +35,14 @@ def ends_with_returning(statement: Statement) -> bool:
     )
 
 
-def begins_with_common_tables(statement: Statement) -> bool:
+def begins_with_cte(statement: Statement) -> bool:
     """Return whether the statement begins with WITH."""
     return isinstance(statement.tree, tree.Write | tree.Query) and statement.tree.with_ is not None
 
 
 def ignores_schema(statement: Statement) -> bool:
     """Return whether no table matters to the statement: it is a PRAGMA, or DDL that copies no rows."""
-    if statement.kind is StatementKind.DEFINITION:
+    if statement.kind is StatementKind.DDL:
         return not isinstance(statement.tree, tree.CreateTableAs | tree.Unknown)
     return statement.kind is StatementKind.PRAGMA
 

@@ -214,7 +214,7 @@ class UsedTablesFinder:
     def _compile(self, statement: Statement) -> list[_Action] | None:
         """Return all actions of a statement; None if they are not known."""
         copy, parts = self._copy, self._parts
-        if statement.kind is StatementKind.DEFINITION:
+        if statement.kind is StatementKind.DDL:
             parts.allow_ddl(statement.tree)
         else:
             parts.allow_reads(names_in(statement.tree))

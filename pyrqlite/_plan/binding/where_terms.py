@@ -30,7 +30,7 @@ class ScopeEntry:
     terms: list[Term] = field(default_factory=list)  # each row that takes part meets them all
 
 
-class Cell(NamedTuple):
+class ResolvedColumn(NamedTuple):
     """A column of an entry of FROM."""
 
     entry: ScopeEntry
@@ -44,7 +44,7 @@ class Term(NamedTuple):
     column: Column
     expressions: Sequence[tree.Expression]
     operands: Sequence[Operand] | None  # the expressions, if the driver knows all their values
-    partner: Cell | None  # the only expression, if it is a column
+    partner: ResolvedColumn | None  # the only expression, if it is a column
     is_on_left: bool  # of two columns, the left one gives the collation
 
     @property
@@ -67,7 +67,7 @@ class Scope(NamedTuple):
     outer: Scope | None = None
     aliases: frozenset[str] = frozenset()  # of result columns
 
-    def resolve(self, expression: tree.Expression) -> Cell | Operand | None:
+    def resolve(self, expression: tree.Expression) -> ResolvedColumn | Operand | None:
         """Return the column or the value that an expression is; None if that is not certain."""
         reference = tree.unwrap(expression)
         if not isinstance(reference, tree.Reference):
@@ -81,9 +81,13 @@ class Scope(NamedTuple):
             if source.constants and name in source.constants:
                 return source.constants[name]
             if source.table and (column := source.table.column(name)):
-                return Cell(source, source.table, column)
+                return ResolvedColumn(source, source.table, column)
         if name in ROWID_NAMES and len(sources) == 1 and (table := sources[0].table):
-            return Cell(sources[0], table, table.rowid_column) if table.rowid_column else None
+            return (
+                ResolvedColumn(sources[0], table, table.rowid_column)
+                if table.rowid_column
+                else None
+            )
         may_be_here = name in (*self.aliases, *ROWID_NAMES) or any(
             not each.table for each in sources
         )
@@ -92,14 +96,18 @@ class Scope(NamedTuple):
     def add_terms(self, condition: tree.Expression | None, limited: Sequence[ScopeEntry]) -> None:
         """Append the terms of a condition to the entries of FROM that they concern, if among `limited`."""
         for subject, expressions, is_on_left in _equalities(condition):
-            cell = self.resolve(subject)
-            if not isinstance(cell, Cell) or cell.entry not in limited:
+            column_ref = self.resolve(subject)
+            if not isinstance(column_ref, ResolvedColumn) or column_ref.entry not in limited:
                 continue
             values = [*map(self.resolve, expressions)]
             known = [each for each in values if isinstance(each, Operand)]
             operands = known if len(known) == len(values) else None
-            partner = values[0] if len(values) == 1 and isinstance(values[0], Cell) else None
-            cell.entry.terms.append(Term(cell.column, expressions, operands, partner, is_on_left))
+            partner = (
+                values[0] if len(values) == 1 and isinstance(values[0], ResolvedColumn) else None
+            )
+            column_ref.entry.terms.append(
+                Term(column_ref.column, expressions, operands, partner, is_on_left)
+            )
 
 
 def _equalities(

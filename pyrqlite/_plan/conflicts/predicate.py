@@ -19,7 +19,7 @@ from pyrqlite._cache import sized_cache
 from pyrqlite._fork_safety import cached_property
 from pyrqlite._plan.binding.column_values import Operand
 from pyrqlite._plan.binding.result_columns import MAX_ARGUMENTS, PLAIN, STORED, with_long_reals
-from pyrqlite._plan.conflicts.regions import Partition, key_partition, lookup_partitions
+from pyrqlite._plan.conflicts.conflict_ranges import Partition, key_partition, lookup_partitions
 from pyrqlite._plan.fallback import NeedsServer
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold, quote_name

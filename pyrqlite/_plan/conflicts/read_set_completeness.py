@@ -39,7 +39,7 @@ def has_complete_read_set(root: tree.Node, schema: Schema | None, rw_sets: ReadW
 
     Triggers and cascades are allowed, since their tables are in the read set as a whole.
     """
-    if isinstance(root, tree.Definition | tree.Pragma | tree.Maintenance):
+    if isinstance(root, tree.DDLStatement | tree.Pragma | tree.Maintenance):
         return True  # it tells only that it has succeeded, and the commit runs it anyway
     if schema is None or not rw_sets.has_known_tables:
         return False

@@ -25,19 +25,19 @@ from pyrqlite._plan.binding.column_values import (
 )
 from pyrqlite._plan.binding.used_tables import UsedTables, used_tables
 from pyrqlite._plan.binding.where_terms import ScopeEntry, own_entries
-from pyrqlite._plan.conflicts.predicate import Layout, Picker, layouts_of, picker_of
-from pyrqlite._plan.conflicts.predicate_regions import MOST_KEYS, key_query, match_of
-from pyrqlite._plan.conflicts.regions import (
-    ANYTHING,
-    EVERYTHING,
+from pyrqlite._plan.conflicts.conflict_ranges import (
     MOST_BUCKETS,
+    READS_ALL,
     SCHEMA,
+    WRITES_ALL,
+    ConflictRange,
     Partition,
-    Region,
     joint_bucket,
 )
+from pyrqlite._plan.conflicts.predicate import Layout, Picker, layouts_of, picker_of
+from pyrqlite._plan.conflicts.predicate_ranges import MOST_KEYS, key_query, match_of
 from pyrqlite._plan.fallback import NeedsServer
-from pyrqlite._protocol.messages import Item, item
+from pyrqlite._protocol.messages import WireStatement, wire_statement
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.parameters import bind_stored
@@ -49,40 +49,40 @@ from pyrqlite.types import Value
 class ReadWriteSets(NamedTuple):
     """What a statement reads and writes with given values."""
 
-    read_set: frozenset[Region]
-    write_set: frozenset[Region]
-    tables: frozenset[str]  # read or written, folded; with EVERYTHING if they are unknown
+    read_set: frozenset[ConflictRange]
+    write_set: frozenset[ConflictRange]
+    tables: frozenset[str]  # read or written, folded; with WRITES_ALL if they are unknown
     written: frozenset[str]  # those of them that it writes
-    keys: Item | None = None  # a query for the keys and joined values that it reads too
+    keys: WireStatement | None = None  # a query for the keys and joined values that it reads too
     partitions: tuple[Partition, ...] = ()  # that query has values for the columns of each
     inserted: str | None = None  # the table of a single new row whose key SQLite makes
 
     @property
     def has_known_tables(self) -> bool:
         """Whether `tables` lists them."""
-        return EVERYTHING not in self.tables
+        return WRITES_ALL not in self.tables
 
     @property
-    def wide(self) -> frozenset[Region]:
+    def wide(self) -> frozenset[ConflictRange]:
         """The read set for any row of its tables."""
-        if EVERYTHING in self.tables:
-            return frozenset({ANYTHING})
-        return frozenset(map(Region.whole_table, self.tables))
+        if WRITES_ALL in self.tables:
+            return frozenset({READS_ALL})
+        return frozenset(map(ConflictRange.whole_table, self.tables))
 
-    def with_keys(self, rows: Sequence[Sequence[Value]]) -> frozenset[Region]:
+    def with_keys(self, rows: Sequence[Sequence[Value]]) -> frozenset[ConflictRange]:
         """Return the complete read set, given the rows of the query `keys`."""
         if len(rows) > MOST_KEYS:
             return self.wide
-        regions = set()
+        conflict_ranges = set()
         for row in rows:
             cells = iter(row)
             for partition in self.partitions:
                 values = [*islice(cells, len(partition.columns))]
                 if (number := joint_bucket(values)) is not None:
-                    regions.add(partition.region(number))
+                    conflict_ranges.add(partition.conflict_range(number))
                 elif None not in values:
                     return self.wide
-        return self.read_set | regions
+        return self.read_set | conflict_ranges
 
 
 # Takes all fields as one tuple, and a third of the time.
@@ -90,12 +90,12 @@ _rw_sets: Callable[[tuple[object, ...]], ReadWriteSets] = partial(tuple.__new__,
 # Finds narrow read and write sets by the values of a statement; None if these values allow none.
 _Narrow = Callable[[Sequence[Value]], ReadWriteSets | None]
 
-_ALL = frozenset({EVERYTHING})
-_NOTHING = frozenset[Region]()
-UNKNOWN = ReadWriteSets(frozenset({ANYTHING}), _ALL, _ALL, _ALL)
+_ALL = frozenset({WRITES_ALL})
+_NOTHING = frozenset[ConflictRange]()
+UNKNOWN = ReadWriteSets(frozenset({READS_ALL}), _ALL, _ALL, _ALL)
 EMPTY_RW_SETS = ReadWriteSets(_NOTHING, _NOTHING, _NOTHING, _NOTHING)
 # The read and write sets of DDL, and of PRAGMA, ANALYZE and REINDEX.
-DEFINITION = ReadWriteSets(frozenset({SCHEMA}), _ALL | {SCHEMA}, _ALL, _ALL)
+DDL = ReadWriteSets(frozenset({SCHEMA}), _ALL | {SCHEMA}, _ALL, _ALL)
 # The read and write sets of a read that only DDL can change.
 ONLY_SCHEMA = ReadWriteSets(_ALL, _NOTHING, frozenset({"sqlite_master"}), _NOTHING)
 
@@ -120,21 +120,21 @@ def bind_rw_sets(
         # An INSERT reads only if it may leave the keys to SQLite.
         with_nulls = narrow([None] * statement.placeholders.count) or wide
         return wide._replace(read_set=with_nulls.read_set)
-    read_set: set[Region] = set()
-    write_set: set[Region] = set()
+    read_set: set[ConflictRange] = set()
+    write_set: set[ConflictRange] = set()
     for row in rows:
         rw_sets = narrow(row) or wide
         read_set |= rw_sets.read_set
         write_set |= rw_sets.write_set
         if rw_sets.inserted is not None:  # SQLite tells only the last key that it has made
-            write_set.add(Region.unspecified_rows(rw_sets.inserted))
+            write_set.add(ConflictRange.unspecified_rows(rw_sets.inserted))
     return wide._replace(read_set=frozenset(read_set), write_set=frozenset(write_set))
 
 
 def plan_rw_sets(statement: Statement, schema: Schema | None) -> ReadWriteSetsPlan:
     """Return what follows from a statement and a schema for any values."""
     if statement.kind not in (StatementKind.READ, StatementKind.WRITE):
-        return ReadWriteSetsPlan(_rw_sets_of_definition(statement.tree))
+        return ReadWriteSetsPlan(_rw_sets_of_ddl(statement.tree))
     return ReadWriteSetsPlan(UNKNOWN) if schema is None else _plan_rows(statement, schema)
 
 
@@ -143,19 +143,19 @@ def rw_sets_of_key_check(child: str, schema: Schema | None) -> ReadWriteSets:
     if schema is None or (table := schema.tables.get(fold(child))) is None:
         return UNKNOWN
     tables = frozenset({fold(child), *(key.parent for key in table.foreign_keys)})
-    return ReadWriteSets(frozenset(map(Region.whole_table, tables)), _NOTHING, tables, _NOTHING)
+    return ReadWriteSets(
+        frozenset(map(ConflictRange.whole_table, tables)), _NOTHING, tables, _NOTHING
+    )
 
 
-def _rw_sets_of_definition(node: tree.Node) -> ReadWriteSets:
+def _rw_sets_of_ddl(node: tree.Node) -> ReadWriteSets:
     match node:
         case tree.AlterTable(name, "RENAME TO" | "RENAME COLUMN"):
             # Until the commit, other clients write the regions of the old name.
-            return DEFINITION._replace(
-                read_set=DEFINITION.read_set | {Region.whole_table(name.folded)}
-            )
+            return DDL._replace(read_set=DDL.read_set | {ConflictRange.whole_table(name.folded)})
         case tree.CreateTableAs() | tree.Unknown():
-            return DEFINITION._replace(read_set=UNKNOWN.read_set)
-    return DEFINITION
+            return DDL._replace(read_set=UNKNOWN.read_set)
+    return DDL
 
 
 def _plan_rows(statement: Statement, schema: Schema) -> ReadWriteSetsPlan:
@@ -163,10 +163,10 @@ def _plan_rows(statement: Statement, schema: Schema) -> ReadWriteSetsPlan:
     if found is None:
         return ReadWriteSetsPlan(UNKNOWN)
     tables = found.read | found.written
-    read_set = frozenset(map(Region.whole_table, tables))
+    read_set = frozenset(map(ConflictRange.whole_table, tables))
     write_set = {
-        *map(Region.whole_table, found.written),
-        *map(Region.unspecified_rows, found.written),
+        *map(ConflictRange.whole_table, found.written),
+        *map(ConflictRange.unspecified_rows, found.written),
         *(Partition.by_existence(name).unspecified for name in found.vacated),
     }
     wide = ReadWriteSets(read_set, frozenset(write_set), tables, found.written)
@@ -212,10 +212,12 @@ def _entrance(partition: Partition, cells: Cells) -> _Entrance:
     return _Entrance(partition, picker_of(operands), len(operands) == len(partition.names))
 
 
-def _enter(regions: set[Region], entrances: Sequence[_Entrance], values: Sequence[Value]) -> None:
+def _enter(
+    conflict_ranges: set[ConflictRange], entrances: Sequence[_Entrance], values: Sequence[Value]
+) -> None:
     for lookup, pick, is_known in entrances:
         if None not in (known := pick(values)):  # NULL equals nothing
-            regions.add((is_known and lookup.region_of(known)) or lookup.unspecified)
+            conflict_ranges.add((is_known and lookup.range_of(known)) or lookup.unspecified)
 
 
 def _narrow_insert(insert: tree.Insert, target: Layout, wide: ReadWriteSets) -> _Narrow | None:
@@ -223,7 +225,10 @@ def _narrow_insert(insert: tree.Insert, target: Layout, wide: ReadWriteSets) -> 
     if rows is None or uses_implicit_rowid(insert.returning, target.table):
         return None
     key, has_rowid = target.by_key, target.table.rowid_column is not None
-    whole, unspecified = Region.whole_table(target.name), Region.unspecified_rows(target.name)
+    whole, unspecified = (
+        ConflictRange.whole_table(target.name),
+        ConflictRange.unspecified_rows(target.name),
+    )
     keys = [picker_of([row[name] or NULL for name in key.names]) for row in rows] if key else []
     entrances = [_entrance(lookup, row) for row in rows for lookup in target.lookups]
     always, all_rows = frozenset({whole} if key else {whole, unspecified}), frozenset({whole})
@@ -238,7 +243,7 @@ def _narrow_insert(insert: tree.Insert, target: Layout, wide: ReadWriteSets) -> 
                 # The key that SQLite makes depends on all others.
                 read_set, inserted = all_rows, target.name
             else:
-                write_set.add((key and key.region_of(given)) or unspecified)
+                write_set.add((key and key.range_of(given)) or unspecified)
         if inserted is not None and len(rows) > 1:  # SQLite tells only the last key
             return wide._replace(read_set=read_set)
         if entrances:
@@ -283,7 +288,9 @@ def _narrow_change(
     }
     entrances = [_entrance(lookup, {**known, **cells}) for lookup in lookups]
     unspecified, tables, written = key.unspecified, wide.tables, wide.written
-    always = frozenset({Region.whole_table(target.name), *map(Region.vacated_keys, found.vacated)})
+    always = frozenset(
+        {ConflictRange.whole_table(target.name), *map(ConflictRange.vacated_keys, found.vacated)}
+    )
     is_delete = isinstance(write, tree.Delete)
 
     def narrow(values: Sequence[Value]) -> ReadWriteSets | None:
@@ -291,10 +298,10 @@ def _narrow_change(
             return None
         read_set, write_set = {unspecified}, {*always}
         for number in buckets:
-            read_set.add(region := key.region(number))
-            write_set.add(region)
+            read_set.add(conflict_range := key.conflict_range(number))
+            write_set.add(conflict_range)
             if is_delete:
-                write_set.add(target.by_existence.region(number))
+                write_set.add(target.by_existence.conflict_range(number))
         if entrances:
             _enter(write_set, entrances, values)
         return _rw_sets(
@@ -321,7 +328,7 @@ def _narrow_query(
     def narrow(values: Sequence[Value]) -> ReadWriteSets | None:
         if (buckets := match.buckets(values)) is None:
             return None
-        read_set, keys = unspecified.union(map(match.partition.region, buckets)), None
+        read_set, keys = unspecified.union(map(match.partition.conflict_range, buckets)), None
         if partitions:
             if len(read_set) > MOST_BUCKETS:  # not worth sending the values twice
                 return None
@@ -330,7 +337,7 @@ def _narrow_query(
             )
             if bound.templates:
                 return None  # the server would take a text for a blob
-            keys = item(text, bound.values)
+            keys = wire_statement(text, bound.values)
         return _rw_sets((read_set, _NOTHING, wide.tables, _NOTHING, keys, partitions, None))
 
     return narrow

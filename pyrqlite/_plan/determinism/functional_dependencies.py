@@ -32,21 +32,21 @@ class RelationScope(NamedTuple):
 
     schema: Schema
     # A name is None inside of its own definition.
-    common: Mapping[str, tuple[tree.CommonTable, RelationScope] | None]
-    outer: Rows | None = None
+    ctes: Mapping[str, tuple[tree.CTE, RelationScope] | None]
+    outer: ResolvedQuery | None = None
 
     def with_tables(self, clause: tree.With | None) -> RelationScope:
         """Return the scope after a WITH clause."""
         if clause is None:
             return self
-        scope = self._replace(common=(common := dict(self.common)))
-        common.update((table.name.folded, (table, scope)) for table in clause.tables)
+        scope = self._replace(ctes=(ctes := dict(self.ctes)))
+        ctes.update((table.name.folded, (table, scope)) for table in clause.tables)
         return scope
 
     def inside(self, name: str, defined: RelationScope) -> RelationScope:
         """Return the scope in the definition of a common table or view. It ends any recursion."""
-        entered = {each: None for each, found in self.common.items() if found is None}
-        return defined._replace(common={**defined.common, **entered, name: None})
+        entered = {each: None for each, found in self.ctes.items() if found is None}
+        return defined._replace(ctes={**defined.ctes, **entered, name: None})
 
     def reads_stored_rows(self, node: tree.Node) -> bool:
         """Return whether a node may read a table or a view. If not, no statistics change its plan."""
@@ -54,7 +54,7 @@ class RelationScope(NamedTuple):
             name = table.name.folded
             if name in self.schema.tables or name in self.schema.views:
                 return True
-            found = self.common.get(name)
+            found = self.ctes.get(name)
             if found and self.inside(name, found[1]).reads_stored_rows(found[0]):
                 return True
         return False
@@ -66,7 +66,7 @@ class Relation:
 
     name: str  # its alias, or its own name; as it was written
     table: Table | None = None
-    rows: Rows | None = None  # of a view, common table or subquery
+    resolved: ResolvedQuery | None = None  # of a view, common table or subquery
     columns: Sequence[str] | None = None  # folded; None if they are not known
     has_one_order: bool = False  # it has no index, so no statistics change the order of its rows
 
@@ -80,7 +80,7 @@ class Relation:
         return name if self.columns is None or name in self.columns else None
 
 
-class Cell(NamedTuple):
+class RelationColumn(NamedTuple):
     """A column of an entry of FROM."""
 
     relation: Relation
@@ -89,11 +89,11 @@ class Cell(NamedTuple):
     @property
     def collation(self) -> str:
         """Its collation in upper case; empty if it is not known."""
-        table, rows = self.relation.table, self.relation.rows
+        table, resolved = self.relation.table, self.relation.resolved
         if table and (column := table.column(self.name)):
             return table.collation(column)
-        if rows and (value := self.definition):
-            return rows.collation(value)
+        if resolved and (value := self.definition):
+            return resolved.collation(value)
         return "BINARY"
 
     @property
@@ -105,30 +105,31 @@ class Cell(NamedTuple):
     @property
     def definition(self) -> tree.Expression | None:
         """The expression of a column of a view, common table or subquery."""
-        rows, names = self.relation.rows, self.relation.columns
-        results = rows.results if rows else None
+        resolved, names = self.relation.resolved, self.relation.columns
+        results = resolved.results if resolved else None
         if results is None or names is None or len(names) != len(results):
             return None
         return results[names.index(self.name)][1]
 
 
 @dataclass
-class Known:
+class Closure:
     """The closure so far: what two rows are known to have in common."""
 
-    cells: set[tuple[Cell, str]] = field(default_factory=set)  # equal by this collation
-    not_null: set[Cell] = field(default_factory=set)
+    # equal by this collation
+    column_refs: set[tuple[RelationColumn, str]] = field(default_factory=set)
+    not_null: set[RelationColumn] = field(default_factory=set)
     relations: set[Relation] = field(default_factory=set)  # both come from one row of each of these
     terms: set[object] = field(default_factory=set)  # the signatures of equal expressions
 
-    def has(self, cell: Cell, collation: str) -> bool:
+    def has(self, column_ref: RelationColumn, collation: str) -> bool:
         """Return whether the rows have equal values in a column, by this collation."""
-        return cell.relation in self.relations or not self.cells.isdisjoint(
-            [(cell, "BINARY"), (cell, collation)]
+        return column_ref.relation in self.relations or not self.column_refs.isdisjoint(
+            [(column_ref, "BINARY"), (column_ref, collation)]
         )
 
 
-class Rows:
+class ResolvedQuery:
     """A query with its names resolved, to ask about its rows. `select` is one part of it, by default the first."""
 
     def __init__(
@@ -143,25 +144,27 @@ class Rows:
 
     # Names
 
-    def cell(self, expression: tree.Expression) -> Cell | None:
+    def column_ref(self, expression: tree.Expression) -> RelationColumn | None:
         """Return the column of FROM that an expression is, with or without COLLATE."""
         reference = _without_collation(expression)
         found = self._candidates(reference) if isinstance(reference, tree.Reference) else []
         return found[0] if len(found) == 1 else None
 
-    def _candidates(self, reference: tree.Reference) -> list[Cell]:
+    def _candidates(self, reference: tree.Reference) -> list[RelationColumn]:
         found = [
-            Cell(relation, name)
+            RelationColumn(relation, name)
             for relation in self.relations
             if reference.table is None or reference.table.folded == fold(relation.name)
             if (name := relation.column(reference.name.folded))
         ]
-        return [cell for cell in found if cell.relation.columns is not None] or found
+        return [
+            column_ref for column_ref in found if column_ref.relation.columns is not None
+        ] or found
 
-    def _any_cell(self, expression: tree.Expression) -> Cell | None:
+    def _any_column_ref(self, expression: tree.Expression) -> RelationColumn | None:
         """Return the column that an expression is, in this query or an outer one; None if it is no column."""
         outer = self.scope.outer
-        return self.cell(expression) or (outer._any_cell(expression) if outer else None)
+        return self.column_ref(expression) or (outer._any_column_ref(expression) if outer else None)
 
     def collation(self, expression: tree.Expression) -> str:
         """Return the collation by which an expression is sorted."""
@@ -171,8 +174,8 @@ class Rows:
             isinstance(expression, tree.Unary) and expression.operator == "+"
         ):
             expression = expression.operand
-        cell = self._any_cell(expression)
-        return cell.collation if cell else "BINARY"
+        column_ref = self._any_column_ref(expression)
+        return column_ref.collation if column_ref else "BINARY"
 
     @cached_property
     def results(self) -> list[tuple[str, tree.Expression]] | None:
@@ -206,7 +209,7 @@ class Rows:
                 return tree.Collate(self._resolved(operand, is_order=is_order), collation)
             case tree.Literal(int(number)) if 0 < number <= len(self.results or ()):
                 return (self.results or [])[number - 1][1]
-            case tree.Reference(None, None, name) if is_order or not self.cell(term):
+            case tree.Reference(None, None, name) if is_order or not self.column_ref(term):
                 return self._aliases.get(name.folded, term)
         return term
 
@@ -238,78 +241,89 @@ class Rows:
                 found += ((each, own if "LEFT" in source.join else None) for each in joined)
         return found
 
-    def known(self, terms: Iterable[tree.Expression], not_null: Iterable[Cell] = ()) -> Known:
+    def closure(
+        self, terms: Iterable[tree.Expression], not_null: Iterable[RelationColumn] = ()
+    ) -> Closure:
         """Return all that two rows have in common if they agree in these terms."""
-        known = Known(not_null={*not_null})
+        closure = Closure(not_null={*not_null})
         for term in terms:
-            known.terms.add(self._signature(term))
-            if cell := self.cell(term):
-                known.cells.add((cell, self.collation(term)))
+            closure.terms.add(self._signature(term))
+            if column_ref := self.column_ref(term):
+                closure.column_refs.add((column_ref, self.collation(term)))
         size = -1
-        while size < (size := len(known.cells) + len(known.not_null) + len(known.relations)):
+        while size < (
+            size := len(closure.column_refs) + len(closure.not_null) + len(closure.relations)
+        ):
             for condition, only in self.conditions:
-                self._learn(condition, only, known)
-            known.relations.update(each for each in self.relations if _has_key(each, known))
-        return known
+                self._learn(condition, only, closure)
+            closure.relations.update(each for each in self.relations if _has_key(each, closure))
+        return closure
 
-    def _learn(self, condition: tree.Expression, only: Relation | None, known: Known) -> None:
+    def _learn(self, condition: tree.Expression, only: Relation | None, closure: Closure) -> None:
         match condition:
             case tree.Unary("NOTNULL", value) | tree.Binary(value, "IS NOT", tree.Literal(None)):
-                if only is None and (cell := self.cell(value)):
-                    known.not_null.add(cell)
+                if only is None and (column_ref := self.column_ref(value)):
+                    closure.not_null.add(column_ref)
             case tree.Unary("ISNULL", value):
-                if only is None and (cell := self.cell(value)):
-                    known.cells.add((cell, "BINARY"))
+                if only is None and (column_ref := self.column_ref(value)):
+                    closure.column_refs.add((column_ref, "BINARY"))
             case tree.Binary(left, "=" | "IS" as operator, right):
-                self._learn_equality(left, right, only, known, allows_null=operator == "IS")
+                self._learn_equality(left, right, only, closure, allows_null=operator == "IS")
             case tree.In(left, False, tree.Parentheses([right])):
-                self._learn_equality(left, right, only, known, allows_null=False)
+                self._learn_equality(left, right, only, closure, allows_null=False)
 
     def _learn_equality(
         self,
         left: tree.Expression,
         right: tree.Expression,
         only: Relation | None,
-        known: Known,
+        closure: Closure,
         *,
         allows_null: bool,
     ) -> None:
         if isinstance(left, tree.Parentheses) and isinstance(right, tree.Parentheses):
             for pair in zip(left.items, right.items, strict=False):
-                self._learn_equality(*pair, only, known, allows_null=allows_null)
+                self._learn_equality(*pair, only, closure, allows_null=allows_null)
             return
         collation = (
             _explicit_collation(left)
             or _explicit_collation(right)
-            or self.collation(left if self._any_cell(left) else right)
+            or self.collation(left if self._any_column_ref(left) else right)
         )
         for subject, value in (left, right), (right, left):
-            cell, other = self.cell(subject), self._any_cell(value)
-            if cell is None:
-                if only is None and self.is_same(value, known):
-                    known.terms.add(self._signature(subject))
+            column_ref, other = self.column_ref(subject), self._any_column_ref(value)
+            if column_ref is None:
+                if only is None and self.is_same(value, closure):
+                    closure.terms.add(self._signature(subject))
             # The number 1 in a column equals the texts '1' and '01'.
-            elif only in (None, cell.relation) and not (
-                other and other.affinity in _NUMERIC and cell.affinity in ("TEXT", "BLOB")
+            elif only in (None, column_ref.relation) and not (
+                other and other.affinity in _NUMERIC and column_ref.affinity in ("TEXT", "BLOB")
             ):
                 if not allows_null:
-                    known.not_null.add(cell)
-                if self.is_same(value, known):
-                    known.cells.add((cell, collation))
+                    closure.not_null.add(column_ref)
+                if self.is_same(value, closure):
+                    closure.column_refs.add((column_ref, collation))
 
-    def is_same(self, value: tree.Expression, known: Known, collation: str = "BINARY") -> bool:
+    def is_same(self, value: tree.Expression, closure: Closure, collation: str = "BINARY") -> bool:
         """Return whether the rows have equal values of an expression, by this collation."""
-        if cell := self.cell(value):
-            return known.has(cell, collation)
-        if self._signature(value) in known.terms and self.collation(value) in ("BINARY", collation):
+        if column_ref := self.column_ref(value):
+            return closure.has(column_ref, collation)
+        if self._signature(value) in closure.terms and self.collation(value) in (
+            "BINARY",
+            collation,
+        ):
             return True
         if any(call.over or is_aggregate(call) for call in own_calls(value)):
             return False
         for reference in self._free_references(value):
-            cells = self._candidates(reference)
-            if not all(known.has(cell, "BINARY") for cell in cells):
+            column_refs = self._candidates(reference)
+            if not all(closure.has(column_ref, "BINARY") for column_ref in column_refs):
                 return False
-            if not cells and reference.table is None and reference.name.folded in self._aliases:
+            if (
+                not column_refs
+                and reference.table is None
+                and reference.name.folded in self._aliases
+            ):
                 return False
         return True
 
@@ -318,15 +332,21 @@ class Rows:
         found = set(value.walk(tree.Reference))
         for query in value.walk(tree.Query):
             if query.select:
-                inner = Rows(query, self.scope)
-                cells = ((each, inner.cell(each)) for each in query.walk(tree.Reference))
-                found -= {each for each, cell in cells if cell and cell.relation.columns}
+                inner = ResolvedQuery(query, self.scope)
+                column_refs = (
+                    (each, inner.column_ref(each)) for each in query.walk(tree.Reference)
+                )
+                found -= {
+                    each
+                    for each, column_ref in column_refs
+                    if column_ref and column_ref.relation.columns
+                }
         return found
 
     def _signature(self, value: tree.Expression) -> object:
         """Return something that is equal for two spellings of an expression."""
         return tuple(
-            (self.cell(node) or (node.table and node.table.folded, node.name.folded))
+            (self.column_ref(node) or (node.table and node.table.folded, node.name.folded))
             if isinstance(node, tree.Reference)
             else (type(node), *(_plain(getattr(node, name)) for name in node.__match_args__))
             for node in tree.unwrap(value).walk(tree.Node)
@@ -352,7 +372,9 @@ class Rows:
         parts = filter(None, (*select.columns, select.having))
         return any(is_aggregate(call) for part in parts for call in own_calls(part))
 
-    def is_unique(self, terms: Sequence[tree.Expression], not_null: Iterable[Cell] = ()) -> bool:
+    def is_unique(
+        self, terms: Sequence[tree.Expression], not_null: Iterable[RelationColumn] = ()
+    ) -> bool:
         """Return whether no two of its rows agree in these terms."""
         select = self.query.select
         if select is None:
@@ -362,9 +384,9 @@ class Rows:
             return self.query.operators[-1:] not in ((), ("UNION ALL",)) and self.shows_only(terms)
         if self._is_aggregated:
             return True
-        known = self.known(terms, not_null)
+        closure = self.closure(terms, not_null)
         if self.is_plain:
-            return known.relations.issuperset(self.relations)
+            return closure.relations.issuperset(self.relations)
         identity = [self._resolved(each, is_order=False) for each in select.group]
         if not identity:
             if self.results is None:
@@ -373,8 +395,8 @@ class Rows:
             if any(self.collation(each) != "BINARY" for each in identity):
                 return False  # DISTINCT shows the first of 'a' and 'A'
         # Any other term has the value of some row of the group.
-        of_group = self.known(identity)
-        return all(self.is_same(each, known, self.collation(each)) for each in identity) and all(
+        of_group = self.closure(identity)
+        return all(self.is_same(each, closure, self.collation(each)) for each in identity) and all(
             self.is_same(term, of_group, self.collation(term))
             or any(map(is_aggregate, own_calls(term)))
             for term in terms
@@ -387,13 +409,13 @@ class Rows:
         if self.query.operators:  # the conditions of its first part do not hold for the others
             exact = {self._signature(each) for each in terms if self.collation(each) == "BINARY"}
             return all(self._signature(value) in exact for _, value in self.results)
-        known = self.known(terms)
+        closure = self.closure(terms)
         if not self.is_plain and any(
             self._signature(term) not in {self._signature(value) for _, value in self.results}
             for term in terms
         ):
             return False
-        return all(self.is_same(value, known) for _, value in self.results)
+        return all(self.is_same(value, closure) for _, value in self.results)
 
 
 def reference_to(relation: Relation, column: str) -> tree.Reference:
@@ -410,14 +432,14 @@ def _relation(source: tree.Source, scope: RelationScope) -> Relation:
         return _derived(alias or f"({source.start})", source.relation.query, None, scope)
     written = source.relation.name
     name, alias = written.folded, alias or written.name.text
-    if written.schema is None and name in scope.common:
-        if (found := scope.common[name]) is None:
+    if written.schema is None and name in scope.ctes:
+        if (found := scope.ctes[name]) is None:
             return Relation(alias)
         return _derived(
             alias, found[0].subquery.query, found[0].columns, scope.inside(name, found[1])
         )
     if view := scope.schema.views.get(name):
-        if isinstance(view.definition, tree.Unknown) or scope.common.get(name, ()) is None:
+        if isinstance(view.definition, tree.Unknown) or scope.ctes.get(name, ()) is None:
             return Relation(alias)
         scope = scope.inside(name, RelationScope(scope.schema, {}))
         return _derived(alias, view.definition.query, view.definition.columns, scope)
@@ -431,44 +453,54 @@ def _relation(source: tree.Source, scope: RelationScope) -> Relation:
 def _derived(
     alias: str, query: tree.Query, names: tree.NameList | None, scope: RelationScope
 ) -> Relation:
-    rows = Rows(query, scope)
-    columns = names.folded if names else tuple(name for name, _ in rows.results or ()) or None
-    return Relation(alias, None, rows, columns, has_one_order=not scope.reads_stored_rows(query))
+    resolved = ResolvedQuery(query, scope)
+    columns = names.folded if names else tuple(name for name, _ in resolved.results or ()) or None
+    return Relation(
+        alias, None, resolved, columns, has_one_order=not scope.reads_stored_rows(query)
+    )
 
 
-def _has_key(relation: Relation, known: Known) -> bool:
-    """Return whether the `known` values determine one row of a relation."""
-    if relation.rows is not None:
-        return _determines_derived_row(relation, relation.rows, known)
-    return relation.table is not None and _determines_table_row(relation, relation.table, known)
+def _has_key(relation: Relation, closure: Closure) -> bool:
+    """Return whether the known values determine one row of a relation."""
+    if relation.resolved is not None:
+        return _determines_derived_row(relation, relation.resolved, closure)
+    return relation.table is not None and _determines_table_row(relation, relation.table, closure)
 
 
-def _determines_derived_row(relation: Relation, rows: Rows, known: Known) -> bool:
-    """Return whether a view, CTE or subquery has at most one row with the `known` values."""
-    match rows.query.limit and rows.query.limit.count:
+def _determines_derived_row(relation: Relation, resolved: ResolvedQuery, closure: Closure) -> bool:
+    """Return whether a view, CTE or subquery has at most one row with the known values."""
+    match resolved.query.limit and resolved.query.limit.count:
         case tree.Literal(0 | 1):
             return True
-    cells = (Cell(relation, name) for name in relation.columns or ())
-    values = {c: value for c in cells if known.has(c, c.collation) and (value := c.definition)}
-    inner = (rows.cell(value) for cell, value in values.items() if cell in known.not_null)
-    return rows.is_unique([*values.values()], filter(None, inner))
+    column_refs = (RelationColumn(relation, name) for name in relation.columns or ())
+    values = {
+        c: value for c in column_refs if closure.has(c, c.collation) and (value := c.definition)
+    }
+    inner = (
+        resolved.column_ref(value)
+        for column_ref, value in values.items()
+        if column_ref in closure.not_null
+    )
+    return resolved.is_unique([*values.values()], filter(None, inner))
 
 
-def _determines_table_row(relation: Relation, table: Table, known: Known) -> bool:
-    """Return whether the `known` values include the rowid, or all columns of a unique index."""
+def _determines_table_row(relation: Relation, table: Table, closure: Closure) -> bool:
+    """Return whether the known values include the rowid, or all columns of a unique index."""
     rowid = fold(table.rowid_column.name) if table.rowid_column else _ROWID
-    if any(cell == (relation, rowid) for cell, _ in known.cells):
+    if any(column_ref == (relation, rowid) for column_ref, _ in closure.column_refs):
         return True
     complete = (index for index in table.unique_indexes if not index.partial)
-    return any(_determines_entry(relation, table, index, known) for index in complete)
+    return any(_determines_entry(relation, table, index, closure) for index in complete)
 
 
-def _determines_entry(relation: Relation, table: Table, index: Index, known: Known) -> bool:
+def _determines_entry(relation: Relation, table: Table, index: Index, closure: Closure) -> bool:
     """Return whether each column of a unique index is known, and not NULL, which may occur many times."""
     return all(
         (column := table.column(name or "")) is not None
-        and known.has(cell := Cell(relation, fold(column.name)), collation.upper())
-        and (column.not_null or cell in known.not_null)
+        and closure.has(
+            column_ref := RelationColumn(relation, fold(column.name)), collation.upper()
+        )
+        and (column.not_null or column_ref in closure.not_null)
         for name, collation in zip(index.columns, index.collations, strict=True)
     )
 

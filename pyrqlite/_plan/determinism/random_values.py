@@ -75,8 +75,8 @@ def _parts(root: tree.Node) -> Iterator[tuple[tree.Node, _Loop | None]]:
 
 def _is_target_hidden(update: tree.Update) -> bool:
     """Return whether the name of the table would mean a common table in the query that counts."""
-    common = update.with_.tables if update.with_ else ()
-    return any(table.name.folded == update.target.name.folded for table in common)
+    ctes = update.with_.tables if update.with_ else ()
+    return any(table.name.folded == update.target.name.folded for table in ctes)
 
 
 def _filters_by_alias(select: tree.Select) -> bool:

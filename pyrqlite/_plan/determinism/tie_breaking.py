@@ -14,11 +14,11 @@ from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from pyrqlite._plan.determinism.functional_dependencies import (
-    Cell,
-    Known,
+    Closure,
     Relation,
+    RelationColumn,
     RelationScope,
-    Rows,
+    ResolvedQuery,
     reference_to,
 )
 from pyrqlite._plan.determinism.volatile_calls import keep_names
@@ -74,7 +74,9 @@ def find_ties(root: tree.Node, schema: Schema, by_rowid: bool = True) -> list[Ed
     """Return an entry for each choice among rows that can tie: the edit that adds a key, or None if none can."""
     if not (root.has(tree.From) or root.has(tree.Limit)):
         return []
-    return [_add_key(rows, by_rowid) for rows in _choices(root, schema) if _can_tie(rows)]
+    return [
+        _add_key(resolved, by_rowid) for resolved in _choices(root, schema) if _can_tie(resolved)
+    ]
 
 
 def may_choose_rows(statement: Statement) -> bool:
@@ -95,7 +97,7 @@ def depends_on_order(insert: tree.Insert, table: Table | None) -> bool:
 # Where the order of rows matters
 
 
-def _choices(root: tree.Node, schema: Schema) -> Iterator[Rows]:
+def _choices(root: tree.Node, schema: Schema) -> Iterator[ResolvedQuery]:
     """Yield the queries whose order matters: by a LIMIT, as a scalar subquery, or as the source of an INSERT."""
     waiting = [(root, RelationScope(schema, {}), False)]
     while waiting:
@@ -107,13 +109,13 @@ def _choices(root: tree.Node, schema: Schema) -> Iterator[Rows]:
                 waiting += _parts(query, scope)
             case tree.Query():
                 if is_chosen or has_limit(node):
-                    yield Rows(node, scope)
+                    yield ResolvedQuery(node, scope)
                 waiting += _parts(node, scope)
             case tree.Subquery(query):  # as a value, it is its first row
                 waiting.append((query, scope, True))
             case tree.Insert() | tree.Update() | tree.Delete():
                 scope = scope.with_tables(node.with_)
-                target = Rows(_as_query(node), RelationScope(schema, {}))
+                target = ResolvedQuery(_as_query(node), RelationScope(schema, {}))
                 if has_limit(target.query):
                     yield target
                 ordered = None
@@ -122,7 +124,7 @@ def _choices(root: tree.Node, schema: Schema) -> Iterator[Rows]:
                     ordered = node.query if depends_on_order(node, table) else None
                 inner = scope._replace(outer=target)
                 waiting += ((part, inner, part is ordered) for part in node.children())
-            case tree.In(among=rows) | tree.Source(relation=rows) | tree.CommonTable(subquery=rows):
+            case tree.In(among=rows) | tree.Source(relation=rows) | tree.CTE(subquery=rows):
                 waiting += ((part, scope, False) for part in node.children() if part is not rows)
                 waiting.append(
                     (rows.query if isinstance(rows, tree.Subquery) else rows, scope, False)
@@ -135,8 +137,12 @@ def _parts(
     query: tree.Query, scope: RelationScope
 ) -> Iterator[tuple[tree.Node, RelationScope, bool]]:
     for part in query.children():
-        rows = Rows(query, scope, part if isinstance(part, tree.Select) else None)
-        yield part, rows.scope if part is query.with_ else rows.scope._replace(outer=rows), False
+        resolved = ResolvedQuery(query, scope, part if isinstance(part, tree.Select) else None)
+        yield (
+            part,
+            resolved.scope if part is query.with_ else resolved.scope._replace(outer=resolved),
+            False,
+        )
 
 
 def _as_query(write: tree.Write) -> tree.Query:
@@ -162,44 +168,44 @@ def has_limit(query: tree.Query) -> bool:
     return True
 
 
-def _can_tie(rows: Rows) -> bool:
-    if not any(map(rows.scope.reads_stored_rows, rows.query.cores)):
+def _can_tie(resolved: ResolvedQuery) -> bool:
+    if not any(map(resolved.scope.reads_stored_rows, resolved.query.cores)):
         return False
-    if rows.is_unique(rows.order) or rows.shows_only(rows.order):
+    if resolved.is_unique(resolved.order) or resolved.shows_only(resolved.order):
         return False
-    if rows.query.operators:
+    if resolved.query.operators:
         return True
     # A single relation without indexes is scanned in the same order on every node.
-    single = rows.known(()).relations
-    others = [each for each in rows.relations if each not in single]
+    single = resolved.closure(()).relations
+    others = [each for each in resolved.relations if each not in single]
     return len(others) > 1 or not all(each.has_one_order for each in others)
 
 
 # The new terms
 
 
-def _add_key(rows: Rows, by_rowid: bool) -> Edit | None:
-    if not rows.is_plain:
+def _add_key(resolved: ResolvedQuery, by_rowid: bool) -> Edit | None:
+    if not resolved.is_plain:
         return None
-    keys = {each: _key_terms(rows, each) for each in rows.relations}
+    keys = {each: _key_terms(resolved, each) for each in resolved.relations}
     terms: list[_Term] = []
 
-    def known(more: Sequence[_Term] = ()) -> Known:
-        return rows.known([*rows.order, *(term.value for term in (*terms, *more))])
+    def closure(more: Sequence[_Term] = ()) -> Closure:
+        return resolved.closure([*resolved.order, *(term.value for term in (*terms, *more))])
 
     # In most joins, the key of one table gives the rows of all.
-    for relation in sorted(keys, key=lambda each: -len(known(keys[each]).relations)):
+    for relation in sorted(keys, key=lambda each: -len(closure(keys[each]).relations)):
         for term in keys[relation]:
-            cell = rows.cell(term.value)
-            if cell is None:  # two entries of FROM have this name
+            column_ref = resolved.column_ref(term.value)
+            if column_ref is None:  # two entries of FROM have this name
                 return None
-            if not known().has(cell, rows.collation(term.value)):
+            if not closure().has(column_ref, resolved.collation(term.value)):
                 terms.append(term)
-    if not known().relations.issuperset(rows.relations):
+    if not closure().relations.issuperset(resolved.relations):
         return None
     if not (by_rowid or (terms := [each for each in terms if not each.is_rowid])):
         return None
-    query, text = rows.query, ", ".join(term.sql for term in terms)
+    query, text = resolved.query, ", ".join(term.sql for term in terms)
     if query.order:
         return Edit(query.order[-1].stop, query.order[-1].stop, f", {text}")
     if query.limit:
@@ -207,12 +213,14 @@ def _add_key(rows: Rows, by_rowid: bool) -> Edit | None:
     return Edit(query.stop, query.stop, f" ORDER BY {text}")
 
 
-def _key_terms(rows: Rows, relation: Relation) -> list[_Term]:
+def _key_terms(resolved: ResolvedQuery, relation: Relation) -> list[_Term]:
     """Return terms that tell the rows of a table apart. Those at the end may be needless."""
     table = relation.table
     if table is None or table.kind != "table":
         return []
-    scans = [scan for index in table.indexes if (scan := _scan_of(rows, relation, table, index))]
+    scans = [
+        scan for index in table.indexes if (scan := _scan_of(resolved, relation, table, index))
+    ]
     _, is_reversed, terms = max(
         scans, key=lambda scan: scan.rank, default=_IndexScan((), False, [])
     )
@@ -235,18 +243,20 @@ class _IndexScan(NamedTuple):
     rest: list[_Term]  # its columns after those that the query compares and sorts by
 
 
-def _scan_of(rows: Rows, relation: Relation, table: Table, index: Index) -> _IndexScan | None:
+def _scan_of(
+    resolved: ResolvedQuery, relation: Relation, table: Table, index: Index
+) -> _IndexScan | None:
     """Return how an index serves the ORDER BY of a query or, without one, its conditions; else None."""
-    if _lacks_condition_of(index, rows):
+    if _lacks_condition_of(index, resolved):
         return None
-    constant = {cell for cell, _ in rows.known(()).cells}
+    constant = {column_ref for column_ref, _ in resolved.closure(()).column_refs}
     rest = _index_terms(relation, table, index, is_reversed=False)
     equal = 0
-    while rest and Cell(relation, fold(rest[0].column)) in constant:
+    while rest and RelationColumn(relation, fold(rest[0].column)) in constant:
         rest, equal = rest[1:], equal + 1
-    order = _varying_order(rows, constant)
+    order = _varying_order(resolved, constant)
     served, is_reversed = _served_prefix(order, rest)
-    has_range = bool(rest) and Cell(relation, fold(rest[0].column)) in _ranges(rows)
+    has_range = bool(rest) and RelationColumn(relation, fold(rest[0].column)) in _ranges(resolved)
     is_useful = served if order else equal or has_range or index.partial
     if not is_useful:
         return None
@@ -258,33 +268,37 @@ def _scan_of(rows: Rows, relation: Relation, table: Table, index: Index) -> _Ind
     )
 
 
-def _lacks_condition_of(index: Index, rows: Rows) -> bool:
+def _lacks_condition_of(index: Index, resolved: ResolvedQuery) -> bool:
     """Return whether the WHERE of a partial index names a column that no condition of the query names."""
     definition = index.definition
-    used = {name.folded for each, _ in rows.conditions for name in each.walk(tree.Name)}
+    used = {name.folded for each, _ in resolved.conditions for name in each.walk(tree.Name)}
     where = definition.where if isinstance(definition, tree.CreateIndex) else None
     return where is not None and any(
         each.name.folded not in used for each in where.walk(tree.Reference)
     )
 
 
-def _varying_order(rows: Rows, constant: set[Cell]) -> list[tuple[Cell | None, bool]]:
+def _varying_order(
+    resolved: ResolvedQuery, constant: set[RelationColumn]
+) -> list[tuple[RelationColumn | None, bool]]:
     """Return the terms of ORDER BY that are not constant: the column (None for an expression), and if DESC."""
     return [
-        (rows.cell(value), term.direction == "DESC")
-        for value, term in zip(rows.order, rows.query.order, strict=True)
-        if rows.cell(value) not in constant
+        (resolved.column_ref(value), term.direction == "DESC")
+        for value, term in zip(resolved.order, resolved.query.order, strict=True)
+        if resolved.column_ref(value) not in constant
     ]
 
 
 def _served_prefix(
-    order: Sequence[tuple[Cell | None, bool]], index_terms: Sequence[_Term]
+    order: Sequence[tuple[RelationColumn | None, bool]], index_terms: Sequence[_Term]
 ) -> tuple[int, bool]:
     """Return how many leading terms of an order a scan of an index gives, and whether it runs backwards."""
     served, is_reversed = 0, False
-    for (cell, is_descending), term in zip(order, index_terms, strict=False):
+    for (column_ref, is_descending), term in zip(order, index_terms, strict=False):
         # Any expression is assumed to be the indexed one. If it is another, the order is still total.
-        if cell != (Cell(term.relation, fold(term.column)) if term.column else None):
+        if column_ref != (
+            RelationColumn(term.relation, fold(term.column)) if term.column else None
+        ):
             break
         if served and is_reversed != (is_descending != term.is_descending):
             break
@@ -292,14 +306,14 @@ def _served_prefix(
     return served, is_reversed
 
 
-def _ranges(rows: Rows) -> Iterator[Cell | None]:
+def _ranges(resolved: ResolvedQuery) -> Iterator[RelationColumn | None]:
     """Yield the columns that a condition keeps within a range or a list."""
-    for condition, _ in rows.conditions:
+    for condition, _ in resolved.conditions:
         match condition:
             case tree.Binary(left, "<" | "<=" | ">" | ">=", right):
-                yield from (rows.cell(left), rows.cell(right))
+                yield from (resolved.column_ref(left), resolved.column_ref(right))
             case tree.Between(operand, False) | tree.In(operand, False):
-                yield rows.cell(operand)
+                yield resolved.column_ref(operand)
 
 
 def _index_terms(

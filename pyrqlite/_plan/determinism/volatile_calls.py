@@ -77,9 +77,7 @@ def calls_in(statement: Statement) -> Calls:
 def _calls_in_unknown(root: tree.Unknown, kind: StatementKind) -> Calls:
     sources = sources_of(root)
     words = {name.folded for name in root.names if not name.quote}
-    copies_rows = (
-        kind is StatementKind.DEFINITION and "table" in words and words & {"select", "values"}
-    )
+    copies_rows = kind is StatementKind.DDL and "table" in words and words & {"select", "values"}
     if sources and (kind is StatementKind.WRITE or copies_rows):
         raise refusal(root)
     if kind is StatementKind.READ and sources & Source.STATE:

@@ -16,7 +16,7 @@ from pyrqlite._plan.binding.statement_shape import resolution
 from pyrqlite._plan.binding.system_table_names import LAST_ROWID, create
 from pyrqlite._plan.binding.used_tables import used_tables
 from pyrqlite._plan.determinism.volatile_calls import Calls, calls_in
-from pyrqlite._protocol.messages import Item
+from pyrqlite._protocol.messages import WireStatement
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import Schema, Table, written_table
@@ -26,7 +26,7 @@ from pyrqlite._sql.statement import STATE_FUNCTIONS, Statement, StatementKind
 NO_ROWID = -7_391_846_205_117_463_529
 
 
-def set_rowid(rowid: int = NO_ROWID) -> list[Item]:
+def set_rowid(rowid: int = NO_ROWID) -> list[WireStatement]:
     """Return statements after which `last_insert_rowid()` is this number, on every node."""
     return [
         create(LAST_ROWID),

@@ -42,7 +42,7 @@ def may_use_keys(statements: Sequence[Statement], schema: Schema | None) -> bool
     """Return whether a foreign key may act on these statements, or fail one. `schema` is the one before them."""
     if schema is None or not schema.enforces_foreign_keys:
         return schema is None
-    definitions = [each for each in statements if each.kind is StatementKind.DEFINITION]
+    definitions = [each for each in statements if each.kind is StatementKind.DDL]
     writes = [each for each in statements if each.kind is StatementKind.WRITE]
     if any(map(ddl_uses_keys, definitions)):
         return True

@@ -143,7 +143,7 @@ def _reads_unnamed_columns(node: tree.Node) -> bool:
 
 def may_read_view(node: tree.Node, schema: Schema) -> bool:
     """Return whether some SQL names a view, or something that the schema does not know."""
-    own = {each.name.folded for each in node.walk(tree.CommonTable)}
+    own = {each.name.folded for each in node.walk(tree.CTE)}
     own |= {each.name.name.folded for each in node.walk(tree.Table) if each.arguments}
     others = relations_in(node).difference(own, schema.tables)
     return any(not name.startswith("sqlite_") for name in others)

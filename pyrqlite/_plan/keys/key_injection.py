@@ -25,7 +25,7 @@ from typing import NamedTuple
 from pyrqlite._fork_safety import cached_property
 from pyrqlite._plan.binding.system_table_names import ROW_KEYS
 from pyrqlite._plan.binding.used_tables import used_tables
-from pyrqlite._protocol.messages import Item, item
+from pyrqlite._protocol.messages import WireStatement, wire_statement
 from pyrqlite._protocol.sql_errors import fail_with_value
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold, quote_name, quote_text
@@ -320,7 +320,7 @@ def _largest_key(table: Table) -> str:
     return f"coalesce((SELECT max({key}) FROM {quote_name(table.name)}), 0)"
 
 
-def reservation(table: Table, count: int, after: int) -> list[Item]:
+def reservation(table: Table, count: int, after: int) -> list[WireStatement]:
     """Return the statements that reserve `count` keys above `after`. The last one returns the next free key.
 
     A retry does no harm: keys that are reserved but never used are only gaps.
@@ -332,7 +332,7 @@ def reservation(table: Table, count: int, after: int) -> list[Item]:
         return [
             f"INSERT INTO sqlite_sequence (name, seq) SELECT {name}, 0 "
             f"WHERE NOT EXISTS (SELECT 1 FROM sqlite_sequence WHERE name = {name})",
-            item(
+            wire_statement(
                 f"UPDATE sqlite_sequence SET seq = {taken} + ?1 WHERE name = {name} AND {taken} < 1 << 62",
                 [count, after],
             ),
@@ -340,7 +340,7 @@ def reservation(table: Table, count: int, after: int) -> list[Item]:
         ]
     name = quote_text(fold(table.name))
     return [
-        item(
+        wire_statement(
             f"INSERT INTO {ROW_KEYS} VALUES ({name}, {last} + 1 + ?1) "
             f"ON CONFLICT (name) DO UPDATE SET next = max(next, {last} + 1) + ?1",
             [count, after],

@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from pyrqlite._plan.binding.statement_shape import resolution
 from pyrqlite._plan.binding.used_tables import used_tables
-from pyrqlite._plan.conflicts.regions import EVERYTHING
+from pyrqlite._plan.conflicts.conflict_ranges import WRITES_ALL
 from pyrqlite._plan.keys.key_injection import SEQUENCES, has_plain_rows, inserted_columns
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold
@@ -26,14 +26,14 @@ from pyrqlite.types import Value
 class KeyChanges(NamedTuple):
     """The effect of one write on the largest keys. The names of tables are folded."""
 
-    unknown: frozenset[str] = frozenset()  # the tables that may get any key; or EVERYTHING
+    unknown: frozenset[str] = frozenset()  # the tables that may get any key; or WRITES_ALL
     reduced: frozenset[str] = frozenset()  # the tables that may lose rows, or skip new ones
     table: str | None = None  # the target of an INSERT
     largest: int = 0  # the largest key that it inserts into `table`
 
 
 NO_CHANGES = KeyChanges()
-ANY_KEYS = KeyChanges(unknown=frozenset({EVERYTHING}))
+ANY_KEYS = KeyChanges(unknown=frozenset({WRITES_ALL}))
 
 
 class KeyChangesPlan(NamedTuple):

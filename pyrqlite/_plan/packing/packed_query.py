@@ -39,7 +39,7 @@ from pyrqlite._plan.binding.result_columns import (
     with_long_reals,
 )
 from pyrqlite._protocol.error_mapping import statement_error
-from pyrqlite._protocol.messages import Item, Result, Rows, item, loads
+from pyrqlite._protocol.messages import Rows, WireResult, WireStatement, loads, wire_statement
 from pyrqlite._protocol.spool import LongText
 from pyrqlite._sql import tree
 from pyrqlite._sql.statement import Query, Statement
@@ -114,17 +114,19 @@ class PackedRead:
             with_version = columns is not None and columns.schema_version is not None
             self.text = columns_query(query.statement, packings, with_version=with_version)
 
-    def items(self, values: Sequence[Value]) -> list[Item]:
+    def wire_statements(self, values: Sequence[Value]) -> list[WireStatement]:
         """Return the statements to send, in one snapshot."""
-        items = [] if self._names is None else [RELOAD_SCHEMA, item(self._names, values)]
+        wire_statements = (
+            [] if self._names is None else [RELOAD_SCHEMA, wire_statement(self._names, values)]
+        )
         if self.text:
-            items.append(item(self.text, values))
-        return items
+            wire_statements.append(wire_statement(self.text, values))
+        return wire_statements
 
-    def answer(
-        self, results: Sequence[Result], errors: str = "strict"
+    def unpack_results(
+        self, results: Sequence[WireResult], errors: str = "strict"
     ) -> tuple[list[tuple[str, str]], Sequence[tuple[Any, ...]]]:
-        """Return names and declared types, and the rows, from the results of `items`.
+        """Return names and declared types, and the rows, from the results of `wire_statements`.
 
         `errors` is for invalid UTF-8, as in `bytes.decode`. Raises the query's error, WrongForm and OldSchema.
         """
@@ -155,8 +157,8 @@ class PackedRead:
                 raise WrongForm(len(described), HEX)
         return described, rows
 
-    def rows_by_key(self, result: Result) -> Rows:
-        """Return the rows of the form `ByKey`. Raises as `answer` does."""
+    def rows_by_key(self, result: WireResult) -> Rows:
+        """Return the rows of the form `ByKey`. Raises as `unpack_results` does."""
         if result.error is not None:
             raise self._error(result.error)
         arrays = iter(result.values)

@@ -84,16 +84,16 @@ def pack_returning(statement: Statement, schema: Schema | None) -> PackedReturni
     write = statement.tree
     assert isinstance(write, tree.Write)
     assert write.returning is not None
-    cells = [*_cells(statement, write.returning, table)]
-    values = [cell.sql for cell in cells]
+    outputs = [*_output_columns(statement, write.returning, table)]
+    values = [output.sql for output in outputs]
     if table and table.kind == "table" and table.rowid_name and makes_rowid(statement, schema):
         values.append(_qualify(table, table.rowid_name))
     return PackedReturning(
         head=statement.text[: write.returning.start],
         tail=statement.text[write.returning.stop :],
         values=tuple(values),
-        columns=tuple((cell.name, cell.declared_type) for cell in cells),
-        with_rowid=len(values) > len(cells),
+        columns=tuple((output.name, output.declared_type) for output in outputs),
+        with_rowid=len(values) > len(outputs),
     )
 
 
@@ -104,9 +104,9 @@ def returns_only_key(statement: Statement, schema: Schema | None) -> bool:
         return False
     if table is None or table.kind != "table" or table.rowid_column is None:
         return False
-    key = _column_cell(table, table.rowid_column).sql
+    key = _table_output_column(table, table.rowid_column).sql
     return all(
-        isinstance(entry, tree.ResultColumn) and _cell(statement, entry, table).sql == key
+        isinstance(entry, tree.ResultColumn) and _output_column(statement, entry, table).sql == key
         for entry in insert.returning.columns
     )
 
@@ -154,7 +154,7 @@ def _inserted_table(statement: Statement, schema: Schema | None) -> Table | None
     return None
 
 
-class _Cell(NamedTuple):
+class _OutputColumn(NamedTuple):
     """A column of a RETURNING."""
 
     name: str
@@ -162,12 +162,14 @@ class _Cell(NamedTuple):
     sql: str  # its value, in a form that can be repeated
 
 
-def _cells(statement: Statement, clause: tree.Returning, table: Table | None) -> Iterator[_Cell]:
+def _output_columns(
+    statement: Statement, clause: tree.Returning, table: Table | None
+) -> Iterator[_OutputColumn]:
     """Yield the columns of a RETURNING. `table` is None if its columns are not known."""
     for entry in clause.columns:
         if isinstance(entry, tree.ResultColumn):
-            cell = _cell(statement, entry, table)
-            yield cell._replace(name=entry.alias.text) if entry.alias else cell
+            output = _output_column(statement, entry, table)
+            yield output._replace(name=entry.alias.text) if entry.alias else output
         elif entry.table is not None:
             raise statement_error('RETURNING may not use "TABLE.*" wildcards')
         elif table is None:
@@ -176,10 +178,14 @@ def _cells(statement: Statement, clause: tree.Returning, table: Table | None) ->
                 "nothing was sent; name the columns after RETURNING"
             )
         else:
-            yield from (_column_cell(table, each) for each in table.columns if each.hidden != 1)
+            yield from (
+                _table_output_column(table, each) for each in table.columns if each.hidden != 1
+            )
 
 
-def _cell(statement: Statement, entry: tree.ResultColumn, table: Table | None) -> _Cell:
+def _output_column(
+    statement: Statement, entry: tree.ResultColumn, table: Table | None
+) -> _OutputColumn:
     # Its packing evaluates it twice, with the same value: clocks and random numbers are frozen.
     # CASE serves as parentheses, in which a column named `with` would begin a query.
     sql = f"CASE WHEN 1 THEN {statement.numbered(entry.value.start, entry.value.stop)} END"
@@ -187,18 +193,18 @@ def _cell(statement: Statement, entry: tree.ResultColumn, table: Table | None) -
     if isinstance(value, tree.Reference) and value.schema is None:
         name = value.name.text
         if table is None:
-            return _Cell(name, "", sql)
+            return _OutputColumn(name, "", sql)
         if value.table is None or value.table.folded == fold(table.name):
             is_rowid = table.is_rowid(name)
             if column := table.rowid_column if is_rowid else table.column(name):
-                return _column_cell(table, column)
+                return _table_output_column(table, column)
             if is_rowid:
-                return _Cell("rowid", "integer", _qualify(table, name))
-    return _Cell(entry.label, "", sql)
+                return _OutputColumn("rowid", "integer", _qualify(table, name))
+    return _OutputColumn(entry.label, "", sql)
 
 
-def _column_cell(table: Table, column: Column) -> _Cell:
-    return _Cell(column.name, column.declared_type.lower(), _qualify(table, column.name))
+def _table_output_column(table: Table, column: Column) -> _OutputColumn:
+    return _OutputColumn(column.name, column.declared_type.lower(), _qualify(table, column.name))
 
 
 def _qualify(table: Table, column: str) -> str:

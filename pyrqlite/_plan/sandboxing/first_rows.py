@@ -14,7 +14,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from pyrqlite._plan.binding.column_values import Operand, has_subquery, operand_of
-from pyrqlite._plan.binding.where_terms import Cell, Scope, ScopeEntry
+from pyrqlite._plan.binding.where_terms import ResolvedColumn, Scope, ScopeEntry
 from pyrqlite._plan.conflicts.predicate import Layout, Predicate, Row
 from pyrqlite._plan.determinism.functional_dependencies import is_aggregate
 from pyrqlite._sql import tree
@@ -106,7 +106,9 @@ def first_rows(
     texts = [excerpt(each, text, arguments) for each in values]
     terms = ", ".join(f"{each} {way}" for each, (_, way) in zip(texts, order, strict=True))
     names = {
-        fold(each.column.name) for each in map(scope.resolve, values) if isinstance(each, Cell)
+        fold(each.column.name)
+        for each in map(scope.resolve, values)
+        if isinstance(each, ResolvedColumn)
     }
     return FirstRows(
         ", ".join(map(quote_name, layout.identity_columns)),
@@ -128,13 +130,13 @@ def stands_alone(
     `allow_rowid` also accepts an implicit rowid. Use it only if `entry` is the only table in scope.
     """
     for reference in value.walk(tree.Reference):
-        cell, name = scope.resolve(reference), reference.name.folded
+        column_ref, name = scope.resolve(reference), reference.name.folded
         if allow_rowid and entry.table and entry.table.is_rowid(name) and name not in scope.aliases:
             continue
         is_truth = (
-            cell is None and not reference.table and name in {"true", "false"} - scope.aliases
+            column_ref is None and not reference.table and name in {"true", "false"} - scope.aliases
         )
-        if not (is_truth or (isinstance(cell, Cell) and cell.entry is entry)):
+        if not (is_truth or (isinstance(column_ref, ResolvedColumn) and column_ref.entry is entry)):
             return False
     return not has_subquery(value)
 

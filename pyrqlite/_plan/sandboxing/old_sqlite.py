@@ -143,7 +143,7 @@ def _new_names(node: tree.Node) -> Sequence[str]:
         case tree.ResultColumn(value, tree.Name(folded=alias)):
             is_same = isinstance(value, tree.Reference) and value.name.folded == alias
             return () if is_same else [alias]
-        case tree.CommonTable(columns=names) | tree.CreateView(columns=names) if names:
+        case tree.CTE(columns=names) | tree.CreateView(columns=names) if names:
             return names.folded
         case tree.Table(arguments=tree.Parentheses()):  # json_each
             return "value", "atom"

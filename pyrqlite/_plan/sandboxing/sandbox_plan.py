@@ -25,8 +25,8 @@ from pyrqlite._plan.binding.column_values import (
     names_in,
 )
 from pyrqlite._plan.binding.used_tables import UsedTables, reach, used_tables
+from pyrqlite._plan.conflicts.conflict_ranges import WRITES_ALL
 from pyrqlite._plan.conflicts.predicate import Layout, Picker, Row, layouts_of, picker
-from pyrqlite._plan.conflicts.regions import EVERYTHING
 from pyrqlite._plan.fallback import NeedsServer
 from pyrqlite._plan.keys.key_injection import inserted_columns
 from pyrqlite._plan.sandboxing.scans import Scan, Scans
@@ -275,7 +275,7 @@ def changed_columns(
     node: tree.Node, schema: Schema, written: frozenset[str]
 ) -> dict[str, frozenset[str] | None]:
     """Return the tables of a write that only the server runs, with the columns that it may set; None for all."""
-    if EVERYTHING in written:
+    if WRITES_ALL in written:
         return dict.fromkeys(schema.tables)
     if isinstance(node, tree.Update | tree.Delete) and len(written) == 1:
         [name] = written

@@ -21,7 +21,7 @@ from pyrqlite._plan.binding.column_values import (
     operand_of,
 )
 from pyrqlite._plan.binding.where_terms import (
-    Cell,
+    ResolvedColumn,
     Scope,
     ScopeEntry,
     Term,
@@ -168,7 +168,7 @@ class Scans:
         self._scopes: dict[tree.Select, Scope] = {}
         self._queries: set[tree.Query] = set()  # that have their scans
         self._scan_of: dict[ScopeEntry, Scan] = {}
-        self._common = {each.name.folded for each in node.walk(tree.CommonTable)}
+        self._cte_names = {each.name.folded for each in node.walk(tree.CTE)}
         self._check(node)
         rows = [ScopeEntry(name, fired_on, is_trigger_row=True) for name in ("new", "old")]
         self._visit(node, Scope(rows) if fired_on else None)
@@ -184,7 +184,7 @@ class Scans:
             match node := waiting.pop():
                 case tree.Query():
                     self._query(node, scope)
-                case tree.CommonTable(subquery=tree.Subquery(query)):
+                case tree.CTE(subquery=tree.Subquery(query)):
                     self._query(query, scope, is_in_from=True)
                 case tree.Update() | tree.Delete():
                     self._change(node, scope)
@@ -291,7 +291,7 @@ class Scans:
             self.all += inner.all
             self.depends_on_order |= inner.depends_on_order
             return opaque
-        if name not in self._schema.tables and name in (*self._common, *JSON_TABLES):
+        if name not in self._schema.tables and name in (*self._cte_names, *JSON_TABLES):
             return opaque
         scan = Scan(self._layout(name))
         if opaque.alias == TAKEN_KEYS and isinstance(self._root, tree.Insert):
@@ -299,7 +299,7 @@ class Scans:
             keys, (column,) = key_placeholders(self._root, scan.layout.table), scan.layout.keys[0]
             self.all += (Scan(scan.layout, {column: [Operand(each.number)]}) for each in keys)
             return opaque
-        if name in self._common:  # either may be meant
+        if name in self._cte_names:  # either may be meant
             self.all.append(scan)
             return opaque
         return self._entry(opaque.alias, scan)
@@ -372,7 +372,9 @@ class Scans:
             if isinstance(shown, tree.Star):
                 break
             match scope.resolve(value), self._scopes[select].resolve(shown.value):
-                case Cell(entry, table, column), Cell(other_entry, other_table, other):
+                case ResolvedColumn(entry, table, column), ResolvedColumn(
+                    other_entry, other_table, other
+                ):
                     scan = self._scan_of[other_entry]
                     if (
                         entry is source

@@ -33,7 +33,7 @@ FUNCTIONS = words(
 )
 
 
-def is_supported_definition(node: tree.Node) -> bool:
+def is_supported_ddl(node: tree.Node) -> bool:
     """Return whether the two SQLites do the same for the text of DDL, given the same rows."""
     # The sandbox's date functions accept 'now' in an index or a generated column; SQLite's do not.
     if isinstance(node, tree.CreateIndex | tree.AlterTable) and any(

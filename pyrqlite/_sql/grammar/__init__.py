@@ -6,7 +6,7 @@ The class in each module inherits the rules of the one above it:
     expressions   ExpressionRules  operators, calls, windows, ORDER BY
     queries       QueryRules       SELECT, VALUES, WITH, FROM, LIMIT
     dml           WriteRules       INSERT, UPDATE, DELETE, upserts, RETURNING
-    ddl           DefinitionRules  CREATE, ALTER, DROP, constraints
+    ddl           DDLRules         CREATE, ALTER, DROP, constraints
     parser        Parser           whole statements, transaction control, PRAGMA; the entry points
 
 For a new clause, add a field to its node in `_sql/tree.py`, and read it in the method of that rule. Pass each new

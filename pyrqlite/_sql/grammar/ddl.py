@@ -16,7 +16,7 @@ _TABLE_CONSTRAINTS = ("CONSTRAINT", "PRIMARY", "UNIQUE", "CHECK", "FOREIGN")
 _Head = tuple[bool, str, bool, tree.ObjectName]
 
 
-class DefinitionRules(WriteRules):
+class DDLRules(WriteRules):
     """Reads DDL after its verb. The caller gives a statement its span."""
 
     # SQLite applies DEFERRABLE to the latest foreign key of the table, wherever that is.

@@ -12,7 +12,7 @@ from contextlib import suppress
 from typing import TypeVar
 
 from pyrqlite._sql import tree
-from pyrqlite._sql.grammar.ddl import DefinitionRules
+from pyrqlite._sql.grammar.ddl import DDLRules
 from pyrqlite._sql.grammar.token_reader import UnknownSyntaxError
 from pyrqlite._sql.tokenizer import Token, TokenKind, significant
 
@@ -54,7 +54,7 @@ def parse_default(sql: str) -> tree.Expression | tree.Unknown:
     return parser.unknown("malformed database schema")
 
 
-class Parser(DefinitionRules):
+class Parser(DDLRules):
     """Reads any statement."""
 
     def statement(self) -> tree.Node:

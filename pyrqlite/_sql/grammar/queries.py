@@ -38,9 +38,9 @@ class QueryRules(ExpressionRules):
         if not self.accept("WITH"):
             return None
         self.accept("RECURSIVE")  # SQLite does not need the word
-        return self.span(first, tree.With(self.list_of(self._common_table)))
+        return self.span(first, tree.With(self.list_of(self._cte)))
 
-    def _common_table(self) -> tree.CommonTable:
+    def _cte(self) -> tree.CTE:
         first, name, columns = self.position, self.name(), self.optional_name_list()
         self.expect("AS")
         is_materialized = None
@@ -48,7 +48,7 @@ class QueryRules(ExpressionRules):
             is_materialized = False
         elif self.accept("MATERIALIZED"):
             is_materialized = True
-        return self.span(first, tree.CommonTable(name, columns, is_materialized, self.subquery()))
+        return self.span(first, tree.CTE(name, columns, is_materialized, self.subquery()))
 
     def limit(self) -> tree.Limit | None:
         first = self.position

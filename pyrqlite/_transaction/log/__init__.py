@@ -1,7 +1,7 @@
 """The record of what a transaction has read and written so far.
 
-- `statement_log`: the `Log`, which owns all of the following. Start there.
-- `steps`: one statement, with its result and the means to run it again.
+- `statement_log`: the `StatementLog`, which owns all of the following. Start there.
+- `log_entries`: one statement, with its result and the means to run it again.
 - `read_set`: the regions that the results depend on, and which steps other clients may have invalidated.
 - `version_probe`: updates the read set and the schema from the answers of nodes. Only this module sends requests.
 - `schema_snapshot`: the definitions that the statements were planned with.

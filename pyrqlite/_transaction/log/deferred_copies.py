@@ -13,7 +13,7 @@ from pyrqlite._plan.keys.key_injection import SEQUENCES
 from pyrqlite._plan.plan import Plan
 from pyrqlite._sql import tree
 from pyrqlite._sql.pragma import sees_writes, shows_schema
-from pyrqlite._transaction.log.steps import Write
+from pyrqlite._transaction.log.log_entries import Write
 
 
 class DeferredCopies:
@@ -52,7 +52,7 @@ class DeferredCopies:
         node, rw_sets = plan.statement.tree, plan.rw_sets.wide
         if isinstance(node, tree.Pragma):
             return sees_writes(plan.statement) and not shows_schema(plan.statement)
-        if isinstance(node, tree.Definition):
+        if isinstance(node, tree.DDLStatement):
             return isinstance(node, tree.CreateTableAs)
         return (
             not rw_sets.has_known_tables

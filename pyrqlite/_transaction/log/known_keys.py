@@ -9,7 +9,12 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from pyrqlite._plan.conflicts.regions import BUCKET_MASK, EVERYTHING, Partition, Region
+from pyrqlite._plan.conflicts.conflict_ranges import (
+    BUCKET_MASK,
+    WRITES_ALL,
+    ConflictRange,
+    Partition,
+)
 from pyrqlite._plan.keys.max_key_changes import KeyChanges
 
 
@@ -44,11 +49,11 @@ class OwnKeys:
 
     def are_known(self, table: str) -> bool:
         """Return whether no write may have given the table a key above `largest`."""
-        return self._unknown.isdisjoint((table, EVERYTHING))
+        return self._unknown.isdisjoint((table, WRITES_ALL))
 
     def were_known(self, table: str) -> bool:
         """Return whether no write, not even an undone one, may have given the table an unknown key."""
-        return self._ever_unknown.isdisjoint((table, EVERYTHING))
+        return self._ever_unknown.isdisjoint((table, WRITES_ALL))
 
     def first_read_time(self, table: str, now: int) -> int:
         """Return when the driver first chose a key for a table. The first call records `now`."""
@@ -58,7 +63,7 @@ class OwnKeys:
         """Record a write whose key the server finds after all reserved ones."""
         self.after_reserved.add(table)
 
-    def add(self, changes: KeyChanges, write_set: frozenset[Region]) -> None:
+    def add(self, changes: KeyChanges, write_set: frozenset[ConflictRange]) -> None:
         """Record the keys of a write, and forget SQLite's next key where the write may have changed it."""
         self._unknown |= changes.unknown
         self._ever_unknown |= changes.unknown
@@ -71,11 +76,11 @@ class OwnKeys:
         self.last = {
             table: key
             for table, key in self.last.items()
-            if changes.unknown.isdisjoint((table, EVERYTHING))
+            if changes.unknown.isdisjoint((table, WRITES_ALL))
             and (
                 table not in changes.reduced
                 or table in self.sequences
-                or write_set.isdisjoint(_regions_of(table, key))
+                or write_set.isdisjoint(_ranges_of(table, key))
             )
         }
 
@@ -92,5 +97,7 @@ class OwnKeys:
         self.largest, self.last, self._unknown = {**given.largest}, {**given.last}, {*given.unknown}
 
 
-def _regions_of(table: str, key: int) -> tuple[Region, Region]:
-    return Region.unspecified_rows(table), Partition.by_key(table).region(key & BUCKET_MASK)
+def _ranges_of(table: str, key: int) -> tuple[ConflictRange, ConflictRange]:
+    return ConflictRange.unspecified_rows(table), Partition.by_key(table).conflict_range(
+        key & BUCKET_MASK
+    )

@@ -30,16 +30,16 @@ from dataclasses import dataclass
 
 from pyrqlite import _monotonic
 from pyrqlite._database.system_tables import version_table
-from pyrqlite._plan.conflicts.regions import (
-    ANYTHING,
-    EVERYTHING,
+from pyrqlite._plan.conflicts.conflict_ranges import (
     MOST_BUCKETS,
-    Region,
+    READS_ALL,
+    WRITES_ALL,
+    ConflictRange,
     partition_range,
     short_read_set,
 )
-from pyrqlite._protocol.messages import Item, Result
-from pyrqlite._transaction.log.steps import PredicateStep, Step
+from pyrqlite._protocol.messages import WireResult, WireStatement
+from pyrqlite._transaction.log.log_entries import LoggedPredicate, LoggedStatement
 
 # A larger read set is asked for by its partitions, so that requests do not grow with the transaction.
 # The server then scans all buckets of each.
@@ -48,26 +48,26 @@ _MOST_LISTED = 64
 _MOST_ASSERTED = 5_000
 
 
-class Reliance(enum.IntEnum):
+class Dependency(enum.IntEnum):
     """How much depends on the regions of a step, and so by when a doubt about it has to be settled."""
 
     # Rows were fetched, but no result depends on them yet. Settle before a result shows them.
-    WATCHED = 0
+    PREFETCHED = 0
     # The success of an INSERT: a key is free, or a parent exists. The commit would fail by itself. But until
     # then the program would see its new user with the orders of another one of that name.
-    ASSUMED = 1
+    CONSTRAINT = 1
     # A result that the program has seen. Settle before the commit, which asserts these regions.
-    SHOWN = 2
+    OBSERVED = 2
 
 
-WATCHED, ASSUMED, SHOWN = Reliance
+PREFETCHED, CONSTRAINT, OBSERVED = Dependency
 
 
 @dataclass(slots=True)
 class VersionProbe:
     """The query for the regions that are newer, and the state of the read set when it was made."""
 
-    item: Item
+    wire_statement: WireStatement
     additions: int
     latest: int
 
@@ -76,7 +76,7 @@ class ReadSet:
     """The regions of all steps, and the steps in doubt.
 
     A request includes `probe()` in its snapshot, and passes the result to `advance`. That puts the steps of newer
-    regions in doubt, and moves `time` forward. After running a step again, call `settle`.
+    regions in doubt, and moves `time` forward. After running a step again, call `mark_revalidated`.
     """
 
     def __init__(self) -> None:
@@ -85,193 +85,210 @@ class ReadSet:
         self.latest = 0
         # When the first result was shown, by `_monotonic.now`.
         self.began: float | None = None
-        self._regions: set[Region] = set()
+        self._conflict_ranges: set[ConflictRange] = set()
         # The steps of each region. Few transactions need that, so it is made when one does.
-        self._indexed: dict[Region, dict[Step, Reliance]] = {}
-        self._unindexed: list[tuple[Step, Collection[Region], Reliance]] = []
-        self._shown: set[Region] = set()
+        self._indexed: dict[ConflictRange, dict[LoggedStatement, Dependency]] = {}
+        self._unindexed: list[tuple[LoggedStatement, Collection[ConflictRange], Dependency]] = []
+        self._observed: set[ConflictRange] = set()
         # The steps in doubt, by their reliance; empty if there is none.
-        self.doubts: tuple[dict[Step, None], ...] = ()
+        self.to_revalidate: tuple[dict[LoggedStatement, None], ...] = ()
         self._additions = 0
         self._partitions: dict[str, str] = {}  # the first name of each, and its last
-        self._new_regions: list[Region] = []  # whose partitions are not among these yet
-        self._assumed_since: int | None = None  # the oldest time of what no probe has asked for yet
+        self._new_ranges: list[ConflictRange] = []  # whose partitions are not among these yet
+        # the oldest time of what no probe has asked for yet
+        self._constraints_since: int | None = None
 
     @property
     def is_empty(self) -> bool:
         """Whether a probe would ask for nothing."""
-        return not self._regions
+        return not self._conflict_ranges
 
     @property
-    def has_one_time(self) -> bool:
+    def has_consistent_snapshot(self) -> bool:
         """Whether no result is later than `time`."""
         return self.time is None or self.time >= self.latest
 
     def holds_at(self, time: int) -> bool:
         """Return whether a probe at this time would find nothing new."""
-        return not self._regions or (
+        return not self._conflict_ranges or (
             self.time in (None, time)
             and self.latest <= time
-            and self._assumed_since in (None, time)
+            and self._constraints_since in (None, time)
         )
 
     def move_to(self, time: int) -> None:
         """Record that all steps have the same results at this later time."""
         self.time = self.latest = time
 
-    def _index(self) -> dict[Region, dict[Step, Reliance]]:
+    def _index(self) -> dict[ConflictRange, dict[LoggedStatement, Dependency]]:
         """Return the steps of each region."""
-        for step, regions, reliance in self._unindexed:
-            for region in (EVERYTHING, *regions):
-                if (readers := self._indexed.get(region)) is None:
-                    self._indexed[region] = {step: reliance}
-                    self._new_regions.append(region)
-                elif readers.get(step, -1) < reliance:
-                    readers[step] = reliance
+        for entry, conflict_ranges, dependency in self._unindexed:
+            for conflict_range in (WRITES_ALL, *conflict_ranges):
+                if (readers := self._indexed.get(conflict_range)) is None:
+                    self._indexed[conflict_range] = {entry: dependency}
+                    self._new_ranges.append(conflict_range)
+                elif readers.get(entry, -1) < dependency:
+                    readers[entry] = dependency
         self._unindexed = []
         return self._indexed
 
-    def shown_of(self, regions: frozenset[Region]) -> frozenset[Region]:
+    def observed_among(self, conflict_ranges: frozenset[ConflictRange]) -> frozenset[ConflictRange]:
         """Return those of these regions on which a result rests."""
-        return regions & self._shown
+        return conflict_ranges & self._observed
 
-    def has_shown(self, region: Region) -> bool:
+    def has_observed(self, conflict_range: ConflictRange) -> bool:
         """Return whether a result rests on a region."""
-        return region in self._shown
+        return conflict_range in self._observed
 
-    def steps(self, reliance: Reliance) -> list[Step]:
+    def entries(self, dependency: Dependency) -> list[LoggedStatement]:
         """Return the steps with at least this reliance."""
         return [
-            step for step, each in self._index().get(EVERYTHING, {}).items() if each >= reliance
+            entry for entry, each in self._index().get(WRITES_ALL, {}).items() if each >= dependency
         ]
 
     # Regions
 
-    def add(self, step: Step, regions: Collection[Region], reliance: Reliance) -> None:
+    def add(
+        self,
+        entry: LoggedStatement,
+        conflict_ranges: Collection[ConflictRange],
+        dependency: Dependency,
+    ) -> None:
         """Add the regions of a step that holds at its own time."""
-        if reliance is not ASSUMED:
-            if self.time is None or step.time < self.time:
-                self.time = step.time
-            if step.time > self.latest:
-                self.latest = step.time
-        elif self._assumed_since is None or step.time < self._assumed_since:
-            self._assumed_since = step.time
-        self.rely_on(step, regions, reliance)
+        if dependency is not CONSTRAINT:
+            if self.time is None or entry.time < self.time:
+                self.time = entry.time
+            if entry.time > self.latest:
+                self.latest = entry.time
+        elif self._constraints_since is None or entry.time < self._constraints_since:
+            self._constraints_since = entry.time
+        self.depend_on(entry, conflict_ranges, dependency)
 
-    def rely_on(self, step: Step, regions: Collection[Region], reliance: Reliance) -> None:
+    def depend_on(
+        self,
+        entry: LoggedStatement,
+        conflict_ranges: Collection[ConflictRange],
+        dependency: Dependency,
+    ) -> None:
         """Add regions of a step that holds at the time of the read set, or is in doubt."""
         self._additions += 1
-        self._unindexed.append((step, regions, reliance))
-        self._regions.update(regions)
-        self._regions.add(EVERYTHING)
-        if reliance is SHOWN:
-            self._shown.update(regions)
-            self._shown.add(EVERYTHING)
-            step.seen_at = step.seen_at or _monotonic.now()
-            self.began = self.began or step.seen_at
-        if self.doubts and self.is_doubted(step):
-            self._doubt(step, reliance)
+        self._unindexed.append((entry, conflict_ranges, dependency))
+        self._conflict_ranges.update(conflict_ranges)
+        self._conflict_ranges.add(WRITES_ALL)
+        if dependency is OBSERVED:
+            self._observed.update(conflict_ranges)
+            self._observed.add(WRITES_ALL)
+            entry.seen_at = entry.seen_at or _monotonic.now()
+            self.began = self.began or entry.seen_at
+        if self.to_revalidate and self.is_possibly_stale(entry):
+            self._mark_possibly_stale(entry, dependency)
 
-    def lacking(self, step: Step, regions: Iterable[Region]) -> list[Region]:
+    def lacking(
+        self, entry: LoggedStatement, conflict_ranges: Iterable[ConflictRange]
+    ) -> list[ConflictRange]:
         """Return those of these regions that a step does not have yet."""
         readers = self._index()
-        return [region for region in regions if step not in readers.get(region, ())]
+        return [
+            conflict_range
+            for conflict_range in conflict_ranges
+            if entry not in readers.get(conflict_range, ())
+        ]
 
-    def merge(self, step: Step) -> None:
+    def merge(self, entry: LoggedStatement) -> None:
         """Replace all steps by this one, which inherits their regions and any doubt."""
-        step.time, alone = self.time or 0, {step: SHOWN}
-        self.doubts = ({}, {}, {step: None}) if self.doubts else ()
-        self._indexed = {region: {**alone} for region in self._index()}
+        entry.time, alone = self.time or 0, {entry: OBSERVED}
+        self.to_revalidate = ({}, {}, {entry: None}) if self.to_revalidate else ()
+        self._indexed = {conflict_range: {**alone} for conflict_range in self._index()}
 
-    def asserted(self, *, is_exact: bool = False) -> dict[Region, int]:
+    def asserted(self, *, is_exact: bool = False) -> dict[ConflictRange, int]:
         """Return the regions that the commit asserts, each with the latest version allowed.
 
         Very many regions are replaced by coarser ones, unless `is_exact`.
         """
-        regions = self._shown
-        if len(regions) > MOST_BUCKETS and not is_exact:
-            regions = short_read_set(self._with_whole_tables(regions))
-        if len(regions) > _MOST_ASSERTED and not is_exact:
-            regions = {ANYTHING, EVERYTHING}
-        return dict.fromkeys(regions, self.time or 0)
+        conflict_ranges = self._observed
+        if len(conflict_ranges) > MOST_BUCKETS and not is_exact:
+            conflict_ranges = short_read_set(self._with_whole_tables(conflict_ranges))
+        if len(conflict_ranges) > _MOST_ASSERTED and not is_exact:
+            conflict_ranges = {READS_ALL, WRITES_ALL}
+        return dict.fromkeys(conflict_ranges, self.time or 0)
 
-    def _with_whole_tables(self, regions: set[Region]) -> set[Region]:
+    def _with_whole_tables(self, conflict_ranges: set[ConflictRange]) -> set[ConflictRange]:
         """Replace the regions of a table's predicates by the whole table, where they are too many."""
-        of_tables: dict[str, set[Region]] = {}
-        for step in self.steps(Reliance.SHOWN):
-            if type(step) is PredicateStep:
-                of_tables.setdefault(step.predicate.table, set()).update(step.regions)
+        of_tables: dict[str, set[ConflictRange]] = {}
+        for entry in self.entries(Dependency.OBSERVED):
+            if type(entry) is LoggedPredicate:
+                of_tables.setdefault(entry.predicate.table, set()).update(entry.conflict_ranges)
         for table, found in of_tables.items():
             if len(found) > MOST_BUCKETS:
-                regions = regions - found | {Region.whole_table(table)}
-        return regions
+                conflict_ranges = conflict_ranges - found | {ConflictRange.whole_table(table)}
+        return conflict_ranges
 
     # Doubts
 
-    def doubted(self, reliance: Reliance) -> list[Step]:
+    def possibly_stale(self, dependency: Dependency) -> list[LoggedStatement]:
         """Return the steps in doubt with at least this reliance. A step may occur more than once."""
-        return [step for each in self.doubts[reliance:] for step in each]
+        return [entry for each in self.to_revalidate[dependency:] for entry in each]
 
-    def has_doubts(self, reliance: Reliance) -> bool:
+    def has_possibly_stale(self, dependency: Dependency) -> bool:
         """Return whether any step with at least this reliance is in doubt."""
-        return any(self.doubts[reliance:])
+        return any(self.to_revalidate[dependency:])
 
-    def is_doubted(self, step: Step) -> bool:
+    def is_possibly_stale(self, entry: LoggedStatement) -> bool:
         """Return whether a step may have another result now."""
-        return bool(self.doubts) and any(step in each for each in self.doubts)
+        return bool(self.to_revalidate) and any(entry in each for each in self.to_revalidate)
 
-    def _doubt(self, step: Step, reliance: Reliance) -> None:
-        self.doubts = self.doubts or ({}, {}, {})
-        self.doubts[reliance][step] = None
+    def _mark_possibly_stale(self, entry: LoggedStatement, dependency: Dependency) -> None:
+        self.to_revalidate = self.to_revalidate or ({}, {}, {})
+        self.to_revalidate[dependency][entry] = None
 
-    def doubt_all(self, *, only_repeatable: bool = False) -> None:
+    def mark_all_possibly_stale(self, *, only_repeatable: bool = False) -> None:
         """Put all steps in doubt."""
-        for step, reliance in self._index().get(EVERYTHING, {}).items():
-            if step.is_repeatable or not only_repeatable:
-                self._doubt(step, reliance)
+        for entry, dependency in self._index().get(WRITES_ALL, {}).items():
+            if entry.is_repeatable or not only_repeatable:
+                self._mark_possibly_stale(entry, dependency)
 
-    def settle(self, steps: Iterable[Step], time: int) -> None:
+    def mark_revalidated(self, entries: Iterable[LoggedStatement], time: int) -> None:
         """Record that these steps have run again at the time of the last `advance`."""
         now = _monotonic.now()
-        for step in steps:
-            step.time, step.seen_at = time, now
-            for each in self.doubts:
-                each.pop(step, None)
-        if not any(self.doubts):
-            self.doubts = ()
+        for entry in entries:
+            entry.time, entry.seen_at = time, now
+            for each in self.to_revalidate:
+                each.pop(entry, None)
+        if not any(self.to_revalidate):
+            self.to_revalidate = ()
 
-    def settle_assumed(self, time: int) -> None:
+    def mark_constraints_revalidated(self, time: int) -> None:
         """Record that all writes have succeeded in a dry run at the time of the last `advance`."""
-        _, assumed, shown = self.doubts or ((), (), ())
-        steps = (step for step in assumed if step.follows_writes and not step.is_local)
-        self.settle([step for step in steps if step not in shown], time)
+        _, constraints, observed = self.to_revalidate or ((), (), ())
+        entries = (entry for entry in constraints if entry.follows_writes and not entry.is_local)
+        self.mark_revalidated([entry for entry in entries if entry not in observed], time)
 
     def probe(self) -> VersionProbe:
         """Return the query for the regions that are newer than the time."""
-        since = self._assumed_since
+        since = self._constraints_since
         if since is None or (self.time is not None and self.time < since):
             since = self.time or 0
-        if len(self._regions) <= _MOST_LISTED:
-            query = version_table.changed_regions(since, [*self._regions])
+        if len(self._conflict_ranges) <= _MOST_LISTED:
+            query = version_table.changed_ranges(since, [*self._conflict_ranges])
         else:
             self._index()
-            self._partitions.update(map(partition_range, self._new_regions))
-            self._new_regions.clear()
+            self._partitions.update(map(partition_range, self._new_ranges))
+            self._new_ranges.clear()
             query = version_table.changed_partitions(since, self._partitions)
         return VersionProbe(query, self._additions, self.latest)
 
-    def advance(self, probe: VersionProbe, result: Result, time: int) -> None:
+    def advance(self, probe: VersionProbe, result: WireResult, time: int) -> None:
         """Take the result of a probe from a snapshot of this time. Without a version table the time is 0."""
         if time < probe.latest:  # a restore has put the clock back
-            self.doubt_all()
+            self.mark_all_possibly_stale()
             self.latest = time
         elif time:
             for name, version in result.check().values:
-                for step, reliance in self._index().get(name, {}).items():
-                    if version > step.time:
-                        self._doubt(step, reliance)
+                for entry, dependency in self._index().get(name, {}).items():
+                    if version > entry.time:
+                        self._mark_possibly_stale(entry, dependency)
         self.latest = max(self.latest, time)
         if probe.additions == self._additions:
-            self.time, self._assumed_since = time, None
+            self.time, self._constraints_since = time, None
         elif self.time is not None:  # another task has added what the probe did not ask for
             self.time = min(self.time, time)

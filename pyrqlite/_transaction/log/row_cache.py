@@ -15,8 +15,8 @@ from dataclasses import dataclass
 
 from pyrqlite._plan.conflicts.predicate import Predicate, Row
 from pyrqlite._plan.sandboxing.sandbox_plan import CachedRead
+from pyrqlite._transaction.log.log_entries import LoggedStatement
 from pyrqlite._transaction.log.read_set import ReadSet
-from pyrqlite._transaction.log.steps import Step
 
 # A connection that only reads may never commit.
 _MOST_ROWS, _MOST_BYTES = 2000, 4 << 20
@@ -27,13 +27,13 @@ class CachedRows:
     """The rows that match a predicate, as the step `read` has found them at this `time`."""
 
     rows: Sequence[Row]
-    read: Step
+    read: LoggedStatement
     time: int
 
     def is_valid(self, read_set: ReadSet) -> bool:
         """Return whether no probe has found a change that may concern these rows."""
         # A read that has run again may show the same, although other columns have changed.
-        return self.read.time == self.time and not read_set.is_doubted(self.read)
+        return self.read.time == self.time and not read_set.is_possibly_stale(self.read)
 
 
 # How to use a query's rows, its parameters, the rows, and their size in bytes.
@@ -52,7 +52,12 @@ class RowCache:
         self._siblings: dict[Predicate, list[Predicate]] = {}
 
     def add(
-        self, cached_read: CachedRead, values: Row, rows: Sequence[Row], read: Step, size: int
+        self,
+        cached_read: CachedRead,
+        values: Row,
+        rows: Sequence[Row],
+        read: LoggedStatement,
+        size: int,
     ) -> None:
         """Keep the rows of a query, and evict the oldest. `size` is their approximate size in bytes."""
         if size > _MOST_BYTES:

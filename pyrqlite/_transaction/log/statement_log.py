@@ -1,10 +1,12 @@
 """The log of a transaction: its steps in order, and the read set and write set that follow from them.
 
-rqlite keeps no transaction open between requests. So the client records each statement as a `Step`, and sends the
+rqlite keeps no transaction open between requests. So the client records each statement as a `LoggedStatement`, and
+sends the
 writes at the commit. The transaction is serializable if its steps, run in order at that moment, give the results
 that the program has observed.
 
-Who owns what: the `Transaction` owns one `Log`, and replaces it only to restart its first statement. The log owns
+Who owns what: the `Transaction` owns one `StatementLog`, and replaces it only to restart its first statement. The
+log owns
 the steps, the writes, the savepoints and the write set; only its own methods assign its fields. Its parts
 (`read_set`, `schema`, `keys`, `row_cache`, `deferred`) are updated directly by the code that runs and validates
 statements. The workspace's sandbox is derived from the log, and can be rebuilt at any time. The log sends nothing.
@@ -14,7 +16,7 @@ rule                                                      without it
 At SERIALIZABLE, each result that shows data is a step;   The program could act on a value, or on a missing row,
 so is a statement's error.                                that the commit never checks.
 
-Once there is a workspace, `steps` only grows. ROLLBACK   The workspace, which remembers its position as an index,
+Once there is a workspace, `entries` only grows. ROLLBACK   The workspace, which remembers its position as an index,
 TO marks steps, and appends itself.                       would skip or repeat statements.
 
 `writes` holds exactly the successful writes that were    The commit would apply a write that has failed or was
@@ -40,12 +42,12 @@ from __future__ import annotations
 from collections.abc import Collection, Container, Iterable, Iterator, Sequence
 from typing import NamedTuple, Protocol
 
-from pyrqlite._database.state.session import CallOptions, Outcome, Replica, Session
+from pyrqlite._database.state.session import CallOptions, CursorResult, Replica, Session
 from pyrqlite._database.state.transaction_mode import Isolation
 from pyrqlite._plan.binding.used_tables import is_catalog
+from pyrqlite._plan.conflicts.conflict_ranges import READS_ALL, SCHEMA, WRITES_ALL, ConflictRange
 from pyrqlite._plan.conflicts.predicate import Row
 from pyrqlite._plan.conflicts.read_write_sets import EMPTY_RW_SETS, ONLY_SCHEMA, ReadWriteSets
-from pyrqlite._plan.conflicts.regions import ANYTHING, EVERYTHING, SCHEMA, Region
 from pyrqlite._plan.keys.key_injection import SEQUENCES
 from pyrqlite._plan.keys.max_key_changes import NO_CHANGES
 from pyrqlite._plan.packing.packed_query import SpooledRows
@@ -53,26 +55,31 @@ from pyrqlite._plan.plan import Plan, ReadPlan
 from pyrqlite._plan.provisional_values import ColumnName, provisional_columns
 from pyrqlite._plan.sandboxing.sandbox_plan import CachedRead
 from pyrqlite._protocol.endpoints import NO_PRAGMAS
-from pyrqlite._protocol.messages import Item, Result
+from pyrqlite._protocol.messages import WireResult, WireStatement
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.statement import Query
 from pyrqlite._transaction.log.deferred_copies import DeferredCopies
 from pyrqlite._transaction.log.known_keys import GivenKeys, OwnKeys
-from pyrqlite._transaction.log.read_set import ASSUMED, SHOWN, ReadSet
+from pyrqlite._transaction.log.log_entries import (
+    NODE_ERRORS,
+    LoggedSavepoint,
+    LoggedStatement,
+    Write,
+)
+from pyrqlite._transaction.log.read_set import CONSTRAINT, OBSERVED, ReadSet
 from pyrqlite._transaction.log.row_cache import RowCache
 from pyrqlite._transaction.log.schema_snapshot import UsedSchema
-from pyrqlite._transaction.log.steps import NODE_ERRORS, SavepointStep, Step, Write
 from pyrqlite._transport.sans_io import Flow
 from pyrqlite.errors import DatabaseError, InvalidStatementError, ProgrammingError
 
 # A connection that only reads may never commit. After so many statements only their regions are kept.
-_MOST_READ_ONLY_STEPS = 20_000
+_MOST_READ_ONLY_ENTRIES = 20_000
 # A larger result is replaced by its digest at once, unless it is still packed.
 _MOST_KEPT_ROWS, _MOST_KEPT_BYTES = 20_000, 4 << 20
 # A packed result up to this size is kept in preference to smaller results that follow it.
 _MAX_PACKED_BYTES = 64 << 20
 _SMALL_ROW = 256  # bytes
-_NO_REGIONS = frozenset[Region]()
+_NO_RANGES = frozenset[ConflictRange]()
 _SERIALIZABLE = Isolation.SERIALIZABLE
 
 
@@ -80,7 +87,7 @@ class _Savepoint(NamedTuple):
     """A savepoint, with the state that ROLLBACK TO restores. The integers are lengths of the log's collections."""
 
     name: str  # folded
-    steps: int
+    entries: int
     writes: int
     write_set: int
     written_tables: frozenset[str]
@@ -95,15 +102,15 @@ class ReplicaReads(Protocol):
     def read(
         self,
         session: Session,
-        log: Log,
+        log: StatementLog,
         plan: ReadPlan,
         query: Query,
         rw_sets: ReadWriteSets,
         options: CallOptions,
         *,
-        needs_one_time: bool,
+        needs_consistent_snapshot: bool,
         keeps_snapshot: bool,
-    ) -> Flow[Outcome | None]:
+    ) -> Flow[CursorResult | None]:
         """Answer a query from the replica, and add it to the log.
 
         With `keeps_snapshot`, later queries see the same state of the replica, until `end_snapshot`.
@@ -116,14 +123,18 @@ class ReplicaReads(Protocol):
         """Let all further reads see the latest state of the replica."""
 
     def fetch(
-        self, session: Session, log: Log, fetches: Sequence[Item], options: CallOptions
-    ) -> Flow[tuple[int, list[Result]] | None]:
+        self,
+        session: Session,
+        log: StatementLog,
+        fetches: Sequence[WireStatement],
+        options: CallOptions,
+    ) -> Flow[tuple[int, list[WireResult]] | None]:
         """Run queries for the rows that the sandbox needs. Return the replica's time, and their results."""
 
-    def flush(self, session: Session, log: Log) -> None:
+    def flush(self, session: Session, log: StatementLog) -> None:
         """Add the reads to the log that the replica's fast path has answered and not logged yet."""
 
-    def find_one_time(self, session: Session, log: Log) -> None:
+    def find_consistent_snapshot(self, session: Session, log: StatementLog) -> None:
         """Try to show, without the leader, that all reads of a read-only transaction hold in one snapshot."""
 
     def stop_revalidating(self) -> None:
@@ -137,7 +148,7 @@ class TransactionReplica(Replica, Protocol):
         """Return the object that reads for one new transaction, and remembers what it has read."""
 
 
-class Log:
+class StatementLog:
     """The steps of one transaction, and summaries that let the commit validate them without running them again."""
 
     def __init__(self, isolation: Isolation, replica_reads: ReplicaReads | None = None) -> None:
@@ -146,7 +157,7 @@ class Log:
         self.has_used_data = False
         # The statements of the program, also those that failed or were undone. At READ COMMITTED, plain reads
         # promise nothing, and are left out.
-        self.steps: list[Step | SavepointStep] = []
+        self.entries: list[LoggedStatement | LoggedSavepoint] = []
         # What the commit applies: the writes among the steps that were not undone.
         self.writes: list[Write] = []
         self.read_set = ReadSet()
@@ -172,11 +183,11 @@ class Log:
         # The columns into which triggers have stored values that the commit replaces.
         self.provisional: frozenset[ColumnName] = frozenset()
         # The placeholder for the reads that were merged into their regions. It cannot run again.
-        self.compacted: Step | None = None
+        self.compacted: LoggedStatement | None = None
         # What `writes` change. The regions keep their order, so that a savepoint is a length.
-        self._write_set: dict[Region, None] = {}
+        self._write_set: dict[ConflictRange, None] = {}
         self._written_tables: frozenset[str] = frozenset()
-        self._undone_set: set[Region] = set()  # what undone writes have changed
+        self._undone_set: set[ConflictRange] = set()  # what undone writes have changed
         # The tables that writes use, also undone ones.
         self._tables_of_writes: set[str] = set()
         # The tables into which each run of the writes may store other values.
@@ -184,7 +195,7 @@ class Log:
         # The length of the prefix of `writes` that has been part of a dry run.
         self._followed_writes = 0
         # The one result of more than one small row that is kept. The others have been replaced by their digests.
-        self._unsealed: Step | None = None
+        self._unsealed: LoggedStatement | None = None
         self._has_results = self._keeps_all = False
 
     @property
@@ -197,10 +208,10 @@ class Log:
         """Whether the transaction has never had a write or a workspace, and has no savepoint."""
         return not (self.writes or self._tables_of_writes or self._keeps_all or self.savepoints)
 
-    def without_statements(self, replica_reads: ReplicaReads | None) -> Log:
+    def without_statements(self, replica_reads: ReplicaReads | None) -> StatementLog:
         """Return a log with only the savepoints and settings of this one."""
         isolation = _SERIALIZABLE if self.is_serializable else Isolation.READ_COMMITTED
-        log = Log(isolation, replica_reads)
+        log = StatementLog(isolation, replica_reads)
         if self.checks_keys:
             log.check_keys_at_commit()
         for savepoint in self.savepoints:
@@ -225,53 +236,57 @@ class Log:
 
     # Steps
 
-    def add_read(self, step: Step, keys: Sequence[Row] = (), *, is_partial: bool = False) -> None:
+    def add_read(
+        self, entry: LoggedStatement, keys: Sequence[Row] = (), *, is_partial: bool = False
+    ) -> None:
         """Append a read that the server has answered. `add_result` describes the arguments."""
-        if self.changes_schema or not step.has_complete_read_set:
-            step.has_complete_read_set, self.has_complete_read_set = False, False
-        self.steps.append(step)
-        self.add_result(step, keys, is_wide=step.is_error, is_partial=is_partial)
-        if len(self.steps) > _MOST_READ_ONLY_STEPS:
+        if self.changes_schema or not entry.has_complete_read_set:
+            entry.has_complete_read_set, self.has_complete_read_set = False, False
+        self.entries.append(entry)
+        self.add_result(entry, keys, is_wide=entry.is_error, is_partial=is_partial)
+        if len(self.entries) > _MOST_READ_ONLY_ENTRIES:
             self._compact()
 
     def mark_deferred_read(self) -> None:
         """Record that a replica has answered a query whose step `ReplicaReads.flush` will add later."""
         self._has_results = self.has_used_data = self.has_read_follower = True
 
-    def merge_reads(self, regions: frozenset[Region], times: Iterable[int]) -> None:
+    def merge_reads(self, conflict_ranges: frozenset[ConflictRange], times: Iterable[int]) -> None:
         """Add reads of these regions at these times, and replace all steps by their regions."""
         for time in times:
-            self.read_set.add(Step("", EMPTY_RW_SETS, time=time), regions, SHOWN)
+            self.read_set.add(
+                LoggedStatement("", EMPTY_RW_SETS, time=time), conflict_ranges, OBSERVED
+            )
         self._merge()
 
-    def label_steps(self, start: int, sql: str) -> None:
+    def label_entries(self, start: int, sql: str) -> None:
         """Set the SQL that error messages show for the steps from index `start` on."""
-        for step in self.steps[start:]:
-            if isinstance(step, Step):
-                step.statement = sql
+        for entry in self.entries[start:]:
+            if isinstance(entry, LoggedStatement):
+                entry.statement = sql
 
-    def add_error(self, step: Step, error: DatabaseError) -> None:
+    def add_error(self, entry: LoggedStatement, error: DatabaseError) -> None:
         """Append a statement that has failed on the server, unless the error is the node's own.
 
         An error does not say which row has caused it, so the step depends on its whole tables.
         """
         if error.sqlite_errorname in NODE_ERRORS:
             return
-        step.is_error = True
+        entry.is_error = True
         # If the local SQLite understands the statement, a trigger may have raised an error of this class.
-        if isinstance(error, ProgrammingError) and EVERYTHING in step.rw_sets.tables:
-            step.rw_sets = ONLY_SCHEMA
-        self.add_read(step)
+        if isinstance(error, ProgrammingError) and WRITES_ALL in entry.rw_sets.tables:
+            entry.rw_sets = ONLY_SCHEMA
+        self.add_read(entry)
 
-    def add_step(self, step: Step) -> None:
+    def add_entry(self, entry: LoggedStatement) -> None:
         """Append a step whose regions the caller adds, such as a read or an error of the sandbox."""
-        self.steps.append(step)
+        self.entries.append(entry)
         self._has_results = self.has_used_data = True
 
     def add_write(self, write: Write) -> None:
         """Append a successful write."""
         rw_sets = write.rw_sets
-        self.steps.append(write)
+        self.entries.append(write)
         self._tables_of_writes |= rw_sets.tables
         if write.read is not None:
             self._followed_writes = len(self.writes)
@@ -289,23 +304,28 @@ class Log:
         self._written_tables |= rw_sets.written
         if write.key_changes is not NO_CHANGES:
             self.keys.add(write.key_changes, rw_sets.write_set)
-        for region in rw_sets.write_set:
-            self._write_set[region] = None
+        for conflict_range in rw_sets.write_set:
+            self._write_set[conflict_range] = None
         if rw_sets.inserted is not None:
-            self._write_set[Region.unspecified_rows(rw_sets.inserted)] = None
+            self._write_set[ConflictRange.unspecified_rows(rw_sets.inserted)] = None
 
     def forget_reads(self, start: int) -> None:
         """Make the reads from index `start` on void. The program must not have seen their results."""
-        for step in self.steps[start:]:
-            assert type(step) is Step
-            step.is_void = True
+        for entry in self.entries[start:]:
+            assert type(entry) is LoggedStatement
+            entry.is_void = True
 
-    def assume(self, step: Step, regions: Collection[Region]) -> None:
-        """Record that a write succeeds at `step.time`, and for as long as these regions do not change."""
-        self.read_set.add(step, regions, ASSUMED)
+    def assume(self, entry: LoggedStatement, conflict_ranges: Collection[ConflictRange]) -> None:
+        """Record that a write succeeds at `entry.time`, and for as long as these regions do not change."""
+        self.read_set.add(entry, conflict_ranges, CONSTRAINT)
 
     def cache_read(
-        self, cached_read: CachedRead, values: Row, rows: Sequence[Row], read: Step, size: int
+        self,
+        cached_read: CachedRead,
+        values: Row,
+        rows: Sequence[Row],
+        read: LoggedStatement,
+        size: int,
     ) -> None:
         """Keep the rows of a query for the workspace. `size` is their approximate size in bytes."""
         self.row_cache.add(cached_read, values, rows, read, size)
@@ -321,77 +341,89 @@ class Log:
     def add_provisional(self, plan: Plan) -> None:
         """Record where the last write, which had this plan, has stored provisional values."""
         write = self.writes[-1]
-        has_read_no_clock = write.is_local and write.binding and not write.binding.readings
+        has_read_no_clock = write.is_local and write.bound_plan and not write.bound_plan.readings
         if self.provisional or (write.is_volatile and not has_read_no_clock):
             self.provisional = provisional_columns(plan, self.provisional)
 
     def shows_volatile(self, rw_sets: ReadWriteSets) -> bool:
         """Return whether a statement after the writes may see values that differ in each run."""
-        if EVERYTHING in self._volatile_tables or not rw_sets.has_known_tables:
+        if WRITES_ALL in self._volatile_tables or not rw_sets.has_known_tables:
             return bool(self._volatile_tables)
         return not self._volatile_tables.isdisjoint(rw_sets.tables)
 
     def returns_volatile(self, write: Write) -> bool:
         """Return whether the RETURNING of the next write may differ in each run."""
         if write.steady_table is not None:
-            return not self._volatile_tables.isdisjoint((EVERYTHING, write.steady_table))
+            return not self._volatile_tables.isdisjoint((WRITES_ALL, write.steady_table))
         return write.is_volatile or self.shows_volatile(write.rw_sets)
 
     @property
-    def statements(self) -> list[Step]:
+    def statements(self) -> list[LoggedStatement]:
         """The steps that have used data so far: all but savepoints, void steps and deferred copies."""
-        steps = (step for step in self.steps if isinstance(step, Step) and not step.is_void)
-        return [step for step in steps if not (isinstance(step, Write) and step.is_deferred)]
+        entries = (
+            entry
+            for entry in self.entries
+            if isinstance(entry, LoggedStatement) and not entry.is_void
+        )
+        return [entry for entry in entries if not (isinstance(entry, Write) and entry.is_deferred)]
 
-    def in_order(self, wanted: Container[Step]) -> Iterator[Step | SavepointStep]:
+    def in_order(
+        self, wanted: Container[LoggedStatement]
+    ) -> Iterator[LoggedStatement | LoggedSavepoint]:
         """Yield the `wanted` steps, all writes and the savepoints, in order, for a dry run."""
-        for step in self.steps:
-            if isinstance(step, SavepointStep):
-                yield step
-            elif isinstance(step, Write) and not step.is_void:
-                if step.rowid_step is not None and step.rowid_step in wanted:
-                    yield step.rowid_step
-                yield step
-            elif step in wanted:
-                yield step
+        for entry in self.entries:
+            if isinstance(entry, LoggedSavepoint):
+                yield entry
+            elif isinstance(entry, Write) and not entry.is_void:
+                if entry.rowid_entry is not None and entry.rowid_entry in wanted:
+                    yield entry.rowid_entry
+                yield entry
+            elif entry in wanted:
+                yield entry
 
     def _compact(self) -> None:
         """Replace very many reads by their regions. A change in those is then a conflict, without a comparison."""
-        if len(self.steps) <= _MOST_READ_ONLY_STEPS or self._tables_of_writes or self._keeps_all:
+        if (
+            len(self.entries) <= _MOST_READ_ONLY_ENTRIES
+            or self._tables_of_writes
+            or self._keeps_all
+        ):
             return
         self._merge()
 
     def _merge(self) -> None:
-        self.compacted = Step("", EMPTY_RW_SETS, is_repeatable=False)
+        self.compacted = LoggedStatement("", EMPTY_RW_SETS, is_repeatable=False)
         self.read_set.merge(self.compacted)
         names = [savepoint.name for savepoint in self.savepoints]
-        self.steps, self.savepoints, self.row_cache = [], [], RowCache()
+        self.entries, self.savepoints, self.row_cache = [], [], RowCache()
         for name in names:
             self.savepoint(name)
 
     # The write set
 
     @property
-    def dry_run_items(self) -> list[Item]:
+    def dry_run_statements(self) -> list[WireStatement]:
         """The statements of all writes, for a dry run."""
-        return [item for write in self.writes for item in write.dry_run_items]
+        return [
+            wire_statement for write in self.writes for wire_statement in write.dry_run_statements
+        ]
 
     @property
-    def write_set(self) -> frozenset[Region]:
+    def write_set(self) -> frozenset[ConflictRange]:
         """The regions that the writes change."""
         return frozenset(self._write_set)
 
-    def has_changed(self, regions: frozenset[Region]) -> bool:
+    def has_changed(self, conflict_ranges: frozenset[ConflictRange]) -> bool:
         """Return whether the writes may change anything in these regions."""
-        if ANYTHING in regions or EVERYTHING in self._write_set:
+        if READS_ALL in conflict_ranges or WRITES_ALL in self._write_set:
             return bool(self.writes)
-        return not self._write_set.keys().isdisjoint(regions)
+        return not self._write_set.keys().isdisjoint(conflict_ranges)
 
     # The read set
 
     def add_result(
         self,
-        step: Step,
+        entry: LoggedStatement,
         keys: Sequence[Row] = (),
         *,
         is_wide: bool = False,
@@ -399,13 +431,13 @@ class Log:
     ) -> None:
         """Add the regions of a result from the server to the read set, so that the commit validates it.
 
-        `keys` are the rows of the query `step.rw_sets.keys`, which finds the keys that the statement has met. With
+        `keys` are the rows of the query `entry.rw_sets.keys`, which finds the keys that the statement has met. With
         `is_wide`, the result may depend on any row of its tables, as an error does. With `is_partial` (READ
         COMMITTED), only what the transaction's earlier writes have read must stay unchanged.
         """
-        self._keep_rows(step)
-        rw_sets, before = step.rw_sets, _NO_REGIONS
-        if step.follows_writes:
+        self._keep_rows(entry)
+        rw_sets, before = entry.rw_sets, _NO_RANGES
+        if entry.follows_writes:
             self._followed_writes = len(self.writes)
             if not all(map(is_catalog, rw_sets.tables)):
                 # It may show what the writes have read, in what they have written.
@@ -414,41 +446,47 @@ class Log:
                 )
             is_partial &= not rw_sets.wide <= before
             is_wide |= self.changes_schema  # other writers know no new index or column
-        step.skips_writes = bool(self.writes) and not step.follows_writes
+        entry.skips_writes = bool(self.writes) and not entry.follows_writes
         if is_partial:
-            regions, step.is_repeatable = before, False
+            conflict_ranges, entry.is_repeatable = before, False
         elif is_wide:
-            regions = before | rw_sets.wide
+            conflict_ranges = before | rw_sets.wide
         else:
-            regions = rw_sets.with_keys(keys) if keys else rw_sets.read_set
-            regions = regions | before if before else regions
+            conflict_ranges = rw_sets.with_keys(keys) if keys else rw_sets.read_set
+            conflict_ranges = conflict_ranges | before if before else conflict_ranges
         if rw_sets.keys is not None and (is_partial or is_wide):
-            step.rw_sets = rw_sets._replace(keys=None)
-        if step.follows_writes:
-            regions = regions.union(self._sequences_in(regions, rw_sets))
+            entry.rw_sets = rw_sets._replace(keys=None)
+        if entry.follows_writes:
+            conflict_ranges = conflict_ranges.union(self._sequences_in(conflict_ranges, rw_sets))
         self._has_results = self.has_used_data = True
         self.keys.has_read_sequences |= SEQUENCES in rw_sets.tables
-        self.read_set.add(step, regions, SHOWN)
+        self.read_set.add(entry, conflict_ranges, OBSERVED)
 
-    def _keep_rows(self, step: Step) -> None:
+    def _keep_rows(self, entry: LoggedStatement) -> None:
         """Bound the memory of results: keep single small rows and one other result, and digest the rest.
 
         A digest takes as long as the read and is seldom compared, so it is computed as late as possible.
         """
-        if type(step.observed) is list and len(step.observed) <= 1 and 0 < step.size <= _SMALL_ROW:
+        if (
+            type(entry.observed) is list
+            and len(entry.observed) <= 1
+            and 0 < entry.size <= _SMALL_ROW
+        ):
             return
         if (kept := self._unsealed) is not None:
-            if type(kept.observed) is SpooledRows and step.size < kept.size <= _MAX_PACKED_BYTES:
-                step.seal()
+            if type(kept.observed) is SpooledRows and entry.size < kept.size <= _MAX_PACKED_BYTES:
+                entry.seal()
                 return
             kept.seal()
-        self._unsealed = step
-        if type(step.observed) is list and (
-            len(step.observed) > _MOST_KEPT_ROWS or step.size > _MOST_KEPT_BYTES
+        self._unsealed = entry
+        if type(entry.observed) is list and (
+            len(entry.observed) > _MOST_KEPT_ROWS or entry.size > _MOST_KEPT_BYTES
         ):
-            step.seal()
+            entry.seal()
 
-    def _sequences_in(self, regions: frozenset[Region], rw_sets: ReadWriteSets) -> Iterator[Region]:
+    def _sequences_in(
+        self, conflict_ranges: frozenset[ConflictRange], rw_sets: ReadWriteSets
+    ) -> Iterator[ConflictRange]:
         """Yield the key sequences that a result from a dry run depends on.
 
         If it reads a whole table that the transaction writes, it may show keys that SQLite has generated.
@@ -458,40 +496,43 @@ class Log:
         for name in self._tables_of_writes | rw_sets.written:
             table = schema.tables.get(name)
             follows = name in self.keys.after_reserved or (table and table.autoincrement)
-            if follows and Region.whole_table(name) in regions:
-                yield Region.sequence(name)
+            if follows and ConflictRange.whole_table(name) in conflict_ranges:
+                yield ConflictRange.sequence(name)
 
-    def add_keys(self, step: Step, keys: Sequence[Row]) -> None:
+    def add_keys(self, entry: LoggedStatement, keys: Sequence[Row]) -> None:
         """Add to the read set the keys that a read has met when it ran again.
 
         Raise SerializationError if the read ran without the transaction's writes, and now meets rows that they
         change.
         """
-        new = self.read_set.lacking(step, step.rw_sets.with_keys(keys))
-        if step.skips_writes and not (
+        new = self.read_set.lacking(entry, entry.rw_sets.with_keys(keys))
+        if entry.skips_writes and not (
             self._write_set.keys().isdisjoint(new) and self._undone_set.isdisjoint(new)
         ):
-            raise step.conflict()
+            raise entry.conflict()
         if new:
-            self.read_set.add(step, new, SHOWN)
+            self.read_set.add(entry, new, OBSERVED)
 
-    def asserted(self) -> dict[Region, int]:
+    def asserted(self) -> dict[ConflictRange, int]:
         """Return the regions that the commit asserts, the schema included, each with the latest version allowed."""
         # Reads that are not kept could not be compared after a needless refusal.
-        regions = self.read_set.asserted(is_exact=self.compacted is not None)
+        conflict_ranges = self.read_set.asserted(is_exact=self.compacted is not None)
         if self.schema.latest is None:
-            return regions
-        return {SCHEMA: min(self.schema.time, regions.pop(SCHEMA, self.schema.time)), **regions}
+            return conflict_ranges
+        return {
+            SCHEMA: min(self.schema.time, conflict_ranges.pop(SCHEMA, self.schema.time)),
+            **conflict_ranges,
+        }
 
     # Savepoints
 
     def savepoint(self, name: str) -> None:
         """Set a savepoint."""
-        self.steps.append(SavepointStep("SAVEPOINT", name, len(self.savepoints)))
+        self.entries.append(LoggedSavepoint("SAVEPOINT", name, len(self.savepoints)))
         self.savepoints.append(
             _Savepoint(
                 fold(name),
-                len(self.steps),
+                len(self.entries),
                 len(self.writes),
                 len(self._write_set),
                 self._written_tables,
@@ -509,19 +550,23 @@ class Log:
         """Remove a savepoint and those after it."""
         depth = self._depth_of(name)
         del self.savepoints[depth:]
-        self.steps.append(SavepointStep("RELEASE", name, depth))
+        self.entries.append(LoggedSavepoint("RELEASE", name, depth))
         self._compact()
 
-    def rollback_to(self, name: str) -> list[Step]:
+    def rollback_to(self, name: str) -> list[LoggedStatement]:
         """Undo the steps after a savepoint, which stays, and return them. The cost depends only on their number."""
         depth = self._depth_of(name)
         del self.savepoints[depth + 1 :]
         savepoint = self.savepoints[depth]
-        undone = [step for step in self.steps[savepoint.steps :] if isinstance(step, Step)]
+        undone = [
+            entry
+            for entry in self.entries[savepoint.entries :]
+            if isinstance(entry, LoggedStatement)
+        ]
         self._undo(undone, savepoint)
-        self.steps.append(SavepointStep("ROLLBACK TO", name, depth))
+        self.entries.append(LoggedSavepoint("ROLLBACK TO", name, depth))
         # The next ROLLBACK TO need not look at these steps again.
-        self.savepoints[depth] = savepoint._replace(steps=len(self.steps))
+        self.savepoints[depth] = savepoint._replace(entries=len(self.entries))
         self._followed_writes = min(self._followed_writes, savepoint.writes)
         if len(self.writes) > savepoint.writes:
             del self.writes[savepoint.writes :]
@@ -534,28 +579,28 @@ class Log:
             self.keys.rollback_to(savepoint.keys)
         return undone
 
-    def _undo(self, steps: Sequence[Step], savepoint: _Savepoint) -> None:
+    def _undo(self, entries: Sequence[LoggedStatement], savepoint: _Savepoint) -> None:
         """Mark steps as undone. What the program has learned from them is still validated."""
         kept = savepoint.written_tables
         # At READ COMMITTED that holds only if a query may have shown rows that were written before the savepoint.
         are_validated = self.is_serializable or any(
-            step.follows_writes and not step.rw_sets.write_set and kept & step.rw_sets.tables
-            for step in steps
-            if not step.is_void
+            entry.follows_writes and not entry.rw_sets.write_set and kept & entry.rw_sets.tables
+            for entry in entries
+            if not entry.is_void
         )
         # Nothing rests on these writes of a pipeline. They have never run, and might fail in a dry run.
         for write in self.writes[max(savepoint.writes, self._followed_writes) :]:
             write.is_void = not write.has_result
-        for step in steps:
+        for entry in entries:
             if not are_validated:
-                step.is_void = True
-                if isinstance(step, Write) and step.rowid_step is not None:
-                    step.rowid_step.is_void = True
-            elif isinstance(step, Write) and step.read is not None and not step.is_undone:
+                entry.is_void = True
+                if isinstance(entry, Write) and entry.rowid_entry is not None:
+                    entry.rowid_entry.is_void = True
+            elif isinstance(entry, Write) and entry.read is not None and not entry.is_undone:
                 # The program has learned, say, that a key was free. The commit does not run this write, and so
                 # would not fail if any row of its tables is now in the way.
-                self.add_result(step, is_wide=True)
-            step.is_undone = True
+                self.add_result(entry, is_wide=True)
+            entry.is_undone = True
 
     def _depth_of(self, name: str) -> int:
         for depth in reversed(range(len(self.savepoints))):

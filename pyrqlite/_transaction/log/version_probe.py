@@ -9,14 +9,16 @@ from __future__ import annotations
 from pyrqlite._database.schema_loader import check_version, current_schema
 from pyrqlite._database.state.session import Session, send_query
 from pyrqlite._database.system_tables.version_table import SCHEMA_VERSION
-from pyrqlite._protocol.messages import Result
+from pyrqlite._protocol.messages import WireResult
 from pyrqlite._sql.schema import Schema
 from pyrqlite._transaction.log.read_set import VersionProbe
-from pyrqlite._transaction.log.statement_log import Log
+from pyrqlite._transaction.log.statement_log import StatementLog
 from pyrqlite._transport.sans_io import Flow
 
 
-def take_clock(session: Session, log: Log, clock: Result, *, is_of_leader: bool = True) -> int:
+def take_clock(
+    session: Session, log: StatementLog, clock: WireResult, *, is_of_leader: bool = True
+) -> int:
     """Record the result of `version_table.CLOCK`, and return its time; 0 if there is no version table."""
     if log.replica_reads is not None:
         log.replica_reads.stop_revalidating()  # the next step rests on a node
@@ -27,22 +29,24 @@ def take_clock(session: Session, log: Log, clock: Result, *, is_of_leader: bool 
     return take_time(session, log, time or 0, version, is_of_leader=is_of_leader)
 
 
-def take_time(session: Session, log: Log, time: int, version: int, *, is_of_leader: bool) -> int:
+def take_time(
+    session: Session, log: StatementLog, time: int, version: int, *, is_of_leader: bool
+) -> int:
     """Record the clock and the schema version that a node or a replica has shown, and return `time`."""
     check_version(session, version, is_of_leader=is_of_leader)
     # This is the only trace of DDL by a program without the driver.
     if version not in log.schema.versions and log.schema.add_version(version):
-        log.read_set.doubt_all(only_repeatable=True)
+        log.read_set.mark_all_possibly_stale(only_repeatable=True)
     session.database.clock.record(time)
     return time
 
 
 def take_probe(
     session: Session,
-    log: Log,
-    clock: Result,
+    log: StatementLog,
+    clock: WireResult,
     probe: VersionProbe | None,
-    probed: Result | None,
+    probed: WireResult | None,
     *,
     is_of_leader: bool = True,
 ) -> int:
@@ -54,13 +58,13 @@ def take_probe(
     return time
 
 
-def ask_version(session: Session, log: Log) -> Flow[None]:
+def ask_version(session: Session, log: StatementLog) -> Flow[None]:
     """Ask the leader whether the cached schema is old."""
     [clock] = (yield from send_query(session, [SCHEMA_VERSION])).results
     take_clock(session, log, clock)
 
 
-def follow_schema(session: Session, log: Log) -> Flow[Schema | None]:
+def follow_schema(session: Session, log: StatementLog) -> Flow[Schema | None]:
     """Return the schema of the database, and let the transaction go on with it. It is loaded if it is old."""
     cache = session.database.schema_cache
     if cache.is_fresh():

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from pyrqlite._database.schema_loader import current_schema
-from pyrqlite._database.state.session import Outcome, Session
+from pyrqlite._database.state.session import CursorResult, Session
 from pyrqlite._plan.effects.on_conflict import (
     names_primary_key,
     raised_resolutions,
@@ -67,15 +67,15 @@ def resolve_violation(
 
 
 def classify_script_error(
-    session: Session, statements: Sequence[Statement], script: Flow[Outcome]
-) -> Flow[Outcome]:
+    session: Session, statements: Sequence[Statement], script: Flow[CursorResult]
+) -> Flow[CursorResult]:
     """Run a script, and raise IntegrityError if a trigger refuses it: one of the schema, or one that it creates."""
     try:
         return (yield from script)
     except DatabaseError as error:
         if _is_from_sqlite(error) and any(each.kind is StatementKind.WRITE for each in statements):
             schema = yield from _schema_for(session, None, str(error))
-            own = [each.tree for each in statements if each.kind is StatementKind.DEFINITION]
+            own = [each.tree for each in statements if each.kind is StatementKind.DDL]
             if raised_resolutions(str(error), [*trigger_definitions(schema), *own]):
                 raise trigger_error(str(error)) from None
         raise

@@ -23,19 +23,19 @@ from pyrqlite._database.writes.key_reservation import (
 )
 from pyrqlite._plan.binding.statement_shape import dropped_table
 from pyrqlite._plan.binding.system_table_names import ROW_KEYS
-from pyrqlite._plan.conflicts.predicate_regions import predicate_of_keys
+from pyrqlite._plan.conflicts.conflict_ranges import WRITES_ALL, ConflictRange
+from pyrqlite._plan.conflicts.predicate_ranges import predicate_of_keys
 from pyrqlite._plan.conflicts.read_write_sets import EMPTY_RW_SETS, ONLY_SCHEMA
-from pyrqlite._plan.conflicts.regions import EVERYTHING, Region
 from pyrqlite._plan.keys.key_injection import LARGEST_KEY, SEQUENCES, last_keys, spends_every_key
 from pyrqlite._plan.plan import Plan, WritePlan
-from pyrqlite._protocol.messages import Result, item
+from pyrqlite._protocol.messages import WireResult, wire_statement
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import Schema, Table
 from pyrqlite._sql.statement import Statement
 from pyrqlite._transaction.log.digest import ResultRows
-from pyrqlite._transaction.log.statement_log import Log
-from pyrqlite._transaction.log.steps import Step
+from pyrqlite._transaction.log.log_entries import LoggedStatement
+from pyrqlite._transaction.log.statement_log import StatementLog
 from pyrqlite._transaction.log.version_probe import take_probe
 from pyrqlite._transaction.transaction import Transaction
 from pyrqlite._transport.sans_io import Flow
@@ -76,20 +76,22 @@ def assume_free(
     """Let an INSERT rest on the keys that the driver has chosen. A writer without the lock may take them."""
     assert plan.keys is not None
     log = transaction.log
-    predicate, regions = predicate_of_keys(plan.keys.table, keys)
+    predicate, conflict_ranges = predicate_of_keys(plan.keys.table, keys)
     # Later keys are counted up without a new request.
     time = log.keys.first_read_time(predicate.table, session.database.clock.latest)
-    step = Step(sql, EMPTY_RW_SETS, time=time)
+    entry = LoggedStatement(sql, EMPTY_RW_SETS, time=time)
     if predicate.table in log.keys.taken:
-        step.items = [item(f"SELECT 1 FROM {predicate.source} LIMIT 1", predicate.values)]
-        step.read, step.observed = _rows_in, ()
+        entry.wire_statements = [
+            wire_statement(f"SELECT 1 FROM {predicate.source} LIMIT 1", predicate.values)
+        ]
+        entry.read, entry.observed = _rows_in, ()
     else:  # SQLite's own next key may be that of a row which the transaction has deleted
-        step.follows_writes = True
-        log.add_step(step)
-    log.assume(step, regions)
+        entry.follows_writes = True
+        log.add_entry(entry)
+    log.assume(entry, conflict_ranges)
 
 
-def _rows_in(results: Sequence[Result]) -> ResultRows:
+def _rows_in(results: Sequence[WireResult]) -> ResultRows:
     return [*map(tuple, results[0].values)]
 
 
@@ -100,7 +102,7 @@ def _is_intact(transaction: Transaction, table: Table) -> bool:
 
 def takes_keys_of_sqlite(session: Session) -> bool:
     """Return whether keys need no reservation: the writer holds the database lock, or expects no other writer."""
-    return session.mode.rules.gapless_keys or session.gapless_keys
+    return session.mode.locking_policy.gapless_keys or session.gapless_keys
 
 
 def _reads_sequences(plan: Plan) -> bool:
@@ -108,7 +110,7 @@ def _reads_sequences(plan: Plan) -> bool:
     return SEQUENCES in plan.rw_sets.wide.tables and SEQUENCES not in plan.rw_sets.wide.written
 
 
-def refuse_sequence_read(log: Log, read: Plan) -> None:
+def refuse_sequence_read(log: StatementLog, read: Plan) -> None:
     """Raise NotSupportedError if a statement would read the last reserved key in place of that of the new row."""
     taken, schema = log.keys.taken, read.schema
     if not taken or schema is None or not _reads_sequences(read):
@@ -127,7 +129,9 @@ def _reserved_key(
     own, name = transaction.log.keys, fold(table.name)
     if not own.are_known(name) or (table.autoincrement and own.has_read_sequences):
         return None
-    if not own.were_known(name) and transaction.log.read_set.has_shown(Region.sequence(name)):
+    if not own.were_known(name) and transaction.log.read_set.has_observed(
+        ConflictRange.sequence(name)
+    ):
         return None  # a reservation would change the key that an undone INSERT has shown
     after = max(own.largest.get(name, 0), own.taken.get(name, 0))
     first = yield from reserve_keys(
@@ -156,19 +160,19 @@ def _piggyback(session: Session, transaction: Transaction) -> Piggyback:
         else None
     )
 
-    def take(results: Sequence[Result]) -> None:
+    def take(results: Sequence[WireResult]) -> None:
         take_probe(session, log, results[0], probe, results[-1])
 
-    return Piggyback([SCHEMA_VERSION] if probe is None else [CLOCK, probe.item], take)
+    return Piggyback([SCHEMA_VERSION] if probe is None else [CLOCK, probe.wire_statement], take)
 
 
-def _may_have_moved_key(log: Log, table: str) -> bool:
+def _may_have_moved_key(log: StatementLog, table: str) -> bool:
     """Return whether the writes may have changed the next key of a table that DDL has left intact."""
     if not log.changes_schema:
-        return log.has_changed(frozenset(map(Region.whole_table, (table, SEQUENCES))))
+        return log.has_changed(frozenset(map(ConflictRange.whole_table, (table, SEQUENCES))))
     # The write set of DDL is everything. But only the cascades of DROP TABLE reach rows of other tables.
     return any(
-        not write.rw_sets.written.isdisjoint((table, SEQUENCES, EVERYTHING))
+        not write.rw_sets.written.isdisjoint((table, SEQUENCES, WRITES_ALL))
         if write.definition is None
         else not write.is_local and _may_drop_table(write.definition)
         for write in log.writes
@@ -195,11 +199,11 @@ def _key_of_sqlite(
             transaction.dry_runs.set_cause(
                 f"INSERT INTO {table.name}", "its next key is not known", ONLY_SCHEMA
             )
-            results = (yield from transaction.run_after_writes(request.items)).results
+            results = (yield from transaction.run_after_writes(request.wire_statements)).results
         else:
             piggyback = _piggyback(session, transaction)
-            carried = request.extend(piggyback.items)
-            results = (yield from send_query(session, request.items)).results
+            carried = request.extend(piggyback.wire_statements)
+            results = (yield from send_query(session, request.wire_statements)).results
             piggyback.take(results[carried])
         if results[last].error is not None:  # the schema is old, and the INSERT itself will tell
             return None

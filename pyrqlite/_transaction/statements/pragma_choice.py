@@ -29,8 +29,8 @@ from pyrqlite._protocol.endpoints import FOREIGN_KEYS_OFF, RECURSIVE_TRIGGERS
 from pyrqlite._sql import tree
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement, StatementKind, parse
-from pyrqlite._transaction.log.statement_log import Log
-from pyrqlite._transaction.log.steps import Write
+from pyrqlite._transaction.log.log_entries import Write
+from pyrqlite._transaction.log.statement_log import StatementLog
 from pyrqlite._transaction.transaction import Transaction
 from pyrqlite._transport.sans_io import Flow
 from pyrqlite.errors import NotSupportedError
@@ -39,7 +39,7 @@ from pyrqlite.errors import NotSupportedError
 
 
 def follow_recursion(
-    session: Session, log: Log, planned: ReadPlan | WritePlan
+    session: Session, log: StatementLog, planned: ReadPlan | WritePlan
 ) -> ReadPlan | WritePlan:
     """Return the plan of the next statement, and turn recursive triggers on if it needs them.
 
@@ -71,11 +71,11 @@ def needs_keys_off(
     if wanted is False:
         if not any(map(_may_change_rows, statements)):
             return False
-        is_ddl = all(each.kind is StatementKind.DEFINITION for each in statements)
+        is_ddl = all(each.kind is StatementKind.DDL for each in statements)
         load = schema_for_settings if is_ddl else current_schema
         return may_use_keys(statements, (yield from load(session)))
     keeps_children = session.is_migrating or (
-        wanted is None and session.mode.rules.assumes_keys_off
+        wanted is None and session.mode.locking_policy.assumes_keys_off
     )
     dropped = {*map(_replaced_table, statements)} - {None} if keeps_children else set()
     is_dump = wanted is None and bool(filled_before_parents(statements))
@@ -124,7 +124,7 @@ def _parent_tables(schema: Schema, statements: Sequence[Statement]) -> set[str]:
 
 
 def _may_change_rows(statement: Statement) -> bool:
-    if statement.kind is StatementKind.DEFINITION:
+    if statement.kind is StatementKind.DDL:
         return ddl_uses_keys(statement)
     return statement.kind is StatementKind.WRITE
 
@@ -144,7 +144,7 @@ def turn_keys_off(
         adds_key = schema and schema.enforces_foreign_keys and statement.tree.has(tree.ForeignKey)
         if not (adds_key or may_use_keys([statement], schema)):
             return
-        if session.conventions.keys_start_off:  # they were off for all earlier writes too
+        if session.compatibility.keys_start_off:  # they were off for all earlier writes too
             log.add_pragma(FOREIGN_KEYS_OFF)
             return
     elif not (yield from needs_keys_off(session, transaction, [statement])):

@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 from contextlib import nullcontext
 
 from pyrqlite._database.prepare import Rows, prepare
-from pyrqlite._database.state.session import CallOptions, Outcome, Session, send_query
+from pyrqlite._database.state.session import CallOptions, CursorResult, Session, send_query
 from pyrqlite._plan.binding.where_terms import is_found_by_key
 from pyrqlite._plan.conflicts.predicate import Row
 from pyrqlite._plan.effects.change_counters import changing_call
@@ -21,7 +21,7 @@ from pyrqlite._plan.packing.packed_query import check_texts
 from pyrqlite._plan.plan import WritePlan, plan
 from pyrqlite._plan.provisional_values import check_use
 from pyrqlite._plan.write_splitting import NullInKey, Split
-from pyrqlite._protocol.messages import item
+from pyrqlite._protocol.messages import wire_statement
 from pyrqlite._sql import tree
 from pyrqlite._sql.statement import Statement
 from pyrqlite._transaction.log.digest import size_of
@@ -30,14 +30,14 @@ from pyrqlite._transport.sans_io import Flow
 from pyrqlite.errors import DatabaseError, OperationalError
 
 # Runs a statement in the transaction, once for each row of values.
-Run = Callable[[Statement, Rows], Flow[Outcome]]
+Run = Callable[[Statement, Rows], Flow[CursorResult]]
 # For more, a dry run is faster than to fetch the rows and to send them back.
 _MOST_ROWS, _MOST_BYTES = 1000, 1 << 20
 
 
 def run_split(
     session: Session, transaction: Transaction | None, split: Split, rows: Rows, run: Run
-) -> Flow[Outcome]:
+) -> Flow[CursorResult]:
     """Run a write for each row of values, all or nothing. Raises NeedsServer; then nothing is written.
 
     Only an INSERT of values that reads no table needs no transaction.
@@ -56,11 +56,11 @@ def run_split(
             constants.append(bound)
         return (yield from run(write, constants))
     assert transaction is not None
-    total = Outcome(rowcount=0, total_changes=0)
+    total = CursorResult(rowcount=0, total_changes=0)
     with transaction.all_or_nothing():
         for values in rows:
             write, bound = yield from _constants(session, transaction, split, values, run)
-            add_outcome(total, (yield from run(write, [bound])))
+            add_cursor_result(total, (yield from run(write, [bound])))
     return total
 
 
@@ -90,10 +90,10 @@ def try_split(
     rows: Rows,
     options: CallOptions,
     run: Run,
-) -> Flow[Outcome | None]:
+) -> Flow[CursorResult | None]:
     """Split a write for its random values, or to save dry runs. Return None if it has to stay as it is."""
 
-    def run_exactly(statement: Statement, values: Rows) -> Flow[Outcome]:
+    def run_exactly(statement: Statement, values: Rows) -> Flow[CursorResult]:
         if statement.is_dml:
             return (yield from run(statement, values))
         if statement is not split.query and not split.is_random:
@@ -142,8 +142,10 @@ def _saves_dry_runs(
     size = plan(split.statement.variant(split.size_query(width, most)), schema)
     prepared = prepare(session, size, [split.query_values(rows[0])], options)
     try:
-        answer = yield from send_query(session, [item(prepared.statement.text, prepared.values)])
-        [[count, length]] = answer.results[0].check().values
+        batch_result = yield from send_query(
+            session, [wire_statement(prepared.statement.text, prepared.values)]
+        )
+        [[count, length]] = batch_result.results[0].check().values
     except DatabaseError as error:
         if error.sqlite_errorname is None:
             raise
@@ -151,13 +153,13 @@ def _saves_dry_runs(
     return bool(count <= most and length <= _MOST_BYTES)
 
 
-def add_outcome(total: Outcome, outcome: Outcome) -> None:
+def add_cursor_result(total: CursorResult, cursor_result: CursorResult) -> None:
     """Add the counts and the last rowid of one run of a write to `total`."""
-    total.rowcount = -1 if outcome.rowcount < 0 else total.rowcount + outcome.rowcount
-    total.changes = outcome.changes
-    if total.total_changes is None or outcome.total_changes is None:
+    total.rowcount = -1 if cursor_result.rowcount < 0 else total.rowcount + cursor_result.rowcount
+    total.changes = cursor_result.changes
+    if total.total_changes is None or cursor_result.total_changes is None:
         total.total_changes = None
     else:
-        total.total_changes += outcome.total_changes
-    if outcome.lastrowid is not None or outcome.pending_rowid is not None:
-        total.lastrowid, total.pending_rowid = outcome.lastrowid, outcome.pending_rowid
+        total.total_changes += cursor_result.total_changes
+    if cursor_result.lastrowid is not None or cursor_result.pending_rowid is not None:
+        total.lastrowid, total.pending_rowid = cursor_result.lastrowid, cursor_result.pending_rowid

@@ -15,20 +15,20 @@ from pyrqlite._database.delivery.exactly_once import MOST_PREPARATIONS
 from pyrqlite._database.delivery.request_builder import SqlRequest
 from pyrqlite._database.prepare import Prepared, Rows, prepare
 from pyrqlite._database.schema_loader import schema_in
-from pyrqlite._database.state.outcome import PendingRowid
-from pyrqlite._database.state.session import CallOptions, Outcome, Session
+from pyrqlite._database.state.cursor_result import PendingRowid
+from pyrqlite._database.state.session import CallOptions, CursorResult, Session
 from pyrqlite._database.writes.key_reservation import KeyedRows, KeyTakenError, check_key_taken
 from pyrqlite._database.writes.write_batch import Batch, make_batch
 from pyrqlite._plan.effects.change_counters import NO_ROWID, set_rowid
 from pyrqlite._plan.packing.packed_returning import makes_key
 from pyrqlite._plan.plan import Plan, WritePlan
 from pyrqlite._plan.provisional_values import check_use
-from pyrqlite._protocol.messages import Result, item
+from pyrqlite._protocol.messages import WireResult, wire_statement
 from pyrqlite._sql.schema_queries import Changes
 from pyrqlite._sql.statement import StatementKind
 from pyrqlite._transaction.log.digest import ResultRows
-from pyrqlite._transaction.log.statement_log import Log
-from pyrqlite._transaction.log.steps import BEGIN_UNDONE, END_UNDONE, Step, Write
+from pyrqlite._transaction.log.log_entries import BEGIN_UNDONE, END_UNDONE, LoggedStatement, Write
+from pyrqlite._transaction.log.statement_log import StatementLog
 from pyrqlite._transaction.statements.key_choice import (
     assume_free,
     choose_keys,
@@ -47,7 +47,7 @@ def write_in(
     plan: WritePlan,
     rows: Rows,
     options: CallOptions,
-) -> Flow[Outcome]:
+) -> Flow[CursorResult]:
     """Add a write to the transaction, and return its result. It is run once for each of the `rows`.
 
     If the statement fails, or changes fewer rows than expected, perhaps another client has changed what the
@@ -57,7 +57,7 @@ def write_in(
     if plan.resolution or log.keys.taken or log.provisional:
         _check_possible(log, plan, rows)
     if not rows:
-        return Outcome(rowcount=0)
+        return CursorResult(rowcount=0)
     preparations = 1
     while True:
         if plan.keys is None or plan.keys.has_keys(rows):
@@ -69,11 +69,11 @@ def write_in(
         if sql := options.multi_row_sql or options.unpadded_sql:
             write.statement = sql
         try:
-            outcome = yield from write_locally(
+            cursor_result = yield from write_locally(
                 session, transaction, write, prepared, options, keyed
             )
-            if outcome is None:
-                outcome = yield from _run_write(
+            if cursor_result is None:
+                cursor_result = yield from _run_write(
                     session, transaction, write, prepared, options, keyed
                 )
             break
@@ -87,13 +87,13 @@ def write_in(
             raise
     if keyed.keys:
         assume_free(session, transaction, plan, keyed.keys, write.statement)
-    _record(log, write, plan, len(rows), outcome)
-    if 0 <= outcome.rowcount < len(rows):
+    _record(log, write, plan, len(rows), cursor_result)
+    if 0 <= cursor_result.rowcount < len(rows):
         yield from transaction.check_consistent()
-    return outcome
+    return cursor_result
 
 
-def _check_possible(log: Log, plan: WritePlan, rows: Rows) -> None:
+def _check_possible(log: StatementLog, plan: WritePlan, rows: Rows) -> None:
     """Raise NotSupportedError if the commit could not do what a write does now."""
     refuse_sequence_read(log, plan)
     if plan.resolution == "FAIL":
@@ -105,18 +105,20 @@ def _check_possible(log: Log, plan: WritePlan, rows: Rows) -> None:
         check_use(plan, log.provisional)
 
 
-def _record(log: Log, write: Write, plan: WritePlan, runs: int, outcome: Outcome) -> None:
+def _record(
+    log: StatementLog, write: Write, plan: WritePlan, runs: int, cursor_result: CursorResult
+) -> None:
     """Complete the outcome of the last write, and record it. Its rowid can be found when the program asks."""
     if write.is_volatile or log.provisional:
         log.add_provisional(plan)
-    if write.is_dml and not outcome.is_complete:
-        outcome.infer_changes(plan.counts, runs)
-        outcome.infer_rowid(plan.counts)
+    if write.is_dml and not cursor_result.is_complete:
+        cursor_result.infer_changes(plan.counts, runs)
+        cursor_result.infer_rowid(plan.counts)
     if write.has_result:
-        write.rowcount = outcome.rowcount
-    if outcome.pending_rowid is not None:
-        write.rowid = outcome.pending_rowid
-        count_up_rowid(log.writes, plan.appended_table, outcome.rowcount)
+        write.rowcount = cursor_result.rowcount
+    if cursor_result.pending_rowid is not None:
+        write.rowid = cursor_result.pending_rowid
+        count_up_rowid(log.writes, plan.appended_table, cursor_result.rowcount)
 
 
 def is_deferrable(session: Session, plan: Plan) -> bool:
@@ -131,7 +133,7 @@ def is_deferrable(session: Session, plan: Plan) -> bool:
 
 def _new_write(
     session: Session,
-    log: Log,
+    log: StatementLog,
     original: WritePlan,
     keyed: KeyedRows,
     prepared: Prepared,
@@ -149,7 +151,7 @@ def _new_write(
     write.is_volatile = completed.is_volatile
     write.is_analyze = plan.statement.verb == "ANALYZE"
     write.steady_table = original.steady_table
-    if not write.is_dml and plan.statement.kind is StatementKind.DEFINITION:
+    if not write.is_dml and plan.statement.kind is StatementKind.DDL:
         write.definition, write.has_missed_rows = plan.statement, bool(log.deferred)
     if session.is_migrating and is_deferrable(session, original):
         log.defer(write)
@@ -166,62 +168,71 @@ def _run_write(
     prepared: Prepared,
     options: CallOptions,
     keyed: KeyedRows,
-) -> Flow[Outcome]:
+) -> Flow[CursorResult]:
     """Add a write with the result of a dry run."""
     statement, schema = prepared.statement, prepared.schema
     try:
         batch = yield from make_batch(session, prepared, options, keyed.unkeyed)
     except ProgrammingError:
         # The table of its RETURNING is missing. The server has to say so: then the commit validates that.
-        write.items = [item(statement.without_returning, prepared.values)]
-        yield from _run(session, transaction, write, Batch([*write.items]).outcome, keyed, False)
+        write.wire_statements = [wire_statement(statement.without_returning, prepared.values)]
+        yield from _run(
+            session, transaction, write, Batch([*write.wire_statements]).cursor_result, keyed, False
+        )
         raise
-    write.items = batch.items
+    write.wire_statements = batch.wire_statements
     is_copy = keyed.plan.copies_rows and not batch.returns_rows
     has_primary_key = makes_key(statement, schema)
 
-    def read_result(results: Sequence[Result]) -> Outcome:
-        outcome = batch.outcome(results)
-        is_copied = is_copy and outcome.rowcount > 1
+    def read_result(results: Sequence[WireResult]) -> CursorResult:
+        cursor_result = batch.cursor_result(results)
+        is_copied = is_copy and cursor_result.rowcount > 1
         # If SQLite makes the key at the commit, it may be another one than in the dry run.
-        return outcome if has_primary_key and not is_copied else replace(outcome, lastrowid=None)
+        return (
+            cursor_result
+            if has_primary_key and not is_copied
+            else replace(cursor_result, lastrowid=None)
+        )
 
     # `executemany` shows no key, so it does not matter who makes them.
     shows_keys = prepared.is_single or bool(options.multi_row_sql)
     is_certain = keyed.plan.is_certain(has_own_keys=bool(keyed.keys) or not shows_keys)
-    outcome = yield from _run(session, transaction, write, read_result, keyed, is_certain)
+    cursor_result = yield from _run(session, transaction, write, read_result, keyed, is_certain)
     transaction.add(write)
-    return outcome
+    return cursor_result
 
 
 def _run(
     session: Session,
     transaction: Transaction,
     write: Write,
-    read_results: Callable[[Sequence[Result]], Outcome],
+    read_results: Callable[[Sequence[WireResult]], CursorResult],
     keyed: KeyedRows,
     is_certain: bool,
-) -> Flow[Outcome]:
+) -> Flow[CursorResult]:
     """Run a write after the earlier ones, store its result in the step, and return its outcome.
 
     If it `is_certain`, each successful run has the same result. In a pipeline it is not run. After DDL the same
     request also asks for the new schema.
     """
     if not write.has_result:
-        return Outcome()
+        return CursorResult()
     log, request = transaction.log, SqlRequest()
-    own = request.extend(write.items)
+    own = request.extend(write.wire_statements)
     known = transaction.pending_schema.current or session.database.schema_cache.schema
     changes = Changes(known) if write.changes_schema else None
-    described = request.extend([changes.item] if changes else ())
-    found = yield from transaction.run_after_writes(request.items)
+    described = request.extend([changes.wire_statement] if changes else ())
+    found = yield from transaction.run_after_writes(request.wire_statements)
     results, read = found.results[own], partial(_rows_of, read_results)
     try:
-        outcome = read_results(results)
+        cursor_result = read_results(results)
     except DatabaseError as error:
         check_key_taken(keyed, error)
-        items = write.items[: len(results)]  # a dry run ends with the statement that fails
-        failed = Step(write.statement, write.rw_sets, items, read, read(results), found.time, True)
+        # a dry run ends with the statement that fails
+        wire_statements = write.wire_statements[: len(results)]
+        failed = LoggedStatement(
+            write.statement, write.rw_sets, wire_statements, read, read(results), found.time, True
+        )
         log.add_error(failed, error)
         raise
     write.read, write.observed, write.time, write.follows_writes = (
@@ -230,14 +241,14 @@ def _run(
         found.time,
         True,
     )
-    write.is_repeatable = not (outcome.rows and log.returns_volatile(write))
+    write.is_repeatable = not (cursor_result.rows and log.returns_volatile(write))
     if not is_certain:
         log.add_result(write)
     elif write.is_dml:
         log.assume(write, write.rw_sets.wide)
-    if changes and (answers := found.results[described]):
-        write.schema_after = schema_in(changes, answers[0])
-    return outcome
+    if changes and (descriptions := found.results[described]):
+        write.schema_after = schema_in(changes, descriptions[0])
+    return cursor_result
 
 
 def find_rowid(
@@ -256,35 +267,41 @@ def find_rowid(
         log.deferred.end()
     request = SqlRequest()
     request.extend([BEGIN_UNDONE, *set_rowid()])
-    own = request.extend(write.items)
+    own = request.extend(write.wire_statements)
     request.extend([*END_UNDONE, "SELECT last_insert_rowid()"])
-    found = yield from transaction.run_after_writes(request.items, log.writes[:place])
+    found = yield from transaction.run_after_writes(request.wire_statements, log.writes[:place])
     for result in found.results[own]:
         if result.error is not None:
             yield from transaction.abort(error := write.failure(result.error))
             raise error
     observed = _last_row(found.results)
-    step = Step(
-        write.statement, write.rw_sets, request.items, _last_row, observed, found.time, True
+    entry = LoggedStatement(
+        write.statement,
+        write.rw_sets,
+        request.wire_statements,
+        _last_row,
+        observed,
+        found.time,
+        True,
     )
-    write.rowid_step = step
-    log.add_result(step, is_wide=True)
+    write.rowid_entry = entry
+    log.add_result(entry, is_wide=True)
     if transaction.read_policy.shows_one_state():
         yield from transaction.abort_on_conflict(transaction.check_consistent())
     [(rowid,)] = observed
     pending.resolve(None if rowid == NO_ROWID else rowid)
 
 
-def _last_row(results: Sequence[Result]) -> ResultRows:
+def _last_row(results: Sequence[WireResult]) -> ResultRows:
     return [tuple(results[-1].check().values[0])]
 
 
 def _rows_of(
-    read_results: Callable[[Sequence[Result]], Outcome], results: Sequence[Result]
+    read_results: Callable[[Sequence[WireResult]], CursorResult], results: Sequence[WireResult]
 ) -> ResultRows:
     """Return the result of a write, or its error, in the form of rows."""
     try:
-        outcome = read_results(results)
+        cursor_result = read_results(results)
     except DatabaseError as error:
         return [(str(error),)]
-    return [(outcome.rowcount, outcome.lastrowid), *outcome.rows]
+    return [(cursor_result.rowcount, cursor_result.lastrowid), *cursor_result.rows]

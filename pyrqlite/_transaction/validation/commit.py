@@ -38,9 +38,9 @@ from collections.abc import Iterable, Sequence
 from pyrqlite import _monotonic
 from pyrqlite._database.delivery.exactly_once import (
     LockedError,
-    NewerError,
     OldSchemaError,
-    checked_notes,
+    VersionConflict,
+    checked_version_bumps,
     retry_missing_table,
     send_write,
 )
@@ -51,19 +51,19 @@ from pyrqlite._database.state.session import Session
 from pyrqlite._database.system_tables import lock_tickets
 from pyrqlite._database.system_tables.version_table import assertion
 from pyrqlite._plan.binding.system_table_names import QUEUE, ROW_KEYS
-from pyrqlite._plan.conflicts.regions import EVERYTHING, SCHEMA, Region, is_bucket
+from pyrqlite._plan.conflicts.conflict_ranges import SCHEMA, WRITES_ALL, ConflictRange, is_bucket
 from pyrqlite._plan.conflicts.schema_fingerprint import Fingerprint
 from pyrqlite._protocol.endpoints import (
     EXECUTE,
     FOREIGN_KEYS_OFF,
 )
 from pyrqlite._protocol.foreign_keys_off import check_keys, raise_violation
-from pyrqlite._protocol.messages import Answer, Item, Result, first_error
-from pyrqlite._transaction.log.read_set import SHOWN
-from pyrqlite._transaction.log.statement_log import Log
-from pyrqlite._transaction.log.steps import Step, Write
+from pyrqlite._protocol.messages import BatchResult, WireResult, WireStatement, first_error
+from pyrqlite._transaction.log.log_entries import LoggedStatement, Write
+from pyrqlite._transaction.log.read_set import OBSERVED
+from pyrqlite._transaction.log.statement_log import StatementLog
 from pyrqlite._transaction.validation.deferred_rowids import needs_reset, resolve_rowids
-from pyrqlite._transaction.validation.validate import has_doubts, too_busy, validate
+from pyrqlite._transaction.validation.validate import has_possibly_stale, too_busy, validate
 from pyrqlite._transaction.workspace.workspace import Workspace
 from pyrqlite._transport.sans_io import Flow
 from pyrqlite.errors import (
@@ -87,7 +87,9 @@ _MAX_UNCHECKED_SECONDS = 0.02
 class Commit:
     """The requests that commit one transaction."""
 
-    def __init__(self, session: Session, log: Log, workspace: Workspace | None, lock: Lock) -> None:
+    def __init__(
+        self, session: Session, log: StatementLog, workspace: Workspace | None, lock: Lock
+    ) -> None:
         self._session, self._log, self._workspace, self._lock = session, log, workspace, lock
         # How often the writes were refused because a region of the read set was newer.
         self.conflicts = 0
@@ -102,8 +104,8 @@ class Commit:
             self._workspace.predicates.leave_follower()  # a later fetch would not be rechecked
         if not log.writes:
             if log.has_read_follower and log.replica_reads is not None:
-                log.replica_reads.find_one_time(self._session, log)
-            if self._has_doubts or not log.read_set.has_one_time:
+                log.replica_reads.find_consistent_snapshot(self._session, log)
+            if self._has_possibly_stale or not log.read_set.has_consistent_snapshot:
                 yield from self._validate()
             yield from self._lock.release()
             return
@@ -115,13 +117,15 @@ class Commit:
         _compare_counts(self._log, results)
 
     @property
-    def _has_doubts(self) -> bool:
-        return has_doubts(self._log, self._workspace, SHOWN)
+    def _has_possibly_stale(self) -> bool:
+        return has_possibly_stale(self._log, self._workspace, OBSERVED)
 
-    def _validate(self, steps: Iterable[Step] = (), *, replays: bool = False) -> Flow[int]:
-        return validate(self._session, self._log, self._workspace, steps, replays=replays)
+    def _validate(
+        self, entries: Iterable[LoggedStatement] = (), *, replays: bool = False
+    ) -> Flow[int]:
+        return validate(self._session, self._log, self._workspace, entries, replays=replays)
 
-    def _steps_to_recheck(self) -> list[Step]:
+    def _entries_to_recheck(self) -> list[LoggedStatement]:
         """Return the steps to run again although no version is newer: a change to them would be a lost update."""
         log, read_set = self._log, self._log.read_set
         recently = _monotonic.now() - _MAX_UNCHECKED_SECONDS
@@ -133,54 +137,61 @@ class Commit:
         if not (is_old or may_lag):
             return []
         # Tracked tables too: a restore fires no trigger, and a new process may have raised the watermark since.
-        steps = [
-            step
-            for step in read_set.steps(SHOWN)
-            if step.is_repeatable
-            and (step.rw_sets.tables or (step.is_local and step.binding))
+        entries = [
+            entry
+            for entry in read_set.entries(OBSERVED)
+            if entry.is_repeatable
+            and (entry.rw_sets.tables or (entry.is_local and entry.bound_plan))
             and (
-                not (step.follows_writes and step.seen_at > recently) or (step.is_local and may_lag)
+                not (entry.follows_writes and entry.seen_at > recently)
+                or (entry.is_local and may_lag)
             )
         ]
-        if self._workspace is not None and any(step.is_local for step in steps):
-            steps += self._workspace.predicates.steps.values()
-        return steps
+        if self._workspace is not None and any(entry.is_local for entry in entries):
+            entries += self._workspace.predicates.entries.values()
+        return entries
 
-    def _asserted(self, has_waited: bool) -> Flow[dict[Region, int]]:
+    def _asserted(self, has_waited: bool) -> Flow[dict[ConflictRange, int]]:
         """Validate what is in doubt, and return the versions that the commit has to assert."""
         log = self._log
         needs_recheck = has_waited or not self.conflicts
-        steps, replays = self._steps_to_recheck() if needs_recheck else [], needs_replay(log)
-        if not (steps or replays or has_waited or self.conflicts or self._has_doubts):
+        entries, replays = self._entries_to_recheck() if needs_recheck else [], needs_replay(log)
+        if not (entries or replays or has_waited or self.conflicts or self._has_possibly_stale):
             return log.asserted()
-        time = yield from self._validate(steps, replays=replays)
+        time = yield from self._validate(entries, replays=replays)
         if not replays:
             return log.asserted()
-        regions = {EVERYTHING}
-        for step in log.statements:
-            if log.deferred and SCHEMA in step.rw_sets.write_set:
+        conflict_ranges = {WRITES_ALL}
+        for entry in log.statements:
+            if log.deferred and SCHEMA in entry.rw_sets.write_set:
                 continue  # DDL shows no rows, and each conflict would cost a copy
-            regions |= step.rw_sets.wide if step.rw_sets.has_known_tables else step.rw_sets.read_set
-        return log.asserted() | dict.fromkeys(regions - {SCHEMA}, time)
+            conflict_ranges |= (
+                entry.rw_sets.wide if entry.rw_sets.has_known_tables else entry.rw_sets.read_set
+            )
+        return log.asserted() | dict.fromkeys(conflict_ranges - {SCHEMA}, time)
 
-    def _apply_and_unlock(self) -> Flow[Sequence[Result]]:
+    def _apply_and_unlock(self) -> Flow[Sequence[WireResult]]:
         """Apply the writes. The same request deletes the tickets of the lock, and asks whether others wait."""
         session, log, locks = self._session, self._log, self._session.database.locks
-        items = [item for write in log.writes for item in write.items]
+        wire_statements = [
+            wire_statement for write in log.writes for wire_statement in write.wire_statements
+        ]
         if log.checks_keys:
-            items.append(check_keys())
+            wire_statements.append(check_keys())
         if tickets := self._lock.tickets:
-            turn = self._lock.turn
-            if others := [each.id for each in tickets if each is not turn]:
-                items.append(lock_tickets.release(others))
+            granted_ticket = self._lock.granted_ticket
+            if others := [each.id for each in tickets if each is not granted_ticket]:
+                wire_statements.append(lock_tickets.release(others))
         # Other transactions that read these regions conflict with this one.
-        # In the queue, the name of EVERYTHING is the lock of the database, which may be this one's own.
-        shared = log.read_set.shown_of(log.write_set) - {EVERYTHING}
+        # In the queue, the name of WRITES_ALL is the lock of the database, which may be this one's own.
+        shared = log.read_set.observed_among(log.write_set) - {WRITES_ALL}
         schema = session.database.schema_cache.schema
         asks_queue = bool(shared) and schema is not None and QUEUE in schema.tables
         if asks_queue:
-            items.append(lock_tickets.count_waiting(_rival_locks(shared)))
-        results = yield from retry_missing_table(session, QUEUE, lambda: self._apply_writes(items))
+            wire_statements.append(lock_tickets.count_waiting(_rival_locks(shared)))
+        results = yield from retry_missing_table(
+            session, QUEUE, lambda: self._apply_writes(wire_statements)
+        )
         self._lock.abandon(is_deleted=True)
         others_wait = asks_queue and bool(results[-1].rows_affected)
         if (
@@ -192,19 +203,19 @@ class Commit:
             session.retry_hints.contended_names = shared
         return results
 
-    def _apply_writes(self, items: Sequence[Item]) -> Flow[Sequence[Result]]:
+    def _apply_writes(self, wire_statements: Sequence[WireStatement]) -> Flow[Sequence[WireResult]]:
         """Send the writes and the statements for the queue, and return their results."""
         log = self._log
-        answer = yield from self._send_writes(items)
-        if (error := first_error(answer.results)) is None:
-            resolve_rowids(log.writes, answer.results)
-            return answer.results
-        if (failure := _failure_in(log.writes, answer.results)) is not None:
+        batch_result = yield from self._send_writes(wire_statements)
+        if (error := first_error(batch_result.results)) is None:
+            resolve_rowids(log.writes, batch_result.results)
+            return batch_result.results
+        if (failure := _failure_in(log.writes, batch_result.results)) is not None:
             if isinstance(failure, ProgrammingError) or not isinstance(failure, OperationalError):
                 # A write of a pipeline has failed, perhaps since something that was read has changed.
                 yield from self._validate()
             raise failure
-        raise_violation(answer.results[-1].error or "")
+        raise_violation(batch_result.results[-1].error or "")
         raise error
 
     def _expected_definitions(self) -> Fingerprint | None:
@@ -227,7 +238,7 @@ class Commit:
             joins=joins and all(write.is_dml for write in log.writes),
         )
 
-    def _send_writes(self, items: Sequence[Item]) -> Flow[Answer]:
+    def _send_writes(self, wire_statements: Sequence[WireStatement]) -> Flow[BatchResult]:
         """Send the writes; if something that was read is newer, validate it and send them again.
 
         After `_ATTEMPTS_BEFORE_DATABASE_LOCK` the other clients have to wait meanwhile.
@@ -241,33 +252,41 @@ class Commit:
             asserted = yield from self._asserted(has_waited)
             if session.state.foreign_keys is False and _may_meet_new_keys(log):
                 log.add_pragma(FOREIGN_KEYS_OFF)
-            turn = lock.turn_id
+            granted_ticket = lock.ticket_id
             endpoint = EXECUTE._replace(pragmas=log.pragmas) if log.pragmas else EXECUTE
-            notes = checked_notes(session, log.write_set, assertion(asserted, waits=turn is None))
+            version_bumps = checked_version_bumps(
+                session, log.write_set, assertion(asserted, waits=granted_ticket is None)
+            )
             try:
                 return (
                     yield from send_write(
-                        session, items, endpoint, timeout, notes, self._form(), turn
+                        session,
+                        wire_statements,
+                        endpoint,
+                        timeout,
+                        version_bumps,
+                        self._form(),
+                        granted_ticket,
                     )
                 )
             except LockedError:
-                yield from lock.wait_for_turn()
+                yield from lock.wait_for_grant()
                 has_waited = True
-            except NewerError as newer:
+            except VersionConflict as newer:
                 if isinstance(newer, OldSchemaError):
                     session.database.expire_schema()
                 self.conflicts, has_waited = self.conflicts + 1, False
-                yield from lock.come_back()
+                yield from lock.requeue()
         raise too_busy()
 
 
-def _rival_locks(regions: frozenset[Region]) -> frozenset[str]:
+def _rival_locks(conflict_ranges: frozenset[ConflictRange]) -> frozenset[str]:
     """Return the names of the locks that other writers of these regions take."""
     # The lock of a row shares its bucket. Claims share a whole table, but are no reason to lock that.
-    return regions | lock_tickets.shared(filter(is_bucket, regions))
+    return conflict_ranges | lock_tickets.shared(filter(is_bucket, conflict_ranges))
 
 
-def _may_meet_new_keys(log: Log) -> bool:
+def _may_meet_new_keys(log: StatementLog) -> bool:
     """Return whether the server may enforce a foreign key that a write was not planned with."""
     latest = log.schema.latest
     if latest is None or not latest.enforces_foreign_keys:
@@ -275,22 +294,22 @@ def _may_meet_new_keys(log: Log) -> bool:
     return any(write.schema is not latest for write in log.writes)
 
 
-def _failure_in(writes: Sequence[Write], results: Sequence[Result]) -> DatabaseError | None:
+def _failure_in(writes: Sequence[Write], results: Sequence[WireResult]) -> DatabaseError | None:
     """Return the error of the first write that has failed; None if none has."""
-    owners = (write for write in writes for _ in write.items)
+    owners = (write for write in writes for _ in write.wire_statements)
     for write, result in zip(owners, results, strict=False):
         if result.error is not None:
             return write.failure(result.error)
     return None
 
 
-def _compare_counts(log: Log, results: Sequence[Result]) -> None:
+def _compare_counts(log: StatementLog, results: Sequence[WireResult]) -> None:
     """Warn if a rowcount from the sandbox differs from the commit's. An error would make programs repeat it."""
     if results[0].rows_affected < 0:
         return  # the answer was lost
     end = 0
     for write in log.writes:
-        start, end = end, end + len(write.items)
+        start, end = end, end + len(write.wire_statements)
         count = results[start].rows_affected
         if end - start > 1:
             count = sum([result.rows_affected for result in results[start:end]])
@@ -302,8 +321,8 @@ def _compare_counts(log: Log, results: Sequence[Result]) -> None:
             )
 
 
-def needs_replay(log: Log) -> bool:
+def needs_replay(log: StatementLog) -> bool:
     """Return whether the commit has to run the transaction again, since a step has an incomplete read set."""
     return not (
-        log.has_complete_read_set or all(step.has_complete_read_set for step in log.statements)
+        log.has_complete_read_set or all(entry.has_complete_read_set for entry in log.statements)
     )

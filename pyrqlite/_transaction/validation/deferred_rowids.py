@@ -9,10 +9,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from itertools import islice
 
-from pyrqlite._plan.conflicts.regions import EVERYTHING
+from pyrqlite._plan.conflicts.conflict_ranges import WRITES_ALL
 from pyrqlite._plan.effects.change_counters import NO_ROWID
-from pyrqlite._protocol.messages import Result
-from pyrqlite._transaction.log.steps import Write
+from pyrqlite._protocol.messages import WireResult
+from pyrqlite._transaction.log.log_entries import Write
 
 
 def count_up_rowid(writes: Sequence[Write], table: str | None, count: int) -> None:
@@ -25,7 +25,7 @@ def count_up_rowid(writes: Sequence[Write], table: str | None, count: int) -> No
         return
     pending.appended_table = table
     for write in islice(reversed(writes), 1, None):
-        if table in (written := write.rw_sets.written) or EVERYTHING in written:  # also DDL
+        if table in (written := write.rw_sets.written) or WRITES_ALL in written:  # also DDL
             earlier = write.rowid
             if earlier and earlier.appended_table == table and earlier.value is not None:
                 pending.resolve(earlier.value + count)
@@ -40,14 +40,14 @@ def needs_reset(writes: Sequence[Write]) -> bool:
     return False
 
 
-def resolve_rowids(writes: Sequence[Write], results: Sequence[Result]) -> None:
+def resolve_rowids(writes: Sequence[Write], results: Sequence[WireResult]) -> None:
     """Resolve the rowids that the results of a commit show."""
     if results[0].rows_affected < 0:
         return  # the answer was lost
     before: int | None = NO_ROWID
     end = 0
     for write in writes:
-        start, end = end, end + len(write.items)
+        start, end = end, end + len(write.wire_statements)
         pending, rowid = write.rowid, results[end - 1].last_insert_id
         if pending is not None and not pending.is_known and rowid is not None:
             if rowid == NO_ROWID:

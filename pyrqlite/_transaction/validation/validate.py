@@ -16,19 +16,19 @@ from pyrqlite._database.delivery.dry_run import dry_run
 from pyrqlite._database.delivery.request_builder import SqlRequest
 from pyrqlite._database.state.session import Session, send_query
 from pyrqlite._database.system_tables import version_table
-from pyrqlite._protocol.messages import Result
-from pyrqlite._protocol.spool import SpooledItem
-from pyrqlite._transaction.log.read_set import Reliance
-from pyrqlite._transaction.log.statement_log import Log
-from pyrqlite._transaction.log.steps import (
+from pyrqlite._protocol.messages import WireResult
+from pyrqlite._protocol.spool import SpooledStatement
+from pyrqlite._transaction.log.log_entries import (
     BEGIN_UNDONE,
     END_UNDONE,
     LARGE_RESULT,
-    PredicateStep,
-    SavepointStep,
-    Step,
+    LoggedPredicate,
+    LoggedSavepoint,
+    LoggedStatement,
     Write,
 )
+from pyrqlite._transaction.log.read_set import Dependency
+from pyrqlite._transaction.log.statement_log import StatementLog
 from pyrqlite._transaction.log.version_probe import follow_schema, take_probe
 from pyrqlite._transaction.workspace.prefetch import FetchedPredicates
 from pyrqlite._transaction.workspace.workspace import Workspace
@@ -44,7 +44,7 @@ _BYTES_OF_REQUEST, _BYTES_OF_TEXT = 2 << 20, 500
 _WEIGHT_OF_PREDICATE = 4
 
 # The steps of a request, each with the place of its results.
-_Places = Sequence[tuple[Step | SavepointStep, slice]]
+_Places = Sequence[tuple[LoggedStatement | LoggedSavepoint, slice]]
 
 
 def too_busy() -> SerializationError:
@@ -55,10 +55,12 @@ def too_busy() -> SerializationError:
     )
 
 
-def has_doubts(log: Log, workspace: Workspace | None, reliance: Reliance) -> bool:
+def has_possibly_stale(
+    log: StatementLog, workspace: Workspace | None, dependency: Dependency
+) -> bool:
     """Return whether a result is known to need validation."""
     return (
-        log.read_set.has_doubts(reliance)
+        log.read_set.has_possibly_stale(dependency)
         or log.schema.has_changed
         or (workspace is not None and workspace.has_new_rows)
     )
@@ -66,11 +68,11 @@ def has_doubts(log: Log, workspace: Workspace | None, reliance: Reliance) -> boo
 
 def validate(
     session: Session,
-    log: Log,
+    log: StatementLog,
     workspace: Workspace | None,
-    steps: Iterable[Step] = (),
+    entries: Iterable[LoggedStatement] = (),
     *,
-    reliance: Reliance = Reliance.SHOWN,
+    dependency: Dependency = Dependency.OBSERVED,
     replays: bool = False,
 ) -> Flow[int]:
     """Run these steps again, and all in doubt, until the transaction has one time without doubts.
@@ -79,34 +81,34 @@ def validate(
     Raises SerializationError if a result or a used definition has changed.
     """
     read_set = log.read_set
-    due = [*steps, *read_set.doubted(reliance)]
+    due = [*entries, *read_set.possibly_stale(dependency)]
     predicates: FetchedPredicates | None = None  # once the sandbox takes part
     for number in range(_MOST_ROUNDS):
         log.schema.check()
         if number >= _ROUND_OF_ALL:
-            due += _repeatable(log, Reliance.WATCHED if predicates else reliance)
+            due += _repeatable(log, Dependency.PREFETCHED if predicates else dependency)
         elif replays:
-            due += (step for step in _repeatable(log, reliance) if not step.is_local)
+            due += (entry for entry in _repeatable(log, dependency) if not entry.is_local)
         # The sandbox must not run on rows of different times, even if no result has shown them yet.
-        if workspace is not None and any(step.is_local for step in due):
+        if workspace is not None and any(entry.is_local for entry in due):
             predicates = workspace.predicates
-        due += predicates.doubted() if predicates else ()
+        due += predicates.possibly_stale() if predicates else ()
         time = yield from _run_round(session, log, workspace, due, replays, may_divide=not number)
-        due = yield from _remaining_doubts(log, workspace, predicates, reliance)
-        if not due and read_set.has_one_time:
+        due = yield from _remaining_possibly_stale(log, workspace, predicates, dependency)
+        if not due and read_set.has_consistent_snapshot:
             return time
     raise too_busy()
 
 
-def _repeatable(log: Log, reliance: Reliance) -> list[Step]:
-    return [step for step in log.read_set.steps(reliance) if step.is_repeatable]
+def _repeatable(log: StatementLog, dependency: Dependency) -> list[LoggedStatement]:
+    return [entry for entry in log.read_set.entries(dependency) if entry.is_repeatable]
 
 
 def _run_round(
     session: Session,
-    log: Log,
+    log: StatementLog,
     workspace: Workspace | None,
-    due: list[Step],
+    due: list[LoggedStatement],
     replays: bool,
     *,
     may_divide: bool,
@@ -121,35 +123,47 @@ def _run_round(
     return time
 
 
-def _remaining_doubts(
-    log: Log, workspace: Workspace | None, predicates: FetchedPredicates | None, reliance: Reliance
-) -> Flow[list[Step]]:
+def _remaining_possibly_stale(
+    log: StatementLog,
+    workspace: Workspace | None,
+    predicates: FetchedPredicates | None,
+    dependency: Dependency,
+) -> Flow[list[LoggedStatement]]:
     """Return the steps in doubt after a round. If there are none, let the sandbox compare its results first."""
-    due = [*log.read_set.doubted(reliance), *(predicates.doubted() if predicates else ())]
+    due = [
+        *log.read_set.possibly_stale(dependency),
+        *(predicates.possibly_stale() if predicates else ()),
+    ]
     if due or workspace is None:
         return due
     yield from workspace.compare()  # it may fetch, and so find more doubts
-    return log.read_set.doubted(reliance)
+    return log.read_set.possibly_stale(dependency)
 
 
-def _parts(steps: Iterable[Step], replays: bool) -> Iterator[list[Step]]:
+def _parts(entries: Iterable[LoggedStatement], replays: bool) -> Iterator[list[LoggedStatement]]:
     """Divide queries and predicates among requests, to bound memory. Steps that follow writes go in the last."""
-    part, others, size = list[Step](), list[Step](), 0
-    for step in dict.fromkeys(steps):
-        if type(step) is not PredicateStep and (replays or step.follows_writes or step.is_local):
-            others.append(step)
+    part, others, size = list[LoggedStatement](), list[LoggedStatement](), 0
+    for entry in dict.fromkeys(entries):
+        if type(entry) is not LoggedPredicate and (
+            replays or entry.follows_writes or entry.is_local
+        ):
+            others.append(entry)
             continue
-        cost = step.size * (_WEIGHT_OF_PREDICATE if step.is_local else 1) + _BYTES_OF_TEXT
+        cost = entry.size * (_WEIGHT_OF_PREDICATE if entry.is_local else 1) + _BYTES_OF_TEXT
         if part and size + cost > _BYTES_OF_REQUEST:
             yield part
             part, size = [], 0
-        part.append(step)
+        part.append(entry)
         size += cost
     yield [*part, *others]
 
 
 def _run_again(
-    session: Session, log: Log, workspace: Workspace | None, due: Collection[Step], replays: bool
+    session: Session,
+    log: StatementLog,
+    workspace: Workspace | None,
+    due: Collection[LoggedStatement],
+    replays: bool,
 ) -> Flow[int]:
     """Run steps in one request, compare their results, and return its time."""
     if log.compacted in due:
@@ -160,22 +174,22 @@ def _run_again(
     predicates, asked = _fetches_and_statements(due)
     before, ordered = _arrange(log, asked, replays)
     request, probe = SqlRequest(), log.read_set.probe()
-    probed = request.add(probe.item)
+    probed = request.add(probe.wire_statement)
     batches, fetches = workspace.predicates.refetch(predicates) if workspace else ([], [])
     fetched = request.extend(fetches)
-    spools = sum(step.size for step in asked) > LARGE_RESULT
-    places = [(step, _add(request, step, spools)) for step in (*before, *ordered)]
-    results: Sequence[Result]
+    spools = sum(entry.size for entry in asked) > LARGE_RESULT
+    places = [(entry, _add(request, entry, spools)) for entry in (*before, *ordered)]
+    results: Sequence[WireResult]
     if ordered:
-        has_errors = any(step.is_error for step in asked)
+        has_errors = any(entry.is_error for entry in asked)
         clock, results = yield from dry_run(
-            session, request.items, pragmas=log.pragmas, ends_at_error=not has_errors
+            session, request.wire_statements, pragmas=log.pragmas, ends_at_error=not has_errors
         )
     else:
         # A new leader may not have applied its log. If it only said that nothing is newer, no error would tell.
         level = "weak" if due else "linearizable"
         clock, *results = (
-            yield from send_query(session, [version_table.CLOCK, *request.items], level)
+            yield from send_query(session, [version_table.CLOCK, *request.wire_statements], level)
         ).results
     _compare(places, results, asked)
     changes = (
@@ -186,58 +200,68 @@ def _run_again(
     time = take_probe(session, log, clock, probe, results[probed])
     if workspace is not None:
         workspace.replace_rows(changes, time)
-    log.read_set.settle(due, time)
+    log.read_set.mark_revalidated(due, time)
     _add_met_keys(log, places, results)
     return time
 
 
-def _fetches_and_statements(due: Collection[Step]) -> tuple[list[PredicateStep], dict[Step, None]]:
+def _fetches_and_statements(
+    due: Collection[LoggedStatement],
+) -> tuple[list[LoggedPredicate], dict[LoggedStatement, None]]:
     """Return the predicates to fetch again, and the steps that the server has to run again."""
-    predicates = [step for step in due if type(step) is PredicateStep and not step.is_void]
-    return predicates, {step: None for step in due if not (step.is_local or step.is_void)}
+    predicates = [entry for entry in due if type(entry) is LoggedPredicate and not entry.is_void]
+    return predicates, {entry: None for entry in due if not (entry.is_local or entry.is_void)}
 
 
-def _compare(places: _Places, results: Sequence[Result], asked: Collection[Step]) -> None:
+def _compare(
+    places: _Places, results: Sequence[WireResult], asked: Collection[LoggedStatement]
+) -> None:
     """Raise an error if a step has failed, or its result differs from the observed one."""
-    for step, place in places:
-        if isinstance(step, Write):
-            step.check(results[place], is_doubted=step in asked)
-        elif isinstance(step, Step):
-            step.compare(results[place])
+    for entry, place in places:
+        if isinstance(entry, Write):
+            entry.check(results[place], is_possibly_stale=entry in asked)
+        elif isinstance(entry, LoggedStatement):
+            entry.compare(results[place])
         else:
             results[place][0].check()
 
 
-def _add_met_keys(log: Log, places: _Places, results: Sequence[Result]) -> None:
+def _add_met_keys(log: StatementLog, places: _Places, results: Sequence[WireResult]) -> None:
     """Add the keys that queries meet now to the read set: the same result may come from other rows."""
-    for step, place in places:
-        if isinstance(step, Step) and step.rw_sets.keys is not None and not isinstance(step, Write):
-            log.add_keys(step, results[place][0].check().values)
+    for entry, place in places:
+        if (
+            isinstance(entry, LoggedStatement)
+            and entry.rw_sets.keys is not None
+            and not isinstance(entry, Write)
+        ):
+            log.add_keys(entry, results[place][0].check().values)
 
 
 def _arrange(
-    log: Log, steps: Collection[Step], replays: bool
-) -> tuple[list[Step], list[Step | SavepointStep]]:
+    log: StatementLog, entries: Collection[LoggedStatement], replays: bool
+) -> tuple[list[LoggedStatement], list[LoggedStatement | LoggedSavepoint]]:
     """Return the reads that run before all writes, and what has to follow them in a dry run."""
-    placed = steps if replays else {step for step in steps if step.follows_writes}
+    placed = entries if replays else {entry for entry in entries if entry.follows_writes}
     ordered = [*log.in_order(placed)] if placed or replays else []
     while ordered and not replays and ordered[-1] not in placed:
         ordered.pop()
     later = set(ordered)
-    return [step for step in steps if step not in later], ordered
+    return [entry for entry in entries if entry not in later], ordered
 
 
-def _add(request: SqlRequest, step: Step | SavepointStep, spools: bool) -> slice:
+def _add(request: SqlRequest, entry: LoggedStatement | LoggedSavepoint, spools: bool) -> slice:
     """Add the statements of a step to a request. If it `spools`, many rows go to a file."""
-    if isinstance(step, SavepointStep):
-        return request.extend([step.sql])
-    if isinstance(step, Write):
-        return request.extend(step.dry_run_items)
-    if step.is_error and (step.rw_sets.write_set or step.follows_writes):  # it may fail halfway
+    if isinstance(entry, LoggedSavepoint):
+        return request.extend([entry.sql])
+    if isinstance(entry, Write):
+        return request.extend(entry.dry_run_statements)
+    if entry.is_error and (entry.rw_sets.write_set or entry.follows_writes):  # it may fail halfway
         request.add(BEGIN_UNDONE)
-        place = request.extend(step.items)
+        place = request.extend(entry.wire_statements)
         request.extend(END_UNDONE)
         return place
-    if spools and step.size:
-        return request.extend([*step.items[:-1], SpooledItem(step.items[-1])])
-    return request.extend(step.items)
+    if spools and entry.size:
+        return request.extend(
+            [*entry.wire_statements[:-1], SpooledStatement(entry.wire_statements[-1])]
+        )
+    return request.extend(entry.wire_statements)

@@ -18,7 +18,14 @@ from pyrqlite._plan.conflicts.predicate import Layout, Layouts, Limits, Predicat
 from pyrqlite._plan.fallback import NeedsServer
 from pyrqlite._plan.packing.packed_query import unpack_rows
 from pyrqlite._protocol.capabilities import Capabilities
-from pyrqlite._protocol.messages import Answer, Item, Result, first_error, item, loads
+from pyrqlite._protocol.messages import (
+    BatchResult,
+    WireResult,
+    WireStatement,
+    first_error,
+    loads,
+    wire_statement,
+)
 from pyrqlite._sql.parameters import apply_templates, bind_stored
 from pyrqlite._sql.schema import INTERNAL_PREFIX
 from pyrqlite._sql.statement import Statement, parse_once
@@ -65,22 +72,22 @@ def limits_for(predicates: int, scale: int = 1) -> Limits:
     )
 
 
-def fetch_item(
+def fetch_query(
     layout: Layout, predicate: Predicate, limits: Limits, capabilities: Capabilities
-) -> Item:
+) -> WireStatement:
     """Return the statement that fetches the rows of one predicate."""
     text = layout.fetch_query(
         predicate.columns, predicate.condition, limits, capabilities.has_exact_json_reals
     )
-    return _item(text, predicate.values)
+    return _wire_statement(text, predicate.values)
 
 
-def fetch_items(
+def fetch_queries(
     layouts: Layouts, predicates: Sequence[Predicate], limits: Limits, capabilities: Capabilities
-) -> tuple[list[PredicateBatch], list[Item]]:
+) -> tuple[list[PredicateBatch], list[WireStatement]]:
     """Return the predicates in batches, and for each batch the statement that fetches it."""
     batches: list[PredicateBatch] = []
-    items, is_exact = [], capabilities.has_exact_json_reals
+    wire_statements, is_exact = [], capabilities.has_exact_json_reals
     for shapes in [[predicates]] if len(predicates) == 1 else _by_statement(predicates):
         queries = []
         for each in shapes:
@@ -88,11 +95,11 @@ def fetch_items(
             queries.append(layouts[table].fetch_query(columns, condition, limits, is_exact))
         if len(shapes[0]) == 1:
             batches.append(shapes[0])
-            items.append(_item(queries[0], values))
+            wire_statements.append(_wire_statement(queries[0], values))
         else:
             batches.append([*chain.from_iterable(zip(*shapes, strict=True))])
-            items.append(_for_each(queries, shapes[0]))
-    return batches, items
+            wire_statements.append(_for_each(queries, shapes[0]))
+    return batches, wire_statements
 
 
 def _by_statement(predicates: Iterable[Predicate]) -> list[list[Sequence[Predicate]]]:
@@ -121,7 +128,7 @@ def _by_statement(predicates: Iterable[Predicate]) -> list[list[Sequence[Predica
     return [*alone, *shared.values()]
 
 
-def _for_each(queries: Iterable[str], predicates: Sequence[Predicate]) -> Item:
+def _for_each(queries: Iterable[str], predicates: Sequence[Predicate]) -> WireStatement:
     """Return the statement with a row for the values of each predicate, and a column for each query."""
     width = len(predicates[0].values)
     bound = bind_stored([value for predicate in predicates for value in predicate.values])
@@ -130,7 +137,7 @@ def _for_each(queries: Iterable[str], predicates: Sequence[Predicate]) -> Item:
         marks[number - 1] = template.format("?")
     rows = "),(".join(",".join(marks[at : at + width]) for at in range(0, len(marks), width))
     columns = ", ".join(f"({_correlated(query)}) AS r" for query in queries)
-    return item(f"SELECT {columns} FROM (VALUES ({rows})) AS {_KEYS}", bound.values)
+    return wire_statement(f"SELECT {columns} FROM (VALUES ({rows})) AS {_KEYS}", bound.values)
 
 
 @sized_cache
@@ -146,7 +153,7 @@ def _correlated(query: str) -> str:
     return splice(query, edits)
 
 
-def _item(text: str, values: Sequence[Value]) -> Item:
+def _wire_statement(text: str, values: Sequence[Value]) -> WireStatement:
     for value in values:
         if type(value) is not int and (type(value) is not str or "'" in value):
             break
@@ -155,7 +162,7 @@ def _item(text: str, values: Sequence[Value]) -> Item:
     bound = bind_stored(values)
     if bound.templates:
         text = apply_templates(text, parse_once(text).placeholders, bound.templates)
-    return item(text, bound.values)
+    return wire_statement(text, bound.values)
 
 
 def fetch_statement(
@@ -181,32 +188,33 @@ def rows_in_value(layout: Layout, value: str | int) -> Sequence[Row]:
 
 
 def send_as_one(
-    send: Callable[[Sequence[Item]], Flow[Answer]], items: Sequence[Item]
-) -> Flow[Answer]:
+    send: Callable[[Sequence[WireStatement]], Flow[BatchResult]],
+    wire_statements: Sequence[WireStatement],
+) -> Flow[BatchResult]:
     """Send CLOCK, the fetch of a predicate by columns, and perhaps a probe as one statement.
 
     The server then needs no transaction, and takes a fifth less time.
     """
-    _, fetch, *probes = items
+    _, fetch, *probes = wire_statements
     # One row: each further one costs the server more than a column.
     newer = f"(SELECT json_group_object(name, n) FROM ({probes[0][0]}))" if probes else "NULL"
     columns = f"{version_table.TIME}, schema_version, ({fetch[0]}) AS r, {newer} AS p"
     values = [*fetch[1:], *probes[0][1:]] if probes else fetch[1:]
-    answer = yield from send([[f"{columns} FROM pragma_schema_version", *values]])
-    [result] = results = answer.results
+    batch_result = yield from send([[f"{columns} FROM pragma_schema_version", *values]])
+    [result] = results = batch_result.results
     if result.error is not None:  # it does not say which part has failed
-        return (yield from send(items))
+        return (yield from send(wire_statements))
     [row] = result.values
-    results.append(Result(None, [], [row[2:3]], None, 0, None))
+    results.append(WireResult(None, [], [row[2:3]], None, 0, None))
     if probes:
-        results.append(Result(None, [], [*loads(row[3]).items()], None, 0, None))
+        results.append(WireResult(None, [], [*loads(row[3]).items()], None, 0, None))
     del row[2:]
-    return answer
+    return batch_result
 
 
 def ask_follower(
-    session: Session, items: Sequence[Item], options: CallOptions
-) -> Flow[Sequence[Result] | None]:
+    session: Session, wire_statements: Sequence[WireStatement], options: CallOptions
+) -> Flow[Sequence[WireResult] | None]:
     """Return the results of the clock and of fetches from any node; None if the leader has to be asked.
 
     The caller checks that the options allow that. The answer counts if its clock has reached every write that this
@@ -216,21 +224,21 @@ def ask_follower(
     # Without `last_sent`, a client would conflict with its own last commit.
     known = max(clock.latest, clock.last_sent, options.at_least or 0)
     endpoint = options.read_endpoint._replace(is_transaction=True)
-    answer = yield from send_statements(
-        session, endpoint, items, options.timeout, options.read_kind
+    batch_result = yield from send_statements(
+        session, endpoint, wire_statements, options.timeout, options.read_kind
     )
-    if first_error(answer.results) is not None or clock.read(answer.results[0]) < known:
+    if first_error(batch_result.results) is not None or clock.read(batch_result.results[0]) < known:
         return None
-    return answer.results
+    return batch_result.results
 
 
-def fetched_rows(predicate: Predicate, result: Result) -> Sequence[Row]:
-    """Return the rows in the result of `fetch_item`. Raises NeedsServer if they are too large, or not exact."""
+def fetched_rows(predicate: Predicate, result: WireResult) -> Sequence[Row]:
+    """Return the rows in the result of `fetch_query`. Raises NeedsServer if they are too large, or not exact."""
     return _rows(_text(predicate, result, result.values[0][0] if result.values else None))
 
 
 def unpack_predicates(
-    batches: Iterable[PredicateBatch], results: Iterable[Result]
+    batches: Iterable[PredicateBatch], results: Iterable[WireResult]
 ) -> Flow[dict[Predicate, list[Row] | str]]:
     """Return the rows of each predicate, or why there are none. Other tasks get their turns meanwhile."""
     found: dict[Predicate, list[Row] | str] = {}
@@ -266,7 +274,7 @@ def _parts(text: str) -> Iterator[str]:
     yield text[start:]
 
 
-def _text(predicate: Predicate, result: Result, text: Value) -> str:
+def _text(predicate: Predicate, result: WireResult, text: Value) -> str:
     """Return the packed rows of a predicate, given its value in a result; that is None if it has no row."""
     if result.error is not None:
         raise NeedsServer(f"the rows of {predicate.table} cannot be fetched: {result.error}")

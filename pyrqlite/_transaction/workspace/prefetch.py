@@ -30,20 +30,20 @@ from pyrqlite._plan.conflicts.predicate import Layout, Limits, Predicate, Row, l
 from pyrqlite._plan.conflicts.read_write_sets import EMPTY_RW_SETS
 from pyrqlite._plan.fallback import NeedsServer
 from pyrqlite._plan.sandboxing.first_rows import Prefix
-from pyrqlite._protocol.messages import Item, Result
+from pyrqlite._protocol.messages import WireResult, WireStatement
 from pyrqlite._protocol.spool import ScratchFile
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import Schema
 from pyrqlite._transaction.log.digest import encode, size_of
-from pyrqlite._transaction.log.read_set import Reliance
-from pyrqlite._transaction.log.statement_log import Log, ReplicaReads
-from pyrqlite._transaction.log.steps import PredicateStep
+from pyrqlite._transaction.log.log_entries import LoggedPredicate
+from pyrqlite._transaction.log.read_set import Dependency
+from pyrqlite._transaction.log.statement_log import ReplicaReads, StatementLog
 from pyrqlite._transaction.log.version_probe import take_probe
 from pyrqlite._transaction.workspace.predicate_queries import (
     FOR_VALIDATION,
     PredicateBatch,
     ask_follower,
-    fetch_items,
+    fetch_queries,
     limits_for,
     send_as_one,
     unpack_predicates,
@@ -151,11 +151,11 @@ class FetchedPredicates:
     """The server's rows for each predicate of a transaction, without the transaction's own writes."""
 
     def __init__(
-        self, session: Session, log: Log, schema: Schema, dependencies: Dependencies
+        self, session: Session, log: StatementLog, schema: Schema, dependencies: Dependencies
     ) -> None:
         self._session, self._log, self._dependencies = session, log, dependencies
         self._schema, self._layouts = schema, layouts_of(schema)
-        self.steps: dict[Predicate, PredicateStep] = {}
+        self.entries: dict[Predicate, LoggedPredicate] = {}
         self.kept = KeptRows()
         self._refused: dict[Predicate, str] = {}  # with the reason
         self._narrow: dict[Predicate, Predicate] = {}  # what `widened` has replaced
@@ -174,18 +174,18 @@ class FetchedPredicates:
         """Whether some rows may have come from a follower or a replica that lags."""
         return self._log.has_read_follower and not self._avoids_follower
 
-    def leave_follower(self) -> list[PredicateStep]:
+    def leave_follower(self) -> list[LoggedPredicate]:
         """Ask only the leader from now on. Return the steps of all predicates, for the caller to validate."""
         self._avoids_follower = True
         self.table_cache.clear()
         if self._log.has_read_follower:
             self._log.clear_row_cache()
-        return [*self.steps.values()]
+        return [*self.entries.values()]
 
-    def doubted(self) -> list[PredicateStep]:
+    def possibly_stale(self) -> list[LoggedPredicate]:
         """Return the steps of the predicates whose rows other clients may have changed."""
-        doubted = self._log.read_set.doubted(Reliance.WATCHED)
-        return [step for step in doubted if type(step) is PredicateStep]
+        possibly_stale = self._log.read_set.possibly_stale(Dependency.PREFETCHED)
+        return [entry for entry in possibly_stale if type(entry) is LoggedPredicate]
 
     def raise_limits(self, scale: int) -> None:
         """Let later fetches bring more, and try those again that were too large."""
@@ -193,11 +193,11 @@ class FetchedPredicates:
 
     def widened(self, predicate: Predicate) -> Predicate:
         """Return the predicate to fetch in place of this one. The children of a new parent share one fetch."""
-        if type(predicate) is Prefix and predicate.whole and predicate.whole in self.steps:
+        if type(predicate) is Prefix and predicate.whole and predicate.whole in self.entries:
             return predicate.whole
         if (
             len(predicate.columns) < 2
-            or predicate in self.steps
+            or predicate in self.entries
             or predicate.table in self.table_cache.copies
         ):
             return predicate
@@ -206,7 +206,7 @@ class FetchedPredicates:
         )
         for sibling_prefetch in sibling_prefetches:
             if sibling_prefetch.key == predicate.columns:
-                parent = self.steps.get(sibling_prefetch.parent_of(predicate))
+                parent = self.entries.get(sibling_prefetch.parent_of(predicate))
                 if (
                     parent
                     and not parent.rows
@@ -223,7 +223,7 @@ class FetchedPredicates:
         """
         if predicate in self._refused:
             raise NeedsServer(self._refused[predicate])
-        if predicate in self.steps:
+        if predicate in self.entries:
             return True
         read_set, copied = self._log.read_set, None
         cached = self._log.row_cache.get(predicate)
@@ -233,11 +233,11 @@ class FetchedPredicates:
             )
         if cached is None:
             return False
-        step = PredicateStep("", EMPTY_RW_SETS, predicate=predicate)
+        entry = LoggedPredicate("", EMPTY_RW_SETS, predicate=predicate)
         if copied:
-            self.table_cache.add_unconfirmed(step)
+            self.table_cache.add_unconfirmed(entry)
         time = max(cached.time, read_set.time or 0)
-        self._fill(step, cached.rows, time)
+        self._fill(entry, cached.rows, time)
         self.has_stale_cached_read |= time < read_set.latest
         return True
 
@@ -245,22 +245,22 @@ class FetchedPredicates:
         """Return whether a unique key is known to have no row. If so, results may depend on it from now on."""
         if predicate in self._refused or not self.is_available(predicate):
             return False
-        step = self.steps[predicate]
-        if step.rows or predicate.columns not in self._layouts[predicate.table].keys:
+        entry = self.entries[predicate]
+        if entry.rows or predicate.columns not in self._layouts[predicate.table].keys:
             return False
-        self._dependencies.add_loaded(step)
+        self._dependencies.add_loaded(entry)
         return True
 
-    def _fill(self, step: PredicateStep, rows: Sequence[Row], time: int) -> None:
-        step.size = size = size_of(rows)
-        step.rows, step.time = self.kept.keep(rows, size), time
-        self._dependencies.watch(self._layouts[step.predicate.table], step)
-        self.steps[step.predicate] = step
+    def _fill(self, entry: LoggedPredicate, rows: Sequence[Row], time: int) -> None:
+        entry.size = size = size_of(rows)
+        entry.rows, entry.time = self.kept.keep(rows, size), time
+        self._dependencies.watch(self._layouts[entry.predicate.table], entry)
+        self.entries[entry.predicate] = entry
 
     def fetch(self, missing: Sequence[Predicate] = ()) -> Flow[None]:
         """Fetch the rows of these predicates, and probe the read set in the same request."""
-        predicates, steps = self._predicates_to_fetch(missing), self.steps
-        if self.table_cache.should_count(len(steps)):
+        predicates, entries = self._predicates_to_fetch(missing), self.entries
+        if self.table_cache.should_count(len(entries)):
             needed = map(self._narrow.pop, predicates, predicates)
             for table, limits in self.table_cache.count_fetch(needed).items():
                 time, found = yield from self._request([Predicate(table)], limits)
@@ -271,43 +271,46 @@ class FetchedPredicates:
         for predicate, rows in found.items():
             if isinstance(rows, str):
                 self._refused[predicate] = rows
-            elif (known := _known_from(predicate, rows)) not in steps:  # another task may be faster
-                self._fill(PredicateStep("", EMPTY_RW_SETS, predicate=known), rows, time)
+            # another task may be faster
+            elif (known := _known_from(predicate, rows)) not in entries:
+                self._fill(LoggedPredicate("", EMPTY_RW_SETS, predicate=known), rows, time)
 
     def _request(
         self, predicates: Sequence[Predicate], limits: Limits
     ) -> Flow[tuple[int, dict[Predicate, list[Row] | str]]]:
         """Return the time of one snapshot, and the rows of each predicate in it, or why there are none."""
         session, log, database = self._session, self._log, self._session.database
-        batches, fetches = fetch_items(self._layouts, predicates, limits, database.capabilities)
+        batches, fetches = fetch_queries(self._layouts, predicates, limits, database.capabilities)
         was_exact = database.capabilities.has_exact_json_reals
         options = None if self._avoids_follower else self.read_options
-        answer = None
+        batch_result = None
         if log.replica_reads is not None:
-            answer = yield from self._ask_replica(log.replica_reads, fetches, options)
-            self.table_cache.uses_replica = answer is not None
-        if answer is not None:
-            time, found = answer[0], (yield from unpack_predicates(batches, answer[1]))
+            batch_result = yield from self._ask_replica(log.replica_reads, fetches, options)
+            self.table_cache.uses_replica = batch_result is not None
+        if batch_result is not None:
+            time, found = batch_result[0], (yield from unpack_predicates(batches, batch_result[1]))
         else:
             probe = None if log.read_set.is_empty else log.read_set.probe()
-            items = (
-                [version_table.CLOCK, *fetches, probe.item]
+            wire_statements = (
+                [version_table.CLOCK, *fetches, probe.wire_statement]
                 if probe
                 else [version_table.CLOCK, *fetches]
             )
             results = None
             if options is not None and predicates and not options.read_kind.led:
-                results = yield from ask_follower(session, items, options)
+                results = yield from ask_follower(session, wire_statements, options)
             is_of_leader = results is None
             if results is not None:
                 log.mark_follower_read()
             # Without a version table, the clock would fail the fetch too.
             elif len(predicates) == 1 and predicates[0].columns and database.clock.latest:
-                results = (yield from send_as_one(partial(send_query, session), items)).results
+                results = (
+                    yield from send_as_one(partial(send_query, session), wire_statements)
+                ).results
             else:
-                results = (yield from send_query(session, items)).results
+                results = (yield from send_query(session, wire_statements)).results
             found = yield from unpack_predicates(batches, results[1:])
-            probed = results[len(items) - 1] if probe else None
+            probed = results[len(wire_statements) - 1] if probe else None
             time = take_probe(session, log, results[0], probe, probed, is_of_leader=is_of_leader)
         if was_exact and not database.capabilities.has_exact_json_reals:
             # An old node may have rounded the REALs.
@@ -318,15 +321,15 @@ class FetchedPredicates:
         """Return these predicates and their siblings, each once, without those that are fetched already."""
         if len(missing) > _MOST_PREDICATES:
             raise NeedsServer("it uses too many rows")
-        predicates, steps = self._log.row_cache.with_siblings(missing), self.steps
-        may_have_repeats = len(predicates) > 1 or (predicates and predicates[0] in steps)
+        predicates, entries = self._log.row_cache.with_siblings(missing), self.entries
+        may_have_repeats = len(predicates) > 1 or (predicates and predicates[0] in entries)
         if may_have_repeats:
-            return [each for each in dict.fromkeys(predicates) if each not in steps]
+            return [each for each in dict.fromkeys(predicates) if each not in entries]
         return predicates
 
     def _ask_replica(
-        self, replica: ReplicaReads, fetches: Sequence[Item], options: CallOptions | None
-    ) -> Flow[tuple[int, list[Result]] | None]:
+        self, replica: ReplicaReads, fetches: Sequence[WireStatement], options: CallOptions | None
+    ) -> Flow[tuple[int, list[WireResult]] | None]:
         """Return the replica's time and its results for the fetches; None if a node has to answer."""
         if options is None or not options.allows_replica:
             return None
@@ -334,49 +337,51 @@ class FetchedPredicates:
 
     # Validation
 
-    def refetch(self, steps: Sequence[PredicateStep]) -> tuple[list[PredicateBatch], list[Item]]:
+    def refetch(
+        self, entries: Sequence[LoggedPredicate]
+    ) -> tuple[list[PredicateBatch], list[WireStatement]]:
         """Return the batches of predicates and the statements that fetch them again, for `find_changes`."""
-        predicates = [*dict.fromkeys([step.predicate for step in steps])]
-        return fetch_items(
+        predicates = [*dict.fromkeys([entry.predicate for entry in entries])]
+        return fetch_queries(
             self._layouts, predicates, FOR_VALIDATION, self._session.database.capabilities
         )
 
     def find_changes(
         self,
-        steps: Sequence[PredicateStep],
+        entries: Sequence[LoggedPredicate],
         batches: Sequence[PredicateBatch],
-        results: Sequence[Result],
-    ) -> Flow[dict[PredicateStep, NewRows]]:
+        results: Sequence[WireResult],
+    ) -> Flow[dict[LoggedPredicate, NewRows]]:
         """Return the steps whose rows differ in the results of `refetch`. Other tasks run meanwhile."""
         found = yield from unpack_predicates(batches, results)
-        changes, work = dict[PredicateStep, NewRows](), 0
-        for step in steps:
-            rows, layout = found[step.predicate], self._layouts[step.predicate.table]
-            if isinstance(rows, str) or len(rows) != len(step.rows):
-                changes[step] = NewRows(rows, has_same_keys=False)
+        changes, work = dict[LoggedPredicate, NewRows](), 0
+        for entry in entries:
+            rows, layout = found[entry.predicate], self._layouts[entry.predicate.table]
+            if isinstance(rows, str) or len(rows) != len(entry.rows):
+                changes[entry] = NewRows(rows, has_same_keys=False)
                 continue
             for start in range(0, len(rows), WORK_BEFORE_PAUSE):
                 part = slice(start, start + WORK_BEFORE_PAUSE)
-                if not _are_same(step.rows[part], rows[part]):
-                    changes[step] = NewRows(
-                        rows, _have_same_keys(layout, step.rows[part], rows[part])
+                if not _are_same(entry.rows[part], rows[part]):
+                    changes[entry] = NewRows(
+                        rows, _have_same_keys(layout, entry.rows[part], rows[part])
                     )
-                    if not changes[step].has_same_keys:
+                    if not changes[entry].has_same_keys:
                         break
                 if (work := work + len(rows[part])) >= WORK_BEFORE_PAUSE:
                     work = 0
                     yield Sleep(0)
         return changes
 
-    def replace(self, changes: Mapping[PredicateStep, NewRows], time: int) -> None:
+    def replace(self, changes: Mapping[LoggedPredicate, NewRows], time: int) -> None:
         """Store the rows that predicates have at this time. Drop a predicate that can no longer be fetched."""
-        self.table_cache.invalidate({step.predicate.table for step in changes})
-        for step, (rows, _) in changes.items():
+        self.table_cache.invalidate({entry.predicate.table for entry in changes})
+        for entry, (rows, _) in changes.items():
             if isinstance(rows, str):
-                self._refused[step.predicate], step.is_void = rows, True
-                self.steps.pop(step.predicate, None)
+                self._refused[entry.predicate], entry.is_void = rows, True
+                self.entries.pop(entry.predicate, None)
             else:
-                self._fill(step, rows, time)
+                self._fill(entry, rows, time)
 
 
 def _known_from(predicate: Predicate, rows: Sequence[Row]) -> Predicate:

@@ -28,14 +28,14 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 
 from pyrqlite import _monotonic
+from pyrqlite._plan.conflicts.conflict_ranges import ConflictRange, has_buckets, is_unconverted
 from pyrqlite._plan.conflicts.predicate import Layout, Layouts, Limits, Predicate, Row
 from pyrqlite._plan.conflicts.read_write_sets import EMPTY_RW_SETS
-from pyrqlite._plan.conflicts.regions import Region, has_buckets, is_unconverted
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import Column
-from pyrqlite._transaction.log.read_set import WATCHED, ReadSet
+from pyrqlite._transaction.log.log_entries import LoggedPredicate, LoggedStatement
+from pyrqlite._transaction.log.read_set import PREFETCHED, ReadSet
 from pyrqlite._transaction.log.row_cache import CachedRows
-from pyrqlite._transaction.log.steps import PredicateStep, Step
 from pyrqlite.types import Value
 
 _PREDICATES_BEFORE_CACHE = 4
@@ -111,7 +111,7 @@ class TableCache:
         # The replica served the last fetch, so a copy would save no request.
         self.uses_replica = False
         # By table: the predicates whose rows came from a copy and have not been fetched since.
-        self.unconfirmed: dict[str, list[PredicateStep]] = {}
+        self.unconfirmed: dict[str, list[LoggedPredicate]] = {}
         self.invalidations = 0
 
     def should_count(self, fetched: int) -> bool:
@@ -140,8 +140,8 @@ class TableCache:
         if isinstance(rows, str):
             self._wasted[table] += 1
             return
-        watcher = Step("", EMPTY_RW_SETS, time=time, is_void=True)
-        self._read_set.add(watcher, [Region.whole_table(table)], WATCHED)
+        watcher = LoggedStatement("", EMPTY_RW_SETS, time=time, is_void=True)
+        self._read_set.add(watcher, [ConflictRange.whole_table(table)], PREFETCHED)
         self.copies[table] = _Copy(
             CachedRows(rows, watcher, time), _monotonic.now() + _MOST_SECONDS
         )
@@ -183,16 +183,16 @@ class TableCache:
             self._last_lock = ticket
             self.clear()
 
-    def add_unconfirmed(self, step: PredicateStep) -> None:
+    def add_unconfirmed(self, entry: LoggedPredicate) -> None:
         """Record that a predicate's rows came from a copy."""
-        self.unconfirmed.setdefault(step.predicate.table, []).append(step)
+        self.unconfirmed.setdefault(entry.predicate.table, []).append(entry)
 
-    def leave_copies(self, tables: Sequence[str]) -> list[PredicateStep]:
+    def leave_copies(self, tables: Sequence[str]) -> list[LoggedPredicate]:
         """Drop these tables' copies, and return the predicates that the caller must validate."""
         self.drop(tables)
         if not self.unconfirmed:
             return []
-        return [step for table in tables for step in self.unconfirmed.get(table, ())]
+        return [entry for table in tables for entry in self.unconfirmed.get(table, ())]
 
     def confirm(self, tables: Iterable[str]) -> None:
         """Record that the predicates returned by `leave_copies` have been validated."""

@@ -6,7 +6,8 @@ the sandbox, a local SQLite. The sandbox reports the predicates (conditions on o
 rows it lacks; these are fetched, and the statement runs again.
 
 Who owns what: the `Transaction` creates and closes the workspace. The workspace borrows a sandbox from a pool of
-the schema, and owns the fetched rows (`predicates`) and its position in the log. It never appends to `Log.steps`:
+the schema, and owns the fetched rows (`predicates`) and its position in the log. It never appends to
+`StatementLog.entries`:
 the caller uses `run`, appends the step, and then calls `accept`.
 
 The sandbox's state follows from the log and the fetched rows alone. So one mechanism, `_catch_up`, runs writes that
@@ -54,8 +55,14 @@ from pyrqlite._sql.planner_statistics import Statistics
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement
 from pyrqlite._transaction.log.digest import Digest
-from pyrqlite._transaction.log.statement_log import Log
-from pyrqlite._transaction.log.steps import Binding, PredicateStep, SavepointStep, Step, Write
+from pyrqlite._transaction.log.log_entries import (
+    BoundPlan,
+    LoggedPredicate,
+    LoggedSavepoint,
+    LoggedStatement,
+    Write,
+)
+from pyrqlite._transaction.log.statement_log import StatementLog
 from pyrqlite._transaction.workspace.predicate_queries import scale_for
 from pyrqlite._transaction.workspace.prefetch import WORK_BEFORE_PAUSE, FetchedPredicates, NewRows
 from pyrqlite._transaction.workspace.read_dependencies import Dependencies
@@ -124,7 +131,7 @@ class _Missing(Exception):
 class Workspace:
     """Runs statements locally, after the writes of a transaction."""
 
-    def __init__(self, session: Session, log: Log, schema: Schema) -> None:
+    def __init__(self, session: Session, log: StatementLog, schema: Schema) -> None:
         self._session, self._log = session, log
         self.schema = self._equal_schema = schema
         self._capabilities = capabilities = session.database.capabilities
@@ -139,10 +146,10 @@ class Workspace:
         # How many steps of the log the sandbox holds, and how many parameter rows of the next one.
         self._applied = self._applied_rows = 0
         # What the sandbox holds beyond that: nothing (False), a step not yet accepted, or anything (True).
-        self._extra: Step | bool = False
+        self._extra: LoggedStatement | bool = False
         self._work = 0
         # The predicates that a statement has missed, and that are not loaded yet; the next one last.
-        self._loading: tuple[Binding, list[Predicate]] | None = None
+        self._loading: tuple[BoundPlan, list[Predicate]] | None = None
         # The tables that the first `_examined` steps have dropped, altered or written without the sandbox.
         self._disturbed: set[str | None] = set()
         self._examined = 0
@@ -175,15 +182,15 @@ class Workspace:
         self.cost = cost
         if (scale := scale_for(cost)) != self.predicates.scale:
             self.predicates.raise_limits(scale)
-            if any(each.binding and each.binding.refused_at for each in self._log.writes):
+            if any(each.bound_plan and each.bound_plan.refused_at for each in self._log.writes):
                 self._extra = True
 
     # New steps. The caller adds each to the log, and then calls `accept`.
 
-    def run(self, step: Step) -> Flow[Attempt]:
+    def run(self, entry: LoggedStatement) -> Flow[Attempt]:
         """Run a statement after all steps. Raises NeedsServer, and SerializationError."""
-        binding = step.binding
-        assert binding is not None
+        bound_plan = entry.bound_plan
+        assert bound_plan is not None
         self._work += _WORK_OF_STATEMENT
         # Else a loop that needs no server could not be cancelled.
         if self._work > WORK_BEFORE_PAUSE:
@@ -191,15 +198,15 @@ class Workspace:
         rounds = 0
         while True:
             sandbox = self._clean_sandbox()
-            if self._applied < len(self._log.steps) or self.has_new_rows:
+            if self._applied < len(self._log.entries) or self.has_new_rows:
                 sandbox = yield from self._catch_up()
             try:
-                attempt = self._attempt(sandbox, binding, binding.rows)
+                attempt = self._attempt(sandbox, bound_plan, bound_plan.rows)
             except _Missing as missing:
                 predicates = missing.predicates
             else:
                 # A query and a write that fails leave nothing behind.
-                self._extra = step if attempt.plan.target and not attempt.error else False
+                self._extra = entry if attempt.plan.target and not attempt.error else False
                 return attempt
             rounds += bool(predicates)
             yield from self._wait_for(predicates, rounds)
@@ -211,31 +218,31 @@ class Workspace:
         )
         self._extra = write
 
-    def shows_doubted(self, step: Step, attempt: Attempt) -> bool:
+    def observes_possibly_stale(self, entry: LoggedStatement, attempt: Attempt) -> bool:
         """Return whether others are known to have changed rows that a result may show."""
-        return self._dependencies.shows_doubted(step, attempt, self.predicates.steps)
+        return self._dependencies.observes_possibly_stale(entry, attempt, self.predicates.entries)
 
-    def shown_tables(self, step: Step, attempt: Attempt) -> list[str]:
+    def observed_tables(self, entry: LoggedStatement, attempt: Attempt) -> list[str]:
         """Return the tables whose rows a result may show."""
-        return self._dependencies.shown_tables(step, attempt)
+        return self._dependencies.observed_tables(entry, attempt)
 
-    def accept(self, step: Step, attempt: Attempt | None = None) -> None:
+    def accept(self, entry: LoggedStatement, attempt: Attempt | None = None) -> None:
         """Confirm that the step which has just run is now in the log, and record what its result depends on."""
         if attempt is not None:
             observed = attempt.visible_result()  # the program gets the rows, and they may be large
-            step.observed = Digest.of(observed, step.is_ordered) if attempt.rows else observed
-            self._dependencies.record_result(step, attempt)
+            entry.observed = Digest.of(observed, entry.is_ordered) if attempt.rows else observed
+            self._dependencies.record_result(entry, attempt)
         # If this fails, another task has used the transaction meanwhile, and `_catch_up` repairs the sandbox.
         extra = self._extra
-        if (extra is step or extra is False) and self._applied == len(self._log.steps) - 1:
-            self._applied += extra is step or type(step) is not Write
+        if (extra is entry or extra is False) and self._applied == len(self._log.entries) - 1:
+            self._applied += extra is entry or type(entry) is not Write
             self._extra = False
 
-    def show_undone(self, steps: Iterable[Step]) -> None:
+    def show_undone(self, entries: Iterable[LoggedStatement]) -> None:
         """Have the commit validate what the success of undone writes has shown."""
         if self._log.is_serializable:
-            for step in steps:
-                self._dependencies.show_undone(step)
+            for entry in entries:
+                self._dependencies.show_undone(entry)
 
     # The schema after DDL
 
@@ -249,11 +256,11 @@ class Workspace:
 
     def is_intact(self, table: str) -> bool:
         """Return whether a table is one of the server, and the sandbox has run all writes to it."""
-        for step in self._log.steps[self._examined :]:
-            if isinstance(step, Write) and (step.changes_schema or not step.is_local):
-                ddl = step.definition
-                self._disturbed.update([redefined_table(ddl.tree)] if ddl else step.changed())
-        self._examined = len(self._log.steps)
+        for entry in self._log.entries[self._examined :]:
+            if isinstance(entry, Write) and (entry.changes_schema or not entry.is_local):
+                ddl = entry.definition
+                self._disturbed.update([redefined_table(ddl.tree)] if ddl else entry.changed())
+        self._examined = len(self._log.entries)
         return table in self.schema.tables and table not in self._disturbed
 
     def _with_sandbox(self, action: Callable[[TransactionSandbox], T]) -> Flow[T]:
@@ -276,15 +283,15 @@ class Workspace:
 
     # Validation
 
-    def replace_rows(self, changes: Mapping[PredicateStep, NewRows], time: int) -> None:
+    def replace_rows(self, changes: Mapping[LoggedPredicate, NewRows], time: int) -> None:
         """Store the rows that a second fetch has found at this time. The caller must then run `compare`."""
         if not changes:
             return
         self._extra = True
         # After increments no result rests on the values, unless ROLLBACK TO makes the success of one a result.
         self.has_new_rows |= bool(self._log.savepoints) or any(
-            self._dependencies.has_shown(step.predicate.table) or not new.has_same_keys
-            for step, new in changes.items()
+            self._dependencies.has_observed(entry.predicate.table) or not new.has_same_keys
+            for entry, new in changes.items()
         )
         self.predicates.replace(changes, time)
 
@@ -300,29 +307,29 @@ class Workspace:
         place, rounds = 0, 0
         while True:
             sandbox = self._clean_sandbox()
-            if self._applied == len(self._log.steps):
+            if self._applied == len(self._log.entries):
                 self.has_new_rows = False
                 return sandbox
             if place != self._applied:
                 place, rounds = self._applied, 0
-            step = self._log.steps[place]
+            entry = self._log.entries[place]
             try:
                 try:
-                    self._apply(sandbox, step)
+                    self._apply(sandbox, entry)
                 except _Missing as missing:
                     rounds += bool(missing.predicates)
                     yield from self._wait_for(missing.predicates, rounds)
             except NeedsServer as reason:
-                assert isinstance(step, Step)
-                assert step.binding is not None
-                if step.is_local and step.observed is not None:
+                assert isinstance(entry, LoggedStatement)
+                assert entry.bound_plan is not None
+                if entry.is_local and entry.observed is not None:
                     if isinstance(reason, SandboxStorageError):
                         raise OperationalError(
                             f"this transaction cannot write to the client's temporary folder ({reason}): "
                             "free some space there, or set TMPDIR to another folder"
                         ) from reason.__cause__
-                    raise step.conflict() from None  # it could run before others changed its rows
-                step.binding.refused_at = self.predicates.scale
+                    raise entry.conflict() from None  # it could run before others changed its rows
+                entry.bound_plan.refused_at = self.predicates.scale
 
     def _clean_sandbox(self) -> TransactionSandbox:
         """Return a sandbox that holds the first `_applied` steps and nothing else; reset it if necessary."""
@@ -343,72 +350,72 @@ class Workspace:
         self._extra = False
         if FOREIGN_KEYS_OFF in self._log.pragmas:
             self._sandbox.enforce_foreign_keys(False)
-        steps = self._log.steps
-        while self._applied < len(steps):  # it need not follow what the server has answered
-            if type(step := steps[self._applied]) is not Step or step.is_local:
+        entries = self._log.entries
+        while self._applied < len(entries):  # it need not follow what the server has answered
+            if type(entry := entries[self._applied]) is not LoggedStatement or entry.is_local:
                 break
             self._applied += 1
         return self._sandbox
 
-    def _apply(self, sandbox: TransactionSandbox, step: Step | SavepointStep) -> None:
+    def _apply(self, sandbox: TransactionSandbox, entry: LoggedStatement | LoggedSavepoint) -> None:
         """Run the next step of the log, or a part of it."""
         is_done = True
-        if isinstance(step, SavepointStep):
+        if isinstance(entry, LoggedSavepoint):
             self._extra = True
-            if step.verb == "SAVEPOINT":
+            if entry.verb == "SAVEPOINT":
                 sandbox.savepoint()
             else:
-                (sandbox.release if step.verb == "RELEASE" else sandbox.rollback_to)(step.depth)
-        elif self._is_needed(step):
+                (sandbox.release if entry.verb == "RELEASE" else sandbox.rollback_to)(entry.depth)
+        elif self._is_needed(entry):
             self._work += _WORK_OF_STATEMENT
             if self._work > WORK_BEFORE_PAUSE:
                 raise _Missing
-            is_done = self._apply_statement(sandbox, step)
+            is_done = self._apply_statement(sandbox, entry)
         if is_done:
             self._applied, self._applied_rows = self._applied + 1, 0
         self._extra = False
 
-    def _is_needed(self, step: Step) -> bool:
+    def _is_needed(self, entry: LoggedStatement) -> bool:
         # At READ COMMITTED undone statements promise nothing.
-        is_forgotten = step.is_undone and not self._log.is_serializable
-        return (step.is_local or isinstance(step, Write)) and not (step.is_void or is_forgotten)
+        is_forgotten = entry.is_undone and not self._log.is_serializable
+        return (entry.is_local or isinstance(entry, Write)) and not (entry.is_void or is_forgotten)
 
-    def _apply_statement(self, sandbox: TransactionSandbox, step: Step) -> bool:
+    def _apply_statement(self, sandbox: TransactionSandbox, entry: LoggedStatement) -> bool:
         """Run a step of the log in the sandbox, or mark its tables stale. Return False if parameter rows remain."""
-        binding = step.binding
-        if binding is not None and step.is_local and step.observed is not None:
-            attempt = self._attempt(sandbox, binding, binding.rows)
-            if attempt.error is not None and isinstance(step, Write):
-                raise step.failure(str(attempt.error))
-            if not step.seal().matches(attempt.visible_result()):
-                raise step.conflict()
-            self._dependencies.record_result(step, attempt)
-            self._work += len(binding.rows)
+        bound_plan = entry.bound_plan
+        if bound_plan is not None and entry.is_local and entry.observed is not None:
+            attempt = self._attempt(sandbox, bound_plan, bound_plan.rows)
+            if attempt.error is not None and isinstance(entry, Write):
+                raise entry.failure(str(attempt.error))
+            if not entry.seal().matches(attempt.visible_result()):
+                raise entry.conflict()
+            self._dependencies.record_result(entry, attempt)
+            self._work += len(bound_plan.rows)
             return True
-        assert isinstance(step, Write)
-        if binding is not None and binding.refused_at < self.predicates.scale:
-            return self._apply_rows(sandbox, binding)
+        assert isinstance(entry, Write)
+        if bound_plan is not None and bound_plan.refused_at < self.predicates.scale:
+            return self._apply_rows(sandbox, bound_plan)
         self._extra = True
-        if step.definition is not None:
-            self._define(sandbox, step, is_accepted=True)
+        if entry.definition is not None:
+            self._define(sandbox, entry, is_accepted=True)
         else:
-            sandbox.mark_stale(step.changed())
+            sandbox.mark_stale(entry.changed())
         return True
 
-    def _apply_rows(self, sandbox: TransactionSandbox, binding: Binding) -> bool:
+    def _apply_rows(self, sandbox: TransactionSandbox, bound_plan: BoundPlan) -> bool:
         """Run some rows of a write whose result was certain, or has come from a dry run."""
-        rows = binding.rows[self._applied_rows : self._applied_rows + WORK_BEFORE_PAUSE]
-        attempt = self._attempt(sandbox, binding, rows)
+        rows = bound_plan.rows[self._applied_rows : self._applied_rows + WORK_BEFORE_PAUSE]
+        attempt = self._attempt(sandbox, bound_plan, rows)
         if attempt.error is not None:  # a PRAGMA may have deferred its foreign keys
             self._extra = False
             raise NeedsServer("it fails here, but the transaction has accepted it")
         self._dependencies.add_effect(attempt)
         self._work += len(rows)
         self._applied_rows += len(rows)
-        return self._applied_rows == len(binding.rows)
+        return self._applied_rows == len(bound_plan.rows)
 
     def _attempt(
-        self, sandbox: TransactionSandbox, binding: Binding, rows: Sequence[Row]
+        self, sandbox: TransactionSandbox, bound_plan: BoundPlan, rows: Sequence[Row]
     ) -> Attempt:
         """Run a statement, loading the available rows that it misses. Raise _Missing if some need a fetch.
 
@@ -417,17 +424,21 @@ class Workspace:
         predicates = self.predicates
         self._extra = True
         try:
-            if self._loading and self._loading[0] is binding:
+            if self._loading and self._loading[0] is bound_plan:
                 self._load(sandbox, self._loading[1])
             while (
                 attempt := sandbox.run(
-                    binding.plan, rows, binding.reserved, binding.readings, predicates.take_if_empty
+                    bound_plan.plan,
+                    rows,
+                    bound_plan.reserved,
+                    bound_plan.readings,
+                    predicates.take_if_empty,
                 )
             ).missing:
                 missing = [*dict.fromkeys(map(predicates.widened, attempt.missing))]
                 unknown = [*filterfalse(predicates.is_available, missing)]
                 missing.reverse()
-                self._loading = binding, missing
+                self._loading = bound_plan, missing
                 if unknown:
                     raise _Missing(unknown)
                 self._load(sandbox, missing)
@@ -440,15 +451,15 @@ class Workspace:
 
     def _load(self, sandbox: TransactionSandbox, predicates: list[Predicate]) -> None:
         """Load the rows of these predicates into the sandbox, last first. Stop at one whose fetch has failed."""
-        steps = self.predicates.steps
-        while predicates and (step := steps.get(predicates[-1])) is not None:
+        entries = self.predicates.entries
+        while predicates and (entry := entries.get(predicates[-1])) is not None:
             if self._work > WORK_BEFORE_PAUSE:
                 raise _Missing
             if len(predicates) >= _MIN_KEY_BATCH and self._load_keys(sandbox, predicates):
                 continue
-            is_complete = sandbox.load(step.predicate, step.rows)
-            self._dependencies.add_loaded(step)
-            self._work += len(step.rows)
+            is_complete = sandbox.load(entry.predicate, entry.rows)
+            self._dependencies.add_loaded(entry)
+            self._work += len(entry.rows)
             if not is_complete:
                 raise _Missing
             predicates.pop()
@@ -456,18 +467,18 @@ class Workspace:
 
     def _load_keys(self, sandbox: TransactionSandbox, predicates: list[Predicate]) -> bool:
         """Load and remove the last predicates together, if they are a list of keys. Return whether they are."""
-        last, batch = predicates[-1], list[PredicateStep]()
+        last, batch = predicates[-1], list[LoggedPredicate]()
         for each in islice(reversed(predicates), _MAX_KEY_BATCH):
-            step = self.predicates.steps.get(each)
+            entry = self.predicates.entries.get(each)
             is_alike = each.table == last.table and each.columns == last.columns
-            if step is None or len(step.rows) > 1 or each.condition or not is_alike:
+            if entry is None or len(entry.rows) > 1 or each.condition or not is_alike:
                 break
-            batch.append(step)
+            batch.append(entry)
         if len(batch) < _MIN_KEY_BATCH:
             return False
-        sandbox.load_keys({step.predicate: step.rows for step in batch})
-        for step in batch:
-            self._dependencies.add_loaded(step)
+        sandbox.load_keys({entry.predicate: entry.rows for entry in batch})
+        for entry in batch:
+            self._dependencies.add_loaded(entry)
         self._work += len(batch)
         del predicates[-len(batch) :]
         return True

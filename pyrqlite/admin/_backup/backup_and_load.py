@@ -15,13 +15,13 @@ from pyrqlite._plan.binding.system_table_names import CREATE, create
 from pyrqlite._protocol.endpoints import EXECUTE, QUERY, parameters_of
 from pyrqlite._protocol.error_mapping import request_error
 from pyrqlite._protocol.foreign_keys_off import (
-    NOTE_SETTING,
+    RECORD_SETTING,
     RESTORE_SETTING,
     check_keys,
     is_expected,
     raise_violation,
 )
-from pyrqlite._protocol.messages import Item, parse_answer
+from pyrqlite._protocol.messages import WireStatement, parse_batch_result
 from pyrqlite._sql.identifiers import quote_text
 from pyrqlite._sql.script_file import ScriptFile
 from pyrqlite._transport.sans_io import Flow, Request, RequestKind, Response
@@ -174,7 +174,7 @@ def _with_cleanup(
     before, cleanup = [], ["SAVEPOINT cleanup; ROLLBACK", *script.cleanup()]
     if "foreign_keys" in script.settings:
         # The server has to find its setting itself: it may replay the entry after a start with another one.
-        before, cleanup = [NOTE_SETTING], [*cleanup, *RESTORE_SETTING]
+        before, cleanup = [RECORD_SETTING], [*cleanup, *RESTORE_SETTING]
     if not script.children:
         return StatementsUpload(upload, before, cleanup)
     is_enforced = yield from _enforces_foreign_keys(session, timeout)
@@ -185,10 +185,10 @@ def _with_cleanup(
 
 
 def _enforces_foreign_keys(session: Session, timeout: float | None) -> Flow[bool]:
-    answer = yield from send_statements(
+    batch_result = yield from send_statements(
         session, QUERY._replace(level="weak"), ["PRAGMA foreign_keys"], timeout, RequestKind.READ
     )
-    return bool(answer.results[0].check().values[0][0])
+    return bool(batch_result.results[0].check().values[0][0])
 
 
 def _create_own_tables(
@@ -197,22 +197,22 @@ def _create_own_tables(
     """Create the driver's tables of a dump: its statements for them are skipped, but its triggers use them."""
     if not tables:
         return
-    items: list[Item] = [*map(create, tables)]
-    answer = yield from send_statements(
-        session, EXECUTE, items, timeout, RequestKind.REPEATABLE_WRITE
+    wire_statements: list[WireStatement] = [*map(create, tables)]
+    batch_result = yield from send_statements(
+        session, EXECUTE, wire_statements, timeout, RequestKind.REPEATABLE_WRITE
     )
-    for result in answer.results:
+    for result in batch_result.results:
         result.check()
 
 
 def _check_loaded(response: Response, source: SourceFile) -> None:
     try:
-        answer = parse_answer(response.body)
+        batch_result = parse_batch_result(response.body)
     except InternalError as error:
         raise unknown_outcome(response.node, str(error)) from error
-    if answer.error is not None:
-        raise request_error(answer.error, str(response.node))
-    for result in filterfalse(is_expected, answer.results):
+    if batch_result.error is not None:
+        raise request_error(batch_result.error, str(response.node))
+    for result in filterfalse(is_expected, batch_result.results):
         try:
             raise_violation(result.error or "")
             result.check()

@@ -25,7 +25,12 @@ from pyrqlite._protocol.endpoints import (
 )
 from pyrqlite._protocol.error_mapping import is_sqlite_error
 from pyrqlite._protocol.foreign_keys_off import AS_WRITE, ASSERT_OFF
-from pyrqlite._protocol.messages import Item, Result, item, parse_answer
+from pyrqlite._protocol.messages import (
+    WireResult,
+    WireStatement,
+    parse_batch_result,
+    wire_statement,
+)
 from pyrqlite._protocol.sql_errors import fail_with, fail_with_value
 from pyrqlite._sql.schema import INTERNAL_PREFIX
 from pyrqlite._transport.sans_io import Response
@@ -55,21 +60,26 @@ class _Server:
         # The trial that runs has sent a BEGIN of its own.
         self.has_begun = False
 
-    def send(self, endpoint: Endpoint, items: Sequence[Item]) -> list[Result]:
+    def send(
+        self, endpoint: Endpoint, wire_statements: Sequence[WireStatement]
+    ) -> list[WireResult]:
         """Return the results; none if SQLite has failed the request as a whole."""
-        [reply] = self.survey.ask([(self.node.address, sql_request(endpoint, items))])
+        [reply] = self.survey.ask([(self.node.address, sql_request(endpoint, wire_statements))])
         if isinstance(reply, Response) and reply.status == 200:
             with suppress(InternalError):
-                answer = parse_answer(reply.body)
-                if answer.error is None:
-                    return answer.results
-                if is_sqlite_error(answer.error) and "within a transaction" not in answer.error:
+                batch_result = parse_batch_result(reply.body)
+                if batch_result.error is None:
+                    return batch_result.results
+                if (
+                    is_sqlite_error(batch_result.error)
+                    and "within a transaction" not in batch_result.error
+                ):
                     return []
         raise _NoResultsError(reason_of(reply))
 
-    def failures(self, endpoint: Endpoint, items: Sequence[Item]) -> list[bool]:
+    def failures(self, endpoint: Endpoint, wire_statements: Sequence[WireStatement]) -> list[bool]:
         """Return for each result whether it is an error."""
-        return [result.error is not None for result in self.send(endpoint, items)]
+        return [result.error is not None for result in self.send(endpoint, wire_statements)]
 
 
 def _rollback(server: _Server) -> bool:
@@ -81,10 +91,10 @@ def _rollback(server: _Server) -> bool:
     return True
 
 
-def _every_item(server: _Server) -> bool:
-    items = [AS_WRITE, _FAIL, f"DELETE FROM {INTERNAL_PREFIX}nothing", AS_WRITE]
+def _every_statement(server: _Server) -> bool:
+    wire_statements = [AS_WRITE, _FAIL, f"DELETE FROM {INTERNAL_PREFIX}nothing", AS_WRITE]
     return all(
-        server.failures(endpoint, items) == [False, True, True, False]
+        server.failures(endpoint, wire_statements) == [False, True, True, False]
         for endpoint in _WRITE_ENDPOINTS
     )
 
@@ -107,9 +117,9 @@ def _commit(server: _Server) -> bool:
 
 def _passes_chain(server: _Server, chain: Chain, inside: str, afterwards: str) -> bool:
     """Return whether a transaction that fails is undone, and the next one still runs `inside`."""
-    items = chain.items([[_CREATE, _FAIL], [_ASSERT_UNDONE, inside]])
+    wire_statements = chain.wire_statements([[_CREATE, _FAIL], [_ASSERT_UNDONE, inside]])
     server.has_begun = True
-    failed = server.failures(EXECUTE, [*items, afterwards])
+    failed = server.failures(EXECUTE, [*wire_statements, afterwards])
     parts = chain.split(failed[:-1], [2, 2])
     return parts == [[False, True, True], [False, False, False]] and not failed[-1]
 
@@ -162,7 +172,7 @@ def _no_rewriting(server: _Server) -> bool:
 
 
 def _values(server: _Server) -> bool:
-    query = item(
+    query = wire_statement(
         "SELECT typeof(?1), hex(?1), ?2 - 1, typeof(?3), ?3 = 0.1 + 0.2",
         [b"\x00\xff", 2**63 - 1, 0.1 + 0.2],
     )
@@ -209,7 +219,7 @@ BEHAVIOURS = (
     Behaviour(
         "every item",
         "Without `transaction`, the request goes on after an error.",
-        _every_item,
+        _every_statement,
         is_basic=True,
     ),
     Behaviour(

@@ -17,7 +17,7 @@ from pyrqlite._cluster.leader_probe import LEADER_READ
 from pyrqlite._cluster.node_info import LISTING, NodeInfo, document, listed_nodes
 from pyrqlite._protocol.endpoints import QUERY, Endpoint, parameters_of
 from pyrqlite._protocol.error_mapping import http_error
-from pyrqlite._protocol.messages import Item, Result, dumps, parse_answer
+from pyrqlite._protocol.messages import WireResult, WireStatement, dumps, parse_batch_result
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.schema_queries import Changes
 from pyrqlite._transport.sans_io import (
@@ -151,10 +151,12 @@ def has_open_transaction(node: Examined) -> bool:
     return part(node.store, "sqlite3.transaction.rw") is True
 
 
-def sql_request(endpoint: Endpoint, items: Sequence[Item]) -> Request:
+def sql_request(endpoint: Endpoint, wire_statements: Sequence[WireStatement]) -> Request:
     """Return the request for these statements. A follower passes it on, if it needs the leader."""
     kind = RequestKind.REPEATABLE_WRITE
-    return Request("POST", endpoint.path, dumps(items), kind, None, parameters_of(endpoint))
+    return Request(
+        "POST", endpoint.path, dumps(wire_statements), kind, None, parameters_of(endpoint)
+    )
 
 
 def reason_of(reply: Reply) -> str:
@@ -285,11 +287,11 @@ def _document(reply: Reply) -> Any:
     return None
 
 
-def results_of(reply: Reply) -> list[Result] | None:
+def results_of(reply: Reply) -> list[WireResult] | None:
     """Return the results of queries; None unless all have succeeded."""
     if isinstance(reply, Response) and reply.status == 200:
         with suppress(DatabaseError):
-            return [result.check() for result in parse_answer(reply.body).results] or None
+            return [result.check() for result in parse_batch_result(reply.body).results] or None
     return None
 
 
@@ -324,7 +326,7 @@ def _examine(survey: Survey) -> None:
             node.trouble = ready.body.decode(errors="replace").rpartition("[+]")[2][:120]
 
 
-def _definitions_in(results: Sequence[Result]) -> frozenset[tuple[str, str]]:
+def _definitions_in(results: Sequence[WireResult]) -> frozenset[tuple[str, str]]:
     return frozenset((name, sql) for name, sql in results[-1].values)
 
 
@@ -363,7 +365,7 @@ def _read_schema(survey: Survey) -> None:
     readable = [node for node in survey.examined if node.definitions]
     if readable:
         node, changes = min(readable, key=lambda node: node.lag), Changes(None)
-        [reply] = survey.ask([(node.address, sql_request(OWN_DATA, [changes.item]))])
+        [reply] = survey.ask([(node.address, sql_request(OWN_DATA, [changes.wire_statement]))])
         if results := results_of(reply):
             survey.schema = changes.schema(results[0].values[0])
         else:

@@ -23,7 +23,7 @@ from pyrqlite._database.state.session import send_statements
 from pyrqlite._database.system_tables.version_table import WRITE_COUNT, nodes_with_fewer_writes
 from pyrqlite._plan.binding.system_table_names import VERSIONS
 from pyrqlite._protocol.endpoints import EXECUTE
-from pyrqlite._protocol.messages import Item, item
+from pyrqlite._protocol.messages import WireStatement, wire_statement
 from pyrqlite._transport.sans_io import RequestKind
 from pyrqlite.admin._verify.report import ComparedNode, ComparedRow, Report, TableReport
 from pyrqlite.admin._verify.table_chunks import (
@@ -309,7 +309,7 @@ class _Comparison:
         name = f"{self._run}{self._copies}"
         self._apply(
             f"DROP TABLE IF EXISTS {name}",  # the request may be sent again
-            item(f"CREATE TABLE {name} AS {query.text}", query.values),
+            wire_statement(f"CREATE TABLE {name} AS {query.text}", query.values),
         )
         found: dict[str, ComparedRows] = {}
         for member in self._members(report):
@@ -337,11 +337,13 @@ class _Comparison:
         if self._copies:
             self._apply(f"DROP TABLE IF EXISTS {self._run}{self._copies}")
 
-    def _apply(self, *items: Item) -> None:
+    def _apply(self, *wire_statements: WireStatement) -> None:
         session = self._connection._session
         timeout = self._connection.options.timeout
-        answer = self._connection._run(
-            send_statements(session, _ENDPOINT, list(items), timeout, RequestKind.REPEATABLE_WRITE)
+        batch_result = self._connection._run(
+            send_statements(
+                session, _ENDPOINT, list(wire_statements), timeout, RequestKind.REPEATABLE_WRITE
+            )
         )
-        for result in answer.results:
+        for result in batch_result.results:
             result.check()

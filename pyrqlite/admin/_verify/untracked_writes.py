@@ -9,7 +9,12 @@ from contextlib import suppress
 
 from pyrqlite._database.schema_loader import current_schema
 from pyrqlite._plan.binding.system_table_names import VERSIONS
-from pyrqlite._plan.conflicts.regions import EVERYTHING, Partition, Region, key_partition
+from pyrqlite._plan.conflicts.conflict_ranges import (
+    WRITES_ALL,
+    ConflictRange,
+    Partition,
+    key_partition,
+)
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import INTERNAL_PREFIX
 from pyrqlite.admin._verify.table_chunks import ComparedTable, Key, end_of_piece, find_tables
@@ -44,12 +49,12 @@ def find_untracked(
     changed = {table: sums ^ before.get(table, sums) for table, sums in _read_all(reader, keys)}
     # The note of a queued write comes a moment after its rows. A strong read waits for it.
     noted = {name for name, _ in versions ^ _versions(connection, "strong")}
-    if EVERYTHING in noted:
+    if WRITES_ALL in noted:
         return None
     return [
         table.name
         for table, sums in changed.items()
-        if Region.unspecified_rows(fold(table.name)) not in noted
+        if ConflictRange.unspecified_rows(fold(table.name)) not in noted
         and any(name not in noted for name, _ in sums)
     ]
 
@@ -57,7 +62,7 @@ def find_untracked(
 def _versions(connection: Connection, level: str) -> set[tuple[str, int]]:
     """Return all names with their times. DDL and VACUUM by others count as a change of everything."""
     found = {
-        *connection.execute("SELECT ?, * FROM pragma_schema_version", [EVERYTHING], level=level)
+        *connection.execute("SELECT ?, * FROM pragma_schema_version", [WRITES_ALL], level=level)
     }
     with suppress(ProgrammingError):  # the driver has written nothing yet
         found.update(connection.execute(f"SELECT name, n FROM {VERSIONS}", level=level))
@@ -88,10 +93,10 @@ def _checksums(
         end = end_of_piece(sizes)
         for row in reader.execute(*table.rows(after, end)):
             cells = row[len(table.order) :]
-            region = key and key.region_of(
+            conflict_range = key and key.range_of(
                 [cells[table.columns.index(each.name)] for each in key.columns]
             )
-            sums[region or Region.whole_table(name)] += hash(repr(cells))
+            sums[conflict_range or ConflictRange.whole_table(name)] += hash(repr(cells))
         if end is None:
             return {*sums.items()}
         after = end

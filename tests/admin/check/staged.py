@@ -13,7 +13,7 @@ import pytest
 
 from pyrqlite.admin import Diagnosis, check
 from rqlite_embedded import EmbeddedServer, Options, status
-from rqlite_embedded.exchange import JSON, Outcome, Request, Response
+from rqlite_embedded.exchange import JSON, PendingResponse, Request, Response
 from rqlite_embedded.service import Service
 from tests.support.plain_http import send_once
 
@@ -60,7 +60,7 @@ class Stage:
             finally:
                 self._has_ended.set()
 
-    def _answer(self, service: Service, request: Request) -> Outcome | None:
+    def _answer(self, service: Service, request: Request) -> PendingResponse | None:
         node = self.nodes[int(service.node.node_id) - 1]
         leads = self.has_leader and node is self.nodes[0]
         if request.path == "/nodes":

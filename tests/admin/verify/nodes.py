@@ -17,18 +17,18 @@ from tests.support.rqlited import RqlitedNode
 
 def execute(node: RqlitedNode, *statements: Any) -> list[dict[str, Any]]:
     """Write as a client does that freezes nothing; all or nothing."""
-    answer = node.send("POST", "/db/execute?transaction", json.dumps(statements).encode()).json
-    errors = [result["error"] for result in answer["results"] if "error" in result]
+    response = node.send("POST", "/db/execute?transaction", json.dumps(statements).encode()).json
+    errors = [result["error"] for result in response["results"] if "error" in result]
     assert not errors, errors
-    assert "error" not in answer, answer
-    found: list[dict[str, Any]] = answer["results"]
+    assert "error" not in response, response
+    found: list[dict[str, Any]] = response["results"]
     return found
 
 
 def rows(node: RqlitedNode, sql: str, level: str = "none") -> list[list[Any]]:
     """What this node holds, by itself."""
-    answer = node.send("POST", f"/db/query?level={level}", json.dumps([sql]).encode()).json
-    found: list[list[Any]] = answer["results"][0].get("values", [])
+    response = node.send("POST", f"/db/query?level={level}", json.dumps([sql]).encode()).json
+    found: list[list[Any]] = response["results"][0].get("values", [])
     return found
 
 

@@ -29,7 +29,7 @@ class Step:
         setup: prepares the ground: must succeed, and is neither recorded nor compared.
         until: ask again until the body contains this text.
         keys: dotted paths, for `Compare.KEYS`.
-        load_answer: send the body of the step before this one.
+        load_response: send the body of the step before this one.
     """
 
     method: str
@@ -40,7 +40,7 @@ class Step:
     setup: bool = False
     until: str = ""
     keys: tuple[str, ...] = ()
-    load_answer: bool = False
+    load_response: bool = False
 
     def replace(self, **changes: object) -> Step:
         return replace(self, **changes)  # type: ignore[arg-type]

@@ -10,9 +10,9 @@ from functools import cached_property
 from pathlib import Path
 
 from rqlite_embedded import EmbeddedServer
-from tests.embedded.differential.answers import Answer, Normalizer
 from tests.embedded.differential.model import Case, Step
 from tests.embedded.differential.profiles import PROFILES
+from tests.embedded.differential.responses import NormalizedResponse, Normalizer
 from tests.support.plain_http import PlainClient, Response
 from tests.support.rqlited import running_node, wait_until
 from tests.support.servers import Server, empty_database
@@ -44,24 +44,24 @@ class Target:
     def close(self) -> None:
         self._client.close()
 
-    def perform(self, case: Case) -> list[Answer]:
+    def perform(self, case: Case) -> list[NormalizedResponse]:
         """Empty the database, send the steps, and give the answers that count.
 
         Raises:
             SetupFailed: a step that prepares was not answered as it must be.
         """
         self.empty()
-        answers = []
+        responses = []
         last = None
         for step in case.steps:
-            if step.load_answer and last is not None:
+            if step.load_response and last is not None:
                 step = step.replace(body=last.body)
             last = self._send(step)
             if step.setup:
                 expect_success(step, last)
             else:
-                answers.append(self._normalizer.answer(step, last))
-        return answers
+                responses.append(self._normalizer.normalize(step, last))
+        return responses
 
     def empty(self) -> None:
         """Load an empty database: nothing of earlier cases stays, not even in connections."""

@@ -18,11 +18,11 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from pyrqlite.local_cluster import find_rqlited
-from tests.embedded.differential.answers import Answer
 from tests.embedded.differential.corpus import CASES
 from tests.embedded.differential.differences import key, reasons_for
 from tests.embedded.differential.perform import Target, running_targets
 from tests.embedded.differential.recording import KNOWN_DIFFERENCES, Recording, load, save
+from tests.embedded.differential.responses import NormalizedResponse
 from tests.support.plain_http import send_once
 
 
@@ -39,13 +39,13 @@ def record_rqlited() -> int:
         return 1
     recording = ask_all(binary)
     save(recording)
-    print(f"{len(recording.answers)} cases recorded from {recording.server}")
+    print(f"{len(recording.responses)} cases recorded from {recording.server}")
     return 0
 
 
 def record_differences() -> int:
     embedded = ask_all(None)
-    listed: dict[str, list[Answer]] = {}
+    listed: dict[str, list[NormalizedResponse]] = {}
     unlisted = 0
     for name, expected, actual in differing(load(), embedded):
         if reasons_for(name):
@@ -65,8 +65,8 @@ def ask_all(binary: Path | None) -> Recording:
         running_targets(Path(directory), binary) as targets,
     ):
         server = versions(targets["plain"])
-        answers = {case.id: targets[case.profile].perform(case) for case in CASES}
-    return Recording(server, answers)
+        responses = {case.id: targets[case.profile].perform(case) for case in CASES}
+    return Recording(server, responses)
 
 
 def versions(target: Target) -> dict[str, str]:
@@ -78,9 +78,11 @@ def versions(target: Target) -> dict[str, str]:
     }
 
 
-def differing(recorded: Recording, other: Recording) -> Iterator[tuple[str, Answer, Answer]]:
-    for name, answers in recorded.answers.items():
-        pairs = zip(answers, other.answers[name], strict=True)
+def differing(
+    recorded: Recording, other: Recording
+) -> Iterator[tuple[str, NormalizedResponse, NormalizedResponse]]:
+    for name, responses in recorded.responses.items():
+        pairs = zip(responses, other.responses[name], strict=True)
         for number, (expected, actual) in enumerate(pairs):
             if expected != actual:
                 yield key(name, number), expected, actual

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from tests.embedded.differential.answers import Answer
+from tests.embedded.differential.responses import NormalizedResponse
 
 RECORDED = Path(__file__).with_name("recorded.json")
 KNOWN_DIFFERENCES = Path(__file__).with_name("known_differences.json")
@@ -23,20 +23,20 @@ class Recording:
     """
 
     server: Mapping[str, str]
-    answers: Mapping[str, Sequence[Answer]]
+    responses: Mapping[str, Sequence[NormalizedResponse]]
 
 
 def load(file: Path = RECORDED) -> Recording:
     document = json.loads(file.read_text(encoding="utf-8"))
     headers = document["headers"]
 
-    def answer(status: int, number: int, body: Any) -> Answer:
-        return Answer(status, headers[number], body)
+    def answer(status: int, number: int, body: Any) -> NormalizedResponse:
+        return NormalizedResponse(status, headers[number], body)
 
     cases = document["cases"]
     return Recording(
         document["server"],
-        {name: [answer(*fields) for fields in answers] for name, answers in cases.items()},
+        {name: [answer(*fields) for fields in responses] for name, responses in cases.items()},
     )
 
 
@@ -44,10 +44,10 @@ def save(recording: Recording, file: Path = RECORDED) -> None:
     """One line for each case; headers, which repeat, are kept once and numbered."""
     numbers: dict[str, int] = {}
     lines = []
-    for name, answers in recording.answers.items():
+    for name, responses in recording.responses.items():
         fields = [
             [answer.status, numbers.setdefault(answer.headers, len(numbers)), answer.body]
-            for answer in answers
+            for answer in responses
         ]
         lines.append(f"{_dumps(name)}: {_dumps(fields)}")
     parts = [

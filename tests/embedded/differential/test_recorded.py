@@ -8,12 +8,12 @@ from collections.abc import Iterator, Mapping, Sequence
 import apsw
 import pytest
 
-from tests.embedded.differential.answers import Answer
 from tests.embedded.differential.corpus import CASES
 from tests.embedded.differential.differences import REASONS, is_expected, key, matches, reasons_for
 from tests.embedded.differential.model import Case, Step
 from tests.embedded.differential.perform import Targets
 from tests.embedded.differential.recording import KNOWN_DIFFERENCES, Recording, load
+from tests.embedded.differential.responses import NormalizedResponse
 
 
 def subject_of(case: Case) -> str:
@@ -36,15 +36,17 @@ def recording() -> Recording:
 
 
 @pytest.fixture(scope="module")
-def known_differences() -> Mapping[str, Sequence[Answer]]:
-    return load(KNOWN_DIFFERENCES).answers
+def known_differences() -> Mapping[str, Sequence[NormalizedResponse]]:
+    return load(KNOWN_DIFFERENCES).responses
 
 
 def compared(case: Case) -> list[Step]:
     return [step for step in case.steps if not step.setup]
 
 
-def explain(case: Case, number: int, expected: Answer, actual: Answer) -> str:
+def explain(
+    case: Case, number: int, expected: NormalizedResponse, actual: NormalizedResponse
+) -> str:
     step = compared(case)[number]
     return (
         f"{key(case.id, number)}\n"
@@ -56,11 +58,11 @@ def explain(case: Case, number: int, expected: Answer, actual: Answer) -> str:
 
 def perform(
     subject: str, targets: Targets, recording: Recording
-) -> Iterator[tuple[Case, int, Answer, Answer]]:
+) -> Iterator[tuple[Case, int, NormalizedResponse, NormalizedResponse]]:
     """Each answer to the cases of a subject: case, number, as recorded, as it came."""
     for case in SUBJECTS[subject]:
-        answers = targets[case.profile].perform(case)
-        pairs = zip(recording.answers[case.id], answers, strict=True)
+        responses = targets[case.profile].perform(case)
+        pairs = zip(recording.responses[case.id], responses, strict=True)
         for number, (expected, actual) in enumerate(pairs):
             yield case, number, expected, actual
 
@@ -70,7 +72,7 @@ def test_embedded(
     subject: str,
     embedded: Targets,
     recording: Recording,
-    known_differences: Mapping[str, Sequence[Answer]],
+    known_differences: Mapping[str, Sequence[NormalizedResponse]],
 ) -> None:
     versions = recording.server["sqlite"], apsw.sqlite_lib_version()
     wrong = []
@@ -101,20 +103,20 @@ def test_every_case_has_a_name_of_its_own() -> None:
 
 def test_recording_is_of_these_cases(recording: Recording) -> None:
     cases = {case.id: len(compared(case)) for case in CASES}
-    assert {name: len(answers) for name, answers in recording.answers.items()} == cases
+    assert {name: len(responses) for name, responses in recording.responses.items()} == cases
 
 
 def test_each_known_difference_has_one_reason(
-    known_differences: Mapping[str, Sequence[Answer]],
+    known_differences: Mapping[str, Sequence[NormalizedResponse]],
 ) -> None:
-    answers = {key(case.id, number) for case in CASES for number in range(len(compared(case)))}
-    assert set(known_differences) <= answers
+    responses = {key(case.id, number) for case in CASES for number in range(len(compared(case)))}
+    assert set(known_differences) <= responses
     assert {
         name: reasons_for(name) for name in known_differences if len(reasons_for(name)) != 1
     } == {}
 
 
 def test_each_reason_is_of_a_known_difference(
-    known_differences: Mapping[str, Sequence[Answer]],
+    known_differences: Mapping[str, Sequence[NormalizedResponse]],
 ) -> None:
     assert [p for p in REASONS if not any(matches(p, name) for name in known_differences)] == []

@@ -115,7 +115,7 @@ class Faults:
             self.mute_leader,
             self.bridge,
             self.minority,
-            self.no_answers,
+            self.no_responses,
         ]
         self._heal()
         for fault in [self.resets, *([] if only_resets else partitions)]:
@@ -135,7 +135,7 @@ class Faults:
 
         wait_until(reset, what="groups lose their answers", seconds=DEADLINE_SECONDS)
 
-    def no_answers(self, leader: list[str], followers: list[str]) -> None:
+    def no_responses(self, leader: list[str], followers: list[str]) -> None:
         """The requests of a client arrive, but it hears nothing, until the driver gives up."""
         drop(NODES, [BUSY])
         self.busy.wait(4 * THREADS, "gave up")  # twice for each thread and task, on average

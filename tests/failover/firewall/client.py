@@ -123,7 +123,7 @@ class Workers:
 
 if __name__ == "__main__":
     _, url, machine, count, *flags = sys.argv
-    report_groups("answer", "group")
+    report_groups("distribute", "group")
     report_groups("fail", "lost group")
     if "--broken" in flags:
         accept_used_keys()

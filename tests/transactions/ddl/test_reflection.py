@@ -69,7 +69,7 @@ def migrate(connection: Connection) -> None:
     answers(connection, FROM_COPY)
 
 
-def test_the_answers_are_those_of_the_server(one: Connection, other: Connection) -> None:
+def test_the_responses_are_those_of_the_server(one: Connection, other: Connection) -> None:
     migrate(one)
     assert measure(lambda: answers(one, FROM_COPY)).requests == []
     found = answers(one, FROM_COPY + FROM_SERVER)
@@ -77,7 +77,7 @@ def test_the_answers_are_those_of_the_server(one: Connection, other: Connection)
     assert found == answers(other, FROM_COPY + FROM_SERVER)
 
 
-def test_the_answers_follow_ddl_and_savepoints(one: Connection) -> None:
+def test_the_responses_follow_ddl_and_savepoints(one: Connection) -> None:
     migrate(one)
     before = answers(one, FROM_COPY)
     one.execute("SAVEPOINT s")

@@ -85,7 +85,7 @@ def test_locks_are_gone_with_the_database(server: RunningServer, one: Connection
     one.commit()
 
 
-class TestOwnDefinitions:
+class TestOwnDDL:
     def test_are_seen_by_oneself_alone(self, one: Connection, other: Connection) -> None:
         one.execute("CREATE TABLE made (id INTEGER PRIMARY KEY, v TEXT NOT NULL DEFAULT 'd')")
         assert query(one, "INSERT INTO made DEFAULT VALUES RETURNING *") == [(1, "d")]
@@ -200,7 +200,7 @@ class TestOwnDefinitions:
         assert "t_a" not in str(query(other, "PRAGMA index_list(t)"))
 
 
-class TestOthersDefinitions:
+class TestOthersDDL:
     @pytest.mark.parametrize("sql", ["SELECT a FROM t", "SELECT * FROM t"])
     def test_new_column_of_a_table_that_was_read_is_a_conflict(
         self, one: Connection, other: Connection, sql: str

@@ -105,7 +105,7 @@ def test_dropped_tracked_table_goes_with_the_next_ddl(other: Connection) -> None
     assert versions(other, "*[sS]tock*") == []
 
 
-def test_names_that_look_like_regions_stay(connect: Connect) -> None:
+def test_names_that_look_like_conflict_ranges_stay(connect: Connect) -> None:
     named = connect(autocommit=True, name="shop-1")
     named.execute('CREATE TABLE "log-2" (id INTEGER PRIMARY KEY)')
     named.admin.track("log-2")

@@ -166,7 +166,7 @@ def test_an_error_in_the_first_of_many_rows_is_the_same_later(
     one.commit()
 
 
-def test_a_check_rests_on_a_parent_that_another_program_has_just_named(
+def test_a_check_depends_on_a_parent_that_another_program_has_just_named(
     one: Connection, other: Connection, server: RunningServer
 ) -> None:
     other.executescript(

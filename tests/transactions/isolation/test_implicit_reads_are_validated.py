@@ -131,7 +131,7 @@ def test_rows_that_a_new_trigger_copies(one: Connection, other: Connection) -> N
 def test_an_undone_insert_among_too_many_steps_to_keep(
     one: Connection, other: Connection, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("pyrqlite._transaction.log.statement_log._MOST_READ_ONLY_STEPS", 1)
+    monkeypatch.setattr("pyrqlite._transaction.log.statement_log._MOST_READ_ONLY_ENTRIES", 1)
     one.execute("SAVEPOINT s")
     one.execute("INSERT INTO t VALUES (1, 1, '')")
     one.execute("ROLLBACK TO s")

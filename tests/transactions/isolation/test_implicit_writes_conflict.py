@@ -19,7 +19,7 @@ world = one_world  # nothing here depends on how requests are carried
 
 
 @pytest.fixture(autouse=True)
-def commits_rely_on_notes(fake_clock: FakeClock) -> None:
+def commits_rely_on_version_bumps(fake_clock: FakeClock) -> None:
     """Else they repeat reads that are older than that."""
     fake_clock.be_fast()
 

@@ -95,7 +95,7 @@ def test_such_rows_need_no_dry_run(one: Connection, other: Connection, name: str
 def test_a_lone_client_writes_after_more_reads_than_are_kept(
     connect: Connect, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("pyrqlite._transaction.log.statement_log._MOST_READ_ONLY_STEPS", 5)
+    monkeypatch.setattr("pyrqlite._transaction.log.statement_log._MOST_READ_ONLY_ENTRIES", 5)
     monkeypatch.setattr("pyrqlite._transaction.log.read_set._MOST_ASSERTED", 5)
     one = connect()
     for _ in range(2):  # the first reservation of keys also makes a table

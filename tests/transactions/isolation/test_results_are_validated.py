@@ -10,7 +10,7 @@ import pytest
 
 from pyrqlite import Connection, IntegrityError, SerializationError
 from pyrqlite._sandbox.transaction_sandbox import TransactionSandbox
-from pyrqlite._transaction.log.statement_log import Log
+from pyrqlite._transaction.log.statement_log import StatementLog
 from pyrqlite._transaction.workspace.prefetch import FetchedPredicates
 from tests.support.fake_clock import FakeClock
 from tests.support.plain_http import send_once
@@ -206,7 +206,7 @@ def test_the_replay_finds_a_fault_of_the_analysis(
     one: Connection, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     one.execute(TRANSFER)
-    monkeypatch.setattr(Log, "has_changed", lambda *_: False)
+    monkeypatch.setattr(StatementLog, "has_changed", lambda *_: False)
     query(one, "SELECT * FROM poorest")
     with pytest.raises(SerializationError):
         one.commit()

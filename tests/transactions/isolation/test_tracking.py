@@ -26,8 +26,8 @@ def outsider(server: RunningServer) -> Iterator[Execute]:
     with PlainClient(server.url) as client:
 
         def execute(sql: str) -> None:
-            answer = client.send("POST", "/db/execute", json.dumps([sql]).encode())
-            assert "error" not in answer.text
+            response = client.send("POST", "/db/execute", json.dumps([sql]).encode())
+            assert "error" not in response.text
 
         yield execute
 

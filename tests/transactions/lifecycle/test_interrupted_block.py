@@ -16,7 +16,7 @@ from unittest import mock
 import pytest
 
 import pyrqlite
-from pyrqlite._transaction.log.statement_log import Log
+from pyrqlite._transaction.log.statement_log import StatementLog
 from pyrqlite._transaction.validation.commit import Commit
 from tests.support.servers import RunningServer
 
@@ -44,7 +44,7 @@ def test_connection_is_usable_afterwards(server: RunningServer, error: type[Base
 def test_no_write_is_seen_but_not_committed(error: type[BaseException]) -> None:
     with closing(pyrqlite.connect(":memory:")) as connection:
         connection.executescript("CREATE TABLE t (id TEXT PRIMARY KEY)")
-        with mock.patch.object(Log, "add_write", side_effect=error), pytest.raises(error):
+        with mock.patch.object(StatementLog, "add_write", side_effect=error), pytest.raises(error):
             connection.execute("INSERT INTO t VALUES ('a')")
         with pytest.raises(pyrqlite.OperationalError, match="interrupted"):
             connection.execute("SELECT * FROM t")
@@ -57,7 +57,7 @@ def test_no_savepoint_is_left_half_done(verb: str) -> None:
         connection.executescript("CREATE TABLE t (id TEXT PRIMARY KEY)")
         connection.execute("SAVEPOINT s")
         connection.execute("INSERT INTO t VALUES ('a')")
-        interrupt = mock.patch.object(Log, method, side_effect=TimeLimitError)
+        interrupt = mock.patch.object(StatementLog, method, side_effect=TimeLimitError)
         with interrupt, pytest.raises(TimeLimitError):
             connection.execute(f"{verb} s")
         with pytest.raises(pyrqlite.OperationalError, match="interrupted"):

@@ -223,8 +223,8 @@ def test_a_write_after_the_database_was_emptied(
     one.execute("INSERT INTO t(id) VALUES (1)")
     one.commit()
     with PlainClient(server.url) as client:
-        answer = client.send("POST", "/db/execute", json.dumps([f"DROP TABLE {QUEUE}"]).encode())
-        assert "error" not in answer.text
+        response = client.send("POST", "/db/execute", json.dumps([f"DROP TABLE {QUEUE}"]).encode())
+        assert "error" not in response.text
     single = connect(isolation_level=None)
     single.execute("INSERT INTO t(id) VALUES (2)")
     assert count(other) == 2

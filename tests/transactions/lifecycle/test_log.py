@@ -7,8 +7,8 @@ from contextlib import suppress
 import pytest
 
 from pyrqlite import Connection, IntegrityError, OperationalError, SerializationError
-from pyrqlite._transaction.log.read_set import Reliance
-from pyrqlite._transaction.log.steps import SavepointStep, Step, Write
+from pyrqlite._transaction.log.log_entries import LoggedSavepoint, LoggedStatement, Write
+from pyrqlite._transaction.log.read_set import Dependency
 from pyrqlite._transaction.transaction import Status, Transaction
 from tests.support.worlds import one_world
 from tests.transactions.clients import query
@@ -47,12 +47,12 @@ def test_a_large_result_is_compared(one: Connection, other: Connection) -> None:
 def test_endless_reads_are_bounded_and_still_validated(
     one: Connection, other: Connection, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("pyrqlite._transaction.log.statement_log._MOST_READ_ONLY_STEPS", 4)
+    monkeypatch.setattr("pyrqlite._transaction.log.statement_log._MOST_READ_ONLY_ENTRIES", 4)
     fill(other, 20)
     for key in range(20):
         query(one, "SELECT stock FROM item WHERE id = ?", key)
         log = transaction_of(one).log
-        assert max(len(log.steps), len(log.read_set.steps(Reliance.SHOWN))) <= 5
+        assert max(len(log.entries), len(log.read_set.entries(Dependency.OBSERVED))) <= 5
         assert one.in_transaction
     other.execute("UPDATE item SET stock = 5 WHERE id = 0")
     one.execute("UPDATE item SET stock = 1 WHERE id = 19")
@@ -77,20 +77,20 @@ def test_sqlite_repeats_the_steps_with_what_was_told(one: Connection, other: Con
     for sql in program:
         with suppress(IntegrityError):
             one.execute(sql)
-    *steps, failed = transaction_of(one).log.steps
+    *entries, failed = transaction_of(one).log.entries
     sqlite = Database(ITEM)
-    assert len(steps) == len(program) - 1
-    for step in steps:
-        if isinstance(step, SavepointStep):
-            sqlite.result(step.sql)
+    assert len(entries) == len(program) - 1
+    for entry in entries:
+        if isinstance(entry, LoggedSavepoint):
+            sqlite.result(entry.sql)
             continue
-        results = [*map(sqlite.result, step.items)]
-        if isinstance(step, Write):
+        results = [*map(sqlite.result, entry.wire_statements)]
+        if isinstance(entry, Write):
             [(count,)] = sqlite.ask("SELECT changes()")
-            assert step.rowcount == count
+            assert entry.rowcount == count
         else:
-            step.compare(results)
-    assert isinstance(failed, Step)
+            entry.compare(results)
+    assert isinstance(failed, LoggedStatement)
     assert failed.seal().matches([("CHECK constraint failed: stock >= 0",)])
 
 

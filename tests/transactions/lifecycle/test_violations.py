@@ -17,7 +17,7 @@ from pyrqlite import (
     OperationalError,
     SerializationError,
 )
-from pyrqlite._transaction.log.statement_log import Log
+from pyrqlite._transaction.log.statement_log import StatementLog
 from tests.support.servers import RunningServer
 from tests.support.worlds import asyncio_is_slow
 from tests.transactions.clients import Connect, query
@@ -176,7 +176,7 @@ def test_ctrl_c_leaves_no_write_that_is_seen_but_not_committed() -> None:
         connection.executescript("CREATE TABLE t (id TEXT PRIMARY KEY)")
         connection.execute("INSERT INTO t VALUES ('a')")
         with (
-            mock.patch.object(Log, "add_write", side_effect=KeyboardInterrupt),
+            mock.patch.object(StatementLog, "add_write", side_effect=KeyboardInterrupt),
             pytest.raises(KeyboardInterrupt),
         ):
             connection.execute("INSERT INTO t VALUES ('b')")

@@ -168,8 +168,8 @@ def test_a_refusal_is_no_raft_entry(one: Connection, two: Connection) -> None:
 def test_a_take_that_is_sent_twice_takes_once(one: Connection, other: Connection) -> None:
     one.lock("b")
     for _ in range(2):
-        items = lock_tickets.take_free(5, ["lock b", "lock c", "lock a"], 1, ())
-        other._run(send_repeatable(other._session, items))
+        wire_statements = lock_tickets.take_free(5, ["lock b", "lock c", "lock a"], 1, ())
+        other._run(send_repeatable(other._session, wire_statements))
     assert query(other, f"SELECT name FROM {QUEUE} WHERE ticket = 5") == [("lock c",)]
 
 
@@ -402,14 +402,14 @@ def test_a_claim_after_a_read_of_a_late_replica(
     worker = connect(replica=tmp_path / "replica.db", max_redirects=8)
     sent = counting(worker)
 
-    def reads_the_file() -> bool:
+    def reads_the_replica() -> bool:
         worker.rollback()
         worker.execute("BEGIN")
         sent.requests.clear()
         query(worker, "SELECT kind + 987654 FROM job WHERE id = 1025")
         return not any("+ 987654" in repr(each.body) for each in sent.requests)
 
-    wait_until(reads_the_file, what="a read from the file")
+    wait_until(reads_the_replica, what="a read from the file")
     other.execute(FINISH, (1,))
     other.execute("UPDATE job SET kind = 8 WHERE id = 2")
     assert query(worker, NEXT) == [(2,)]

@@ -10,7 +10,7 @@ import pytest
 from pyrqlite import Connection, IntegrityError, OperationalError
 from pyrqlite._database.state.session import send_repeatable
 from pyrqlite._database.system_tables import lock_tickets
-from pyrqlite._database.system_tables.version_table import GATE
+from pyrqlite._database.system_tables.version_table import LOCK_COUNTER
 from pyrqlite._plan.binding.system_table_names import QUEUE, VERSIONS
 from pyrqlite._transport.sans_io import Request
 from tests.support.plain_http import send_once
@@ -63,8 +63,10 @@ def holder(one: Connection, other: Connection, clock: Clock) -> Connection:
     return one
 
 
-def gate(connection: Connection) -> int:
-    return int(query(connection, f"SELECT n FROM {VERSIONS} WHERE name = ?", str(GATE))[0][0])
+def lock_counter(connection: Connection) -> int:
+    return int(
+        query(connection, f"SELECT n FROM {VERSIONS} WHERE name = ?", str(LOCK_COUNTER))[0][0]
+    )
 
 
 @pytest.mark.parametrize(("process", "exactly_once"), [(-1, True), (8, False), (8, True)])
@@ -76,7 +78,7 @@ def test_each_kind_of_write_waits(
     WRITES[kind](writer)
     assert clock.now == 3
     assert query(writer, "SELECT a FROM t") == [(140,)]
-    assert (query(writer, f"SELECT * FROM {QUEUE}"), gate(writer)) == ([], 0)
+    assert (query(writer, f"SELECT * FROM {QUEUE}"), lock_counter(writer)) == ([], 0)
 
 
 @pytest.mark.parametrize("sql", ["ALTER TABLE t ADD COLUMN c", "VACUUM"])
@@ -161,7 +163,7 @@ def test_refused_writers_do_not_stop_other_writers(holder: Connection, other: Co
     """Else under load each writer would take a ticket, for good."""
     other._run(send_repeatable(other._session, [lock_tickets.take(7, lock_tickets.ONE_WRITE)]))
     holder.commit()
-    assert gate(other) == 0
+    assert lock_counter(other) == 0
 
 
 @PROCESSES
@@ -175,7 +177,7 @@ def test_a_failed_write_leaves_no_ticket(
     assert query(writer, f"SELECT * FROM {QUEUE}") == []
 
 
-def test_a_node_that_refuses_the_commit_opens_the_gate_too(
+def test_a_node_that_refuses_the_commit_opens_the_lock_counter_too(
     holder: Connection, other: Connection, server: RunningServer
 ) -> None:
     """Else it would drop all later writes. Nothing but the request of the commit is sent here."""
@@ -183,9 +185,11 @@ def test_a_node_that_refuses_the_commit_opens_the_gate_too(
 
     def refuse(request: Request) -> None:
         if request.path == "/db/execute":
-            items = json.loads(request.body or b"")
-            items.insert(-1, "SELECT json('only this node fails')")
-            answer = send_once(server.url, "POST", request.target, json.dumps(items).encode())
+            wire_statements = json.loads(request.body or b"")
+            wire_statements.insert(-1, "SELECT json('only this node fails')")
+            answer = send_once(
+                server.url, "POST", request.target, json.dumps(wire_statements).encode()
+            )
             assert "malformed JSON" in answer.text
             sent.before = lambda _: None
             raise KeyboardInterrupt
@@ -193,7 +197,7 @@ def test_a_node_that_refuses_the_commit_opens_the_gate_too(
     sent.before = refuse
     with pytest.raises(KeyboardInterrupt):
         holder.commit()
-    assert (query(other, "SELECT a FROM t"), gate(other)) == ([(100,)], 0)
+    assert (query(other, "SELECT a FROM t"), lock_counter(other)) == ([(100,)], 0)
     # A waiter must not read before the write is applied, so it still sees the ticket.
     assert query(other, f"SELECT is_leaving FROM {QUEUE}") == [(1,)]
 
@@ -211,7 +215,7 @@ def test_a_refused_commit_is_first_again(holder: Connection, other: Connection) 
     holder.commit()
     assert sum(b"UPDATE t SET" in (each.body or b"") for each in sent.requests) > 1
     assert query(other, "SELECT a FROM t") == [(90,)]
-    assert (query(other, f"SELECT ticket FROM {QUEUE}"), gate(other)) == ([(7,)], 1)
+    assert (query(other, f"SELECT ticket FROM {QUEUE}"), lock_counter(other)) == ([(7,)], 1)
 
 
 def test_an_evicted_transaction_waits_for_the_one_that_has_the_lock_now(
@@ -233,7 +237,7 @@ def test_a_commit_goes_on_if_a_restore_has_taken_the_queue(
 ) -> None:
     other._run(send_repeatable(other._session, [f"DROP TABLE {QUEUE}"]))
     holder.commit()
-    assert (query(other, "SELECT a FROM t"), gate(other)) == ([(90,)], 0)
+    assert (query(other, "SELECT a FROM t"), lock_counter(other)) == ([(90,)], 0)
 
 
 def test_the_queue_of_an_earlier_driver_is_not_in_the_way(

@@ -73,7 +73,7 @@ def test_many_dead_are_evicted_together(
 ) -> None:
     one.lock("report")
     dead = [lock_tickets.take(each, lock_tickets.WHOLE_DATABASE) for each in range(20)]
-    one._run(send_repeatable(one._session, [*dead, lock_tickets.SET_GATE]))
+    one._run(send_repeatable(one._session, [*dead, lock_tickets.SET_LOCK_COUNTER]))
     connect(isolation_level=level).execute(INSERT)
     assert clock.now == 4
 
@@ -245,7 +245,7 @@ def test_a_beat_deletes_the_forgotten_tickets_of_its_process_only(
         lock_tickets.take(old, lock_tickets.WHOLE_DATABASE),
         lock_tickets.take(7, ["foreign"]),
     ]
-    other._run(send_repeatable(other._session, [*restored, lock_tickets.SET_GATE]))
+    other._run(send_repeatable(other._session, [*restored, lock_tickets.SET_LOCK_COUNTER]))
     keep(one)
     found = query(other, f"SELECT name FROM {QUEUE} ORDER BY name")
     assert found == [("foreign",), ("lock report",)]

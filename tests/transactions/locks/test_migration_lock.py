@@ -163,12 +163,12 @@ def test_a_commit_looks_for_writes_of_other_programs_after_its_wait(
     [(balance,)] = writer.execute("SELECT n FROM u WHERE id = 77").fetchall()
     writer.execute("UPDATE u SET n = ? WHERE id = 77", [balance + 1])
 
-    def write_without_note() -> None:
+    def write_without_version_bump() -> None:
         if clock.now == 1:
             one._run(send_repeatable(one._session, ["UPDATE u SET n = 150 WHERE id = 77"]))
             one.rollback()
 
-    clock.each_round = write_without_note
+    clock.each_round = write_without_version_bump
     with pytest.raises(SerializationError):
         writer.commit()
     assert query(one, "SELECT n FROM u WHERE id = 77") == [(150,)]

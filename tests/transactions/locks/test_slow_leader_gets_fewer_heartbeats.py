@@ -41,16 +41,16 @@ def test_one_round(
     written: list[Node] = []
     waits: list[float] = []
 
-    def send_all(step: SendAll, _: object) -> list[SendResult]:
+    def send_all(io_operation: SendAll, _: object) -> list[SendResult]:
         results = []
-        for each in step.sends:
+        for each in io_operation.sends:
             node, path = each.node, each.request.path
             assert each.request.wants_redirect == (path == READ)
             if path == WRITE:
                 written.append(node)
             if status := 200 if node in FOLLOWERS else statuses.get(path):
                 results.append(SendResult(node, Response(status, {}, b'{"results": []}', node), 0))
-        waits.append(0 if results else step.seconds)
+        waits.append(0 if results else io_operation.seconds)
         return results
 
     one.lock("report")

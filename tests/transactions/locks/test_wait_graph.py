@@ -13,7 +13,7 @@ import pytest
 from pyrqlite import Connection, OperationalError, SerializationError
 from pyrqlite._database.system_tables import lock_tickets, wait_graph
 from pyrqlite._plan.binding.system_table_names import QUEUE
-from pyrqlite._protocol.messages import Item
+from pyrqlite._protocol.messages import WireStatement
 from tests.support.worlds import one_world
 from tests.transactions.clients import Connect, query
 from tests.transactions.waiting import PROCESSES, Clock, keep
@@ -30,8 +30,8 @@ class Queue:
         self.names: dict[int, frozenset[str]] = {}
         database.execute(f"CREATE TABLE {QUEUE} (ticket, name, number, beats, is_leaving)")
 
-    def run(self, item: Item) -> list[Any]:
-        return self._database.execute(str(item[0]), item[1:]).fetchall()
+    def run(self, wire_statement: WireStatement) -> list[Any]:
+        return self._database.execute(str(wire_statement[0]), wire_statement[1:]).fetchall()
 
     def request(self, client: int, *rows: int) -> int:
         ticket = (client << 32) + len(self.names)

@@ -9,7 +9,7 @@ from pyrqlite._database import leases
 from pyrqlite._database.state.session import send_repeatable
 from pyrqlite._database.system_tables import lock_tickets
 from pyrqlite._plan.binding.system_table_names import QUEUE
-from pyrqlite._protocol.messages import Item
+from pyrqlite._protocol.messages import WireStatement
 from pyrqlite._transport.sans_io import Sleep
 from tests.support.worlds import one_world
 from tests.transactions.clients import Connect, counting, query
@@ -19,8 +19,8 @@ world = one_world
 COUNTERS = f"SELECT ticket, beats FROM {QUEUE} ORDER BY number"
 
 
-def send(connection: Connection, *items: Item) -> None:
-    connection._run(send_repeatable(connection._session, items))
+def send(connection: Connection, *wire_statements: WireStatement) -> None:
+    connection._run(send_repeatable(connection._session, wire_statements))
 
 
 def line_up(connection: Connection, count: int) -> None:

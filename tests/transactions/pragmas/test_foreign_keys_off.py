@@ -51,7 +51,7 @@ def rebuild(connection: Connection, table: str) -> None:
     connection.commit()
 
 
-def answer(connection: Any, sql: str) -> object:
+def result_of(connection: Any, sql: str) -> object:
     try:
         if ";" in sql:
             connection.executescript(sql)
@@ -100,11 +100,11 @@ AFTERWARDS = [
 
 
 @pytest.mark.parametrize("name", PROGRAMS)
-def test_programs_get_the_answers_of_sqlite(connection: Connection, name: str) -> None:
+def test_programs_get_the_responses_of_sqlite(connection: Connection, name: str) -> None:
     with closing(sqlite3.connect(":memory:", isolation_level=None)) as oracle:
         oracle.executescript(FAMILY)
         for sql in (*PROGRAMS[name], *AFTERWARDS):
-            assert answer(connection, sql) == answer(oracle, sql), sql
+            assert result_of(connection, sql) == result_of(oracle, sql), sql
 
 
 def test_an_error_applies_nothing_and_leaves_them_on(connection: Connection) -> None:
@@ -163,11 +163,11 @@ def test_a_dump_without_a_pragma(url: str, like_sqlite3: bool, has_orphan: bool)
         if has_orphan and not like_sqlite3:
             with pytest.raises(IntegrityError, match="a row of leaf one"):
                 one.executescript(dump)
-            assert answer(one, "SELECT * FROM node") == "no such table: node"
+            assert result_of(one, "SELECT * FROM node") == "no such table: node"
         else:
             one.executescript(dump)
-            assert answer(one, 'SELECT count(*) FROM "leaf one", node') == [(2,)]
-        assert answer(one, "INSERT INTO child VALUES (99)") == "FOREIGN KEY constraint failed"
+            assert result_of(one, 'SELECT count(*) FROM "leaf one", node') == [(2,)]
+        assert result_of(one, "INSERT INTO child VALUES (99)") == "FOREIGN KEY constraint failed"
 
 
 @pytest.mark.parametrize(
@@ -185,17 +185,17 @@ def test_a_script_that_may_cascade_is_no_dump(rest: str) -> None:
             CREATE TABLE a (id INTEGER PRIMARY KEY);
             CREATE TABLE b (a REFERENCES a ON DELETE CASCADE ON UPDATE CASCADE);
             INSERT INTO a VALUES (1); INSERT INTO b VALUES (1); INSERT INTO a VALUES (5); {rest}""")
-        assert answer(connection, "SELECT * FROM b WHERE a = 1") == []
+        assert result_of(connection, "SELECT * FROM b WHERE a = 1") == []
 
 
 def test_a_server_without_fk_keeps_them_off() -> None:
     """A node replays its log with the flags that it has now."""
     with closing(sqlite3.connect(":memory:", isolation_level=None)) as node:
-        for item in KEYS_OFF.items([["CREATE TABLE t (a)"]]):
-            for sql in str(item).split(";"):
-                if isinstance(answer(node, sql), str):
+        for wire_statement in KEYS_OFF.wire_statements([["CREATE TABLE t (a)"]]):
+            for sql in str(wire_statement).split(";"):
+                if isinstance(result_of(node, sql), str):
                     break
-        assert answer(
+        assert result_of(
             node, "SELECT name, foreign_keys FROM sqlite_schema, pragma_foreign_keys"
         ) == [("t", 0)]
 
@@ -209,7 +209,7 @@ def test_the_embedded_server_turns_them_on_after_a_timeout() -> None:
         connection.executescript(FAMILY)
         requests.post(
             f"{server.url}/db/execute?db_timeout=100ms",
-            json=KEYS_OFF.items([[endless]]),
+            json=KEYS_OFF.wire_statements([[endless]]),
             timeout=30,
         )
         with pytest.raises(IntegrityError):
@@ -236,7 +236,7 @@ def test_they_are_not_turned_on_inside_of_a_transaction(url: str, before: str) -
         closing(sqlite3.connect(":memory:", isolation_level=None)) as oracle,
     ):
         for sql in [*steps, "SELECT * FROM child"]:
-            assert answer(ours, sql) == answer(oracle, sql), sql
+            assert result_of(ours, sql) == result_of(oracle, sql), sql
 
 
 def test_an_index_keeps_its_text(url: str) -> None:

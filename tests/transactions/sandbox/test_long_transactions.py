@@ -14,7 +14,7 @@ import pytest
 
 from pyrqlite import Connection, DatabaseError, PerformanceWarning, SerializationError
 from pyrqlite._plan.conflicts.predicate import Predicate
-from pyrqlite._protocol.messages import Result
+from pyrqlite._protocol.messages import WireResult
 from pyrqlite._sandbox.transaction_sandbox import TransactionSandbox
 from pyrqlite._transaction.workspace.predicate_queries import unpack_predicates
 from pyrqlite._transaction.workspace.workspace import Workspace
@@ -75,7 +75,7 @@ def oracle(other: Connection) -> Iterator[sqlite3.Connection]:
         yield database
 
 
-def answer(connection: Any, sql: str) -> Any:
+def result_of(connection: Any, sql: str) -> Any:
     try:
         cursor = connection.execute(sql)
         rows = cursor.fetchall() if cursor.description else []
@@ -86,7 +86,7 @@ def answer(connection: Any, sql: str) -> Any:
 
 def compare(one: Connection, oracle: sqlite3.Connection, statements: Sequence[str]) -> None:
     for place, sql in enumerate(statements):
-        assert answer(one, sql) == answer(oracle, sql), "\n".join(statements[: place + 1])
+        assert result_of(one, sql) == result_of(oracle, sql), "\n".join(statements[: place + 1])
 
 
 def dry_runs(carried: Counting) -> int:
@@ -256,7 +256,7 @@ def test_dry_runs_end_when_a_fetch_is_cheaper(one: Connection, is_committed: boo
 
 
 def test_a_large_fetch_lets_other_tasks_run() -> None:
-    result = Result(["r"], [""], [[",\n".join(['[1,"some text"]'] * 100_000)]], 0, 0, None)
+    result = WireResult(["r"], [""], [[",\n".join(['[1,"some text"]'] * 100_000)]], 0, 0, None)
     assert len([*unpack_predicates([[Predicate("t")]], [result])]) > 5
 
 

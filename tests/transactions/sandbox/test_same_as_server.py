@@ -106,7 +106,7 @@ def test_read_committed_refreshes(connect: Any, other: Connection) -> None:
         return one.execute("SELECT sum(n) FROM part").fetchone()[0]
 
     assert [sum_after_increment(), sum_after_increment()] == [12, 13]
-    with mock.patch.object(Dependencies, "shows_doubted", return_value=False):
+    with mock.patch.object(Dependencies, "observes_possibly_stale", return_value=False):
         assert sum_after_increment() == 13  # so the rows were those of the workspace
 
 

@@ -24,8 +24,8 @@ def sent(monkeypatch: pytest.MonkeyPatch) -> list[bytes]:
     """The bodies of all requests with statements."""
     bodies: list[bytes] = []
 
-    def record(items: object) -> bytes:
-        bodies.append(dumps(items))
+    def record(wire_statements: object) -> bytes:
+        bodies.append(dumps(wire_statements))
         return bodies[-1]
 
     monkeypatch.setattr("pyrqlite._database.state.session.dumps", record)

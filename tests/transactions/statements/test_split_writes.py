@@ -13,7 +13,7 @@ import pyrqlite
 from pyrqlite import Connection
 from pyrqlite._client_objects.split_executor import write_split
 from pyrqlite._database.prepare import Rows, adapt_row
-from pyrqlite._database.state.session import CallOptions, Outcome
+from pyrqlite._database.state.session import CallOptions, CursorResult
 from pyrqlite._engine.execute import execute_with_state
 from pyrqlite._plan.fallback import NeedsServer
 from pyrqlite._sql.statement import Statement, parse
@@ -58,10 +58,10 @@ def split(
     *rows: Any,
     after_query: Callable[[], object] = lambda: None,
     options: CallOptions = CallOptions(),  # noqa: B008
-) -> Outcome:
+) -> CursorResult:
     session, statement = connection._session, parse(sql)
 
-    def run(half: Statement, values: Rows) -> Flow[Outcome]:
+    def run(half: Statement, values: Rows) -> Flow[CursorResult]:
         outcome = yield from execute_with_state(session, half, values, options)
         if not half.is_dml:
             after_query()

@@ -15,7 +15,7 @@ import pyrqlite
 from pyrqlite import Connection, OperationalError, ProgrammingError, SerializationError
 from pyrqlite._protocol import spool
 from pyrqlite._transport import Transport
-from pyrqlite._transport.sans_io import AnswerLost, Request, Response
+from pyrqlite._transport.sans_io import Request, Response, ResponseLost
 from pyrqlite.node import Node
 from tests.costs.meter import measure
 from tests.support.servers import ClusterFactory
@@ -84,8 +84,8 @@ ROWS = [(n, n % 3) for n in range(1, 41)]
 
 
 @pytest.fixture(autouse=True)
-def _small_answers_are_large(monkeypatch: pytest.MonkeyPatch) -> None:
-    for name, size in {"_LARGE_ANSWER": 20, "_LONG_TEXT": 20, "_PIECE": 7}.items():
+def _small_responses_are_large(monkeypatch: pytest.MonkeyPatch) -> None:
+    for name, size in {"_LARGE_RESPONSE": 20, "_LONG_TEXT": 20, "_PIECE": 7}.items():
         monkeypatch.setattr(spool, name, size)
 
 
@@ -270,7 +270,7 @@ def test_answers_that_break_off_are_read_again(one: Connection, query: str) -> N
             if request.download is not None and request.download not in broken:
                 broken.append(request.download)
                 request.download.write(b'{"results":[{"values":[["[1,2,3,4,5,6,7,8,9,\\')
-                raise AnswerLost("reset")
+                raise ResponseLost("reset")
             return self.inner.send(node, request)
 
         def close(self) -> None:

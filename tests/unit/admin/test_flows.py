@@ -24,7 +24,7 @@ from pyrqlite import (
 )
 from pyrqlite._cluster.node_info import NodeInfo
 from pyrqlite._database.state.session import Session
-from pyrqlite._transport.sans_io import AnswerLost, Flow, NotSent, Request
+from pyrqlite._transport.sans_io import Flow, NotSent, Request, ResponseLost
 from pyrqlite.admin import _node_operations
 from pyrqlite.admin._backup import backup_and_load
 from pyrqlite.admin._backup.backup_and_load import BackupFormat
@@ -212,9 +212,9 @@ class TestStepDown:
         assert text in str(error)
         assert (error.http_status, error.node) == (500, "http://a:4001")
 
-    def test_lost_answer(self) -> None:
+    def test_lost_response(self) -> None:
         error = failure(
-            _node_operations.step_down(session(), None, True, None), AnswerLost("reset")
+            _node_operations.step_down(session(), None, True, None), ResponseLost("reset")
         )
         assert type(error) is OutcomeUnknownError
         assert "leader()" in str(error)
@@ -262,7 +262,7 @@ def sending(body: bytes) -> Callable[[Node, Request], Reply]:
 def cut(body: bytes) -> Callable[[Node, Request], Reply]:
     def reply(node: Node, request: Request) -> Reply:
         sending(body)(node, request)
-        raise AnswerLost("reset")
+        raise ResponseLost("reset")
 
     return reply
 
@@ -382,12 +382,12 @@ class TestLoad:
     @pytest.mark.parametrize(
         "reply",
         [
-            AnswerLost("reset"),
+            ResponseLost("reset"),
             Reply(500, b"leadership lost while committing log\n"),
             Reply(200, b"<html>a proxy's words</html>"),
         ],
     )
-    def test_lost_answers(
+    def test_lost_responses(
         self, tmp_path: Path, content: bytes, what: str, reply: Answering
     ) -> None:
         error = loading(tmp_path, content, SAID_NOTHING, reply)
@@ -434,7 +434,7 @@ class TestBoot:
             (Reply(503, b"not leader\n"), OperationalError, "nothing was applied"),
             (Reply(503, b"not single-node\n"), OperationalError, "use load()"),
             (Reply(503, b"error swapping database file\n"), OutcomeUnknownError, "old or the new"),
-            (AnswerLost("reset"), OutcomeUnknownError, "reset"),
+            (ResponseLost("reset"), OutcomeUnknownError, "reset"),
             (NotSent("refused"), UnreachableError, "refused"),
             (Reply(401), AccessDeniedError, "permission load"),
         ],

@@ -9,11 +9,11 @@ import pytest
 
 from pyrqlite._cluster.discovery import find_leader
 from pyrqlite._transport.sans_io import (
-    AnswerLost,
     Flow,
     Request,
     RequestKind,
     Response,
+    ResponseLost,
     Send,
     SendAll,
     SendResult,
@@ -90,11 +90,11 @@ def test_end_with_their_time() -> None:
 def test_failures_arrive_too() -> None:
     async def play() -> list[SendResult]:
         async def send(node: Node, request: Request) -> Response:
-            raise AnswerLost("gone")
+            raise ResponseLost("gone")
 
         return await run(ask_all(10.0, 3), send)
 
-    assert [type(arrival.outcome) for arrival in asyncio.run(play())] == [AnswerLost] * 3
+    assert [type(arrival.outcome) for arrival in asyncio.run(play())] == [ResponseLost] * 3
 
 
 def test_a_search_that_is_cancelled_holds_up_nobody() -> None:

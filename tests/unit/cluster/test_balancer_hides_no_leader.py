@@ -40,8 +40,8 @@ class Balancer:
             return no_leader()
         return redirect("http://x:4001/") if role == "follower" and request.wants_redirect else OK
 
-    def together(self, step: SendAll) -> list[SendResult]:
-        return World({"a": ROLES[next(self._roles)]}).together(step)
+    def together(self, io_operation: SendAll) -> list[SendResult]:
+        return World({"a": ROLES[next(self._roles)]}).together(io_operation)
 
 
 @pytest.mark.parametrize("discovery", [False, True])
@@ -62,10 +62,10 @@ def test_two_balancers() -> None:
         def reply(node: Node, request: Request) -> Reply:
             return balancers[node.host].reply(node, request)
 
-        def together(step: SendAll) -> list[SendResult]:
+        def together(io_operation: SendAll) -> list[SendResult]:
             return World(
                 {host: ROLES[next(each._roles)] for host, each in balancers.items()}
-            ).together(step)
+            ).together(io_operation)
 
         for _ in range(12):
             nodes = Nodes(*[reply] * 100, together=together)

@@ -95,11 +95,11 @@ class TestLeader:
         ],
     )
     def test_nonsense_is_nobodys_word(self, body: bytes) -> None:
-        def together(step: SendAll) -> list[SendResult]:
+        def together(io_operation: SendAll) -> list[SendResult]:
             found = []
-            for send in step.sends:
+            for send in io_operation.sends:
                 found.append(SendResult(send.node, Response(200, {}, body, send.node), 0.1))
-                if step.enough(found):
+                if io_operation.enough(found):
                     break
             return found
 

@@ -21,7 +21,7 @@ from pyrqlite import (
 from pyrqlite._cluster.failover import send_request
 from pyrqlite._database.state.session import send_statements
 from pyrqlite._protocol.endpoints import EXECUTE
-from pyrqlite._transport.sans_io import AnswerLost, NotSent, Request, RequestKind, Response
+from pyrqlite._transport.sans_io import NotSent, Request, RequestKind, Response, ResponseLost
 from pyrqlite.errors import Error, NoLeaderError, UnreachableError
 from tests.unit.nodes import (
     Answering,
@@ -52,7 +52,7 @@ def failure_of(nodes: Nodes, request: Request = WRITE, **options: object) -> Dat
     return caught.value
 
 
-def test_first_answer_is_the_answer() -> None:
+def test_first_response_is_the_response() -> None:
     nodes = Nodes(OK)
     assert exchanged(nodes).body == OK.body
     assert [(sent.host, sent.request) for sent in nodes.sent] == [("a", WRITE)]
@@ -192,9 +192,9 @@ class TestNoLeader:
         assert nodes.hosts == ["a", "b", "c", "a", "b", "c"]
 
 
-class TestLostAnswers:
+class TestLostResponses:
     def test_of_a_write_are_not_sent_again(self) -> None:
-        lost = AnswerLost("reset by peer")
+        lost = ResponseLost("reset by peer")
         nodes = Nodes(lost)
         error = failure_of(nodes, host="a,b")
         assert type(error) is OutcomeUnknownError
@@ -204,40 +204,40 @@ class TestLostAnswers:
         assert nodes.hosts == ["a"]
 
     def test_of_a_write_behind_a_redirect(self) -> None:
-        nodes = Nodes(redirect("http://b:1/"), AnswerLost("gone"))
+        nodes = Nodes(redirect("http://b:1/"), ResponseLost("gone"))
         assert type(failure_of(nodes, host="a,c")) is OutcomeUnknownError
 
     def test_of_a_write_behind_an_election(self) -> None:
-        nodes = Nodes(no_leader(), AnswerLost("gone"))
+        nodes = Nodes(no_leader(), ResponseLost("gone"))
         assert type(failure_of(nodes, retry=attempts(9))) is OutcomeUnknownError
 
     def test_of_a_write_behind_a_node_that_could_not_be_reached(self) -> None:
-        nodes = Nodes(NotSent("refused"), AnswerLost("gone"))
+        nodes = Nodes(NotSent("refused"), ResponseLost("gone"))
         assert type(failure_of(nodes, host="a,b,c")) is OutcomeUnknownError
 
     def test_of_a_read_are_asked_of_the_next_node(self) -> None:
-        nodes = Nodes(AnswerLost("gone"), OK)
+        nodes = Nodes(ResponseLost("gone"), OK)
         exchanged(nodes, READ, host="a,b")
         assert nodes.hosts == ["a", "b"]
 
     def test_of_a_read_on_an_old_connection(self) -> None:
-        nodes = Nodes(AnswerLost("gone"), OK)
+        nodes = Nodes(ResponseLost("gone"), OK)
         exchanged(nodes, READ)
         assert nodes.hosts == ["a", "a"]
 
     def test_of_a_read_on_a_new_connection_too(self) -> None:
-        error = failure_of(Nodes(AnswerLost("gone"), AnswerLost("gone again")), READ)
+        error = failure_of(Nodes(ResponseLost("gone"), ResponseLost("gone again")), READ)
         assert [attempt.cause for attempt in error.attempts] == ["gone", "gone again"]
 
     def test_of_a_read_by_all_nodes(self) -> None:
-        slow = AnswerLost("slow", timed_out=True)
-        error = failure_of(Nodes(AnswerLost("gone"), slow), READ, host="a,b")
+        slow = ResponseLost("slow", timed_out=True)
+        error = failure_of(Nodes(ResponseLost("gone"), slow), READ, host="a,b")
         assert type(error) is OperationalError
         assert all(word in str(error) for word in ("a:4001", "gone", "b:4001", "slow"))
 
 
 class TestReadsThatTakeTooLong:
-    SLOW = AnswerLost("no answer within 3.0 s", timed_out=True)
+    SLOW = ResponseLost("no answer within 3.0 s", timed_out=True)
 
     def test_error_says_what_to_do(self) -> None:
         error = failure_of(Nodes(self.SLOW), READ)
@@ -266,7 +266,7 @@ class TestNodesThatCannotBeReached:
         assert "Check that rqlited runs" in str(error)
 
     def test_are_named_once(self) -> None:
-        error = failure_of(Nodes(AnswerLost("reset"), AnswerLost("reset again")), READ)
+        error = failure_of(Nodes(ResponseLost("reset"), ResponseLost("reset again")), READ)
         assert len(error.attempts) == 2
         assert str(error).count("a:4001") == 1
         assert "http://a:4001: reset again." in str(error)
@@ -326,7 +326,7 @@ class TestStatuses:
         assert type(error) is (OperationalError if status == 504 else UnreachableError)
         assert error.http_status == status
 
-    def test_infinity_in_the_answer_to_a_write(self) -> None:
+    def test_infinity_in_the_response_to_a_write(self) -> None:
         body = b"json: error calling MarshalJSON for type: json: unsupported value: +Inf"
         error = failure_of(Nodes(Reply(500, body)))
         assert type(error) is DataError
@@ -435,7 +435,7 @@ HARMLESS: list[Answering] = [
     redirect("http://b:1/"),
 ]
 FATAL: list[Answering] = [
-    AnswerLost("gone"),
+    ResponseLost("gone"),
     Reply(502),
     Reply(504),
     Reply(408),

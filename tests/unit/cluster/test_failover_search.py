@@ -13,12 +13,12 @@ from pyrqlite._cluster.discovery import update_nodes
 from pyrqlite._cluster.failover import _Failover, send_request
 from pyrqlite._cluster.node_pool import NodePool
 from pyrqlite._transport.sans_io import (
-    AnswerLost,
     NodeSkipped,
     NodeUnresponsive,
     NotSent,
     Request,
     RequestKind,
+    ResponseLost,
     SendAll,
     SendResult,
 )
@@ -34,7 +34,7 @@ class TestWrites:
     def lost(self, known: Cluster, world: World) -> None:
         """Have the driver know a leader, and lose it."""
         known.nodes.set_leader(known.nodes.seeds[0])
-        nodes = Nodes(AnswerLost("silence", timed_out=True), together=world.together)
+        nodes = Nodes(ResponseLost("silence", timed_out=True), together=world.together)
         with pytest.raises(OutcomeUnknownError):
             nodes.play(send_request(known, WRITE))
 
@@ -75,11 +75,11 @@ class TestWrites:
         world = World({"a": Told(silent=True), "b": Told(contact="5s"), "c": Told(contact="5s")})
         self.lost(known, world)
 
-        def elect(step: SendAll) -> list[SendResult]:
+        def elect(io_operation: SendAll) -> list[SendResult]:
             if len(nodes.looks) == 3:
                 world.told["c"] = Told(leads=True, term=3)
                 world.told["b"] = Told(term=3)
-            return world.together(step)
+            return world.together(io_operation)
 
         nodes = Nodes(OK, together=elect)
         assert nodes.play(send_request(known, WRITE)).node.host == "c"
@@ -89,8 +89,8 @@ class TestWrites:
         known = made()
         world = World({"b": Told(mute=True), "c": Told(mute=True)})
         self.lost(known, world)
-        answers = [redirect("http://c:4001/"), OK]
-        _, nodes = play(world, send_request(known, WRITE), *answers)
+        responses = [redirect("http://c:4001/"), OK]
+        _, nodes = play(world, send_request(known, WRITE), *responses)
         assert nodes.hosts == ["b", "c"]
 
     def test_leader_that_cannot_be_reached_is_reached_by_a_follower(self) -> None:
@@ -98,10 +98,10 @@ class TestWrites:
         world = World({"b": Told(contact="-")})
         b = known.nodes.seeds[0]
 
-        def heard(step: SendAll) -> list[SendResult]:
+        def heard(io_operation: SendAll) -> list[SendResult]:
             # Just now, so later than the leader was lost.
             world.told["b"] = Told(contact=0, seconds=0)
-            return world.together(step)
+            return world.together(io_operation)
 
         nodes = Nodes(
             redirect("http://x:4001/"), redirect("http://x:4001/"), OK, OK, together=heard
@@ -214,10 +214,10 @@ class TestFirstRequest:
         old = Told(contact="5s")
         world = World({"a": old, "b": Told(silent=True), "c": old})
 
-        def elect(step: SendAll) -> list[SendResult]:
+        def elect(io_operation: SendAll) -> list[SendResult]:
             if len(nodes.looks) == 3:
                 world.told.update(a=Told(term=3), c=Told(leads=True, term=3))
-            return world.together(step)
+            return world.together(io_operation)
 
         nodes = Nodes(OK, together=elect)
         nodes.play(send_request(made(), WRITE))
@@ -228,10 +228,10 @@ class TestFirstRequest:
         heard = Told(contact=0, seconds=0)
         world = World({"a": heard, "b": Told(silent=True), "c": heard})
 
-        def elect(step: SendAll) -> list[SendResult]:
+        def elect(io_operation: SendAll) -> list[SendResult]:
             if len(nodes.looks) == 2:
                 world.told.update(a=Told(term=3), c=Told(leads=True, term=3))
-            return world.together(step)
+            return world.together(io_operation)
 
         nodes = Nodes(OK, together=elect)
         nodes.play(send_request(made(), READ))
@@ -351,7 +351,7 @@ class TestNoResponse:
 
 
 class TestReads:
-    SILENCE = AnswerLost("silence", timed_out=True)
+    SILENCE = ResponseLost("silence", timed_out=True)
 
     def test_new_leader_is_asked(self) -> None:
         known = made()
@@ -381,7 +381,7 @@ class TestReads:
     def test_one_whose_connection_broke_is(self) -> None:
         known = made()
         world = World({"a": Told(leads=True), "b": Told(), "c": Told()})
-        nodes = Nodes(OK, AnswerLost("reset"), OK, together=world.together)
+        nodes = Nodes(OK, ResponseLost("reset"), OK, together=world.together)
         nodes.run(send_request(known, READ))
         nodes.play(send_request(known, READ))
         assert nodes.hosts == ["a", "a", "a"]
@@ -400,7 +400,7 @@ class TestReads:
         known = made()
         known.nodes = Racing(known.nodes.seeds)
         known.nodes.set_leader(known.nodes.seeds[0])
-        _, nodes = play(World(), send_request(known, READ), AnswerLost("reset"), OK)
+        _, nodes = play(World(), send_request(known, READ), ResponseLost("reset"), OK)
         assert nodes.hosts == ["a", found]
 
     @pytest.mark.parametrize("request_", [READ, WRITE], ids=["read", "write"])
@@ -410,12 +410,12 @@ class TestReads:
 
         def die(node: Node, request: Request) -> Reply:
             del world.told["a"]
-            raise NotSent("refused") if request.kind is RequestKind.WRITE else AnswerLost("reset")
+            raise NotSent("refused") if request.kind is RequestKind.WRITE else ResponseLost("reset")
 
-        def elect(step: SendAll) -> list[SendResult]:
+        def elect(io_operation: SendAll) -> list[SendResult]:
             if len(nodes.looks) == 3:
                 world.told["c"] = Told(leads=True, term=3)
-            return world.together(step)
+            return world.together(io_operation)
 
         nodes = Nodes(die, OK, together=elect)
         assert nodes.play(send_request(known, request_)).node.host == "c"
@@ -424,7 +424,7 @@ class TestReads:
     def test_leader_that_breaks_every_connection(self) -> None:
         known = made()
         world = World({"a": Told(leads=True), "b": Told(), "c": Told()})
-        nodes = Nodes(AnswerLost("reset"), AnswerLost("reset"), together=world.together)
+        nodes = Nodes(ResponseLost("reset"), ResponseLost("reset"), together=world.together)
         with pytest.raises(UnreachableError, match="reset"):
             nodes.play(send_request(known, READ))
         assert nodes.hosts == ["a", "a"]

@@ -75,7 +75,7 @@ class TestRests:
         clock.now += FIRST_BACKOFF
         assert not pool.is_in_backoff(A)
 
-    def test_an_answer_ends_it(self, pool: NodePool) -> None:
+    def test_a_response_ends_it(self, pool: NodePool) -> None:
         pool.mark_failed(A)
         pool.mark_alive(A)
         assert pool.others(()) == [A, B, C]

@@ -16,7 +16,7 @@ from pyrqlite._database.delivery.write_request import WriteForm
 from pyrqlite._database.state.session import send_statements
 from pyrqlite._plan.binding.system_table_names import IDEMPOTENCY_KEYS
 from pyrqlite._protocol.endpoints import EXECUTE
-from pyrqlite._transport.sans_io import AnswerLost, NotSent, RequestKind
+from pyrqlite._transport.sans_io import NotSent, RequestKind, ResponseLost
 from pyrqlite.errors import DatabaseError, NoLeaderError, UnreachableError
 from tests.unit.canned_writes import without_outside_changes  # noqa: F401
 from tests.unit.nodes import (
@@ -34,7 +34,7 @@ from tests.unit.nodes import (
 # For each failure, answers that are of its kind.
 FAILURES: dict[Failure, list[Answering]] = {
     Failure.NOT_SENT: [NotSent("refused")],
-    Failure.LOST: [AnswerLost("reset"), AnswerLost("silent", timed_out=True)],
+    Failure.LOST: [ResponseLost("reset"), ResponseLost("silent", timed_out=True)],
     Failure.REDIRECTED: [redirect("http://leader:4001/")],
     Failure.LEADERLESS: [no_leader(503), no_leader(500)],
     Failure.TRANSFER: [failed_request("leadership transfer in progress")],
@@ -110,9 +110,9 @@ def test_table_is_complete() -> None:
 
 Sent = RequestKind | None  # None is a write with an idempotency key
 CELLS = [
-    pytest.param(kind, failure, answer, id=f"{kind and kind.name}-{failure.name}-{number}")
+    pytest.param(kind, failure, response, id=f"{kind and kind.name}-{failure.name}-{number}")
     for kind, failure in itertools.product([*RequestKind, None], Failure)
-    for number, answer in enumerate(FAILURES[failure])
+    for number, response in enumerate(FAILURES[failure])
 ]
 
 
@@ -125,14 +125,14 @@ class Told:
     nodes: Nodes
 
 
-def told(kind: Sent, *answers: Answering, host: str = "a,b") -> Told:
+def told(kind: Sent, *responses: Answering, host: str = "a,b") -> Told:
     """A request of this kind, by the flow that sends such, whose answers are these, and success behind them."""
-    nodes = Nodes(*answers, *[OK] * 8)
+    nodes = Nodes(*responses, *[OK] * 8)
     made = session(host=host, retry=attempts(3), exactly_once=True, exactly_once_retry=attempts(3))
     made.database.idempotency_keys.set_generation(1)
     flow: Any
     if kind is None:
-        nodes = Nodes(*answers, *[results({}, {"rows_affected": 1}, {})] * 8)
+        nodes = Nodes(*responses, *[results({}, {"rows_affected": 1}, {})] * 8)
         flow = send_write(made, ["INSERT INTO t VALUES (1)"], EXECUTE, 3.0, (), WriteForm(None))
     else:
         flow = send_statements(made, EXECUTE, ["SELECT"], 3.0, kind)
@@ -143,55 +143,55 @@ def told(kind: Sent, *answers: Answering, host: str = "a,b") -> Told:
     return Told(True, None, nodes)
 
 
-def follows(kind: Sent, answer: Answering) -> None:
-    seen = told(kind, answer)
+def follows(kind: Sent, response: Answering) -> None:
+    seen = told(kind, response)
     assert seen.answered
     assert seen.nodes.hosts == ["a", "leader"]
 
 
-def waits(kind: Sent, answer: Answering) -> None:
-    seen = told(kind, answer, answer)
+def waits(kind: Sent, response: Answering) -> None:
+    seen = told(kind, response, response)
     assert seen.answered
     assert (seen.nodes.hosts[:2], len(seen.nodes.sent), len(seen.nodes.slept)) == (["a", "b"], 3, 1)
-    exhausted = told(kind, *[answer] * 9)
+    exhausted = told(kind, *[response] * 9)
     assert type(exhausted.error) is NoLeaderError
     assert len(exhausted.nodes.sent) == 6
 
 
-def asks_elsewhere(kind: Sent, answer: Answering) -> None:
-    seen = told(kind, answer)
+def asks_elsewhere(kind: Sent, response: Answering) -> None:
+    seen = told(kind, response)
     assert seen.answered
     assert (seen.nodes.hosts, seen.nodes.slept) == (["a", "b"], [])
-    most = 10 if answer in FAILURES[Failure.STALE] else 4
-    exhausted = told(kind, *[answer] * most)
+    most = 10 if response in FAILURES[Failure.STALE] else 4
+    exhausted = told(kind, *[response] * most)
     assert type(exhausted.error) in (OperationalError, UnreachableError)
     assert exhausted.nodes.slept == []
     assert 2 <= len(exhausted.nodes.sent) <= most
 
 
-def fails(kind: Sent, answer: Answering) -> None:
-    seen = told(kind, answer)
+def fails(kind: Sent, response: Answering) -> None:
+    seen = told(kind, response)
     assert seen.error is not None
     assert not isinstance(seen.error, (OutcomeUnknownError, NoLeaderError))
     assert len(seen.nodes.sent) == 1
 
 
-def is_unknown(kind: Sent, answer: Answering) -> None:
+def is_unknown(kind: Sent, response: Answering) -> None:
     if kind is None:
-        is_sent_again_with_its_key(answer)
+        is_sent_again_with_its_key(response)
         return
-    seen = told(kind, answer)
+    seen = told(kind, response)
     assert type(seen.error) is OutcomeUnknownError
     assert len(seen.nodes.sent) == 1
 
 
-def is_sent_again_with_its_key(answer: Answering) -> None:
-    seen = told(None, answer)
+def is_sent_again_with_its_key(response: Answering) -> None:
+    seen = told(None, response)
     assert seen.answered
     first, second = (sent.statements for sent in seen.nodes.sent)
     assert first == second
     assert IDEMPOTENCY_KEYS in first[0][0]
-    exhausted = told(None, *[answer] * 3)
+    exhausted = told(None, *[response] * 3)
     assert type(exhausted.error) is OutcomeUnknownError
     assert len(exhausted.nodes.sent) == len(exhausted.error.attempts) == 3
 
@@ -205,14 +205,14 @@ PLAYS: dict[Action, Callable[[Sent, Answering], None]] = {
 }
 
 
-@pytest.mark.parametrize(("kind", "failure", "answer"), CELLS)
-def test_cell(kind: Sent, failure: Failure, answer: Answering) -> None:
-    PLAYS[action_after(failure, kind or RequestKind.WRITE)](kind, answer)
+@pytest.mark.parametrize(("kind", "failure", "response"), CELLS)
+def test_cell(kind: Sent, failure: Failure, response: Answering) -> None:
+    PLAYS[action_after(failure, kind or RequestKind.WRITE)](kind, response)
 
 
-@pytest.mark.parametrize(("kind", "failure", "answer"), CELLS)
-def test_error_has_its_attempts(kind: Sent, failure: Failure, answer: Answering) -> None:
-    error = told(kind, *[answer] * 50, host="a").error
+@pytest.mark.parametrize(("kind", "failure", "response"), CELLS)
+def test_error_has_its_attempts(kind: Sent, failure: Failure, response: Answering) -> None:
+    error = told(kind, *[response] * 50, host="a").error
     assert error is not None
     assert error.attempts
     assert {attempt.node for attempt in error.attempts} <= {"http://a:4001", "http://leader:4001"}
@@ -228,8 +228,8 @@ UNREACHABLE = [redirect("http://leader:4001/"), NotSent("no route")]
 class TestForwarded:
     """Where the leader cannot be reached, a node passes the request on: what it says then proves nothing."""
 
-    def told(self, kind: RequestKind, *answers: Answering) -> Told:
-        nodes = Nodes(*answers, *[OK] * 3)
+    def told(self, kind: RequestKind, *responses: Answering) -> Told:
+        nodes = Nodes(*responses, *[OK] * 3)
         made = session(retry=attempts(3), translate_address=lambda url: None)
         try:
             nodes.run(send_statements(made, EXECUTE, ["INSERT"], 3.0, kind))
@@ -247,32 +247,32 @@ class TestForwarded:
         "failure", [Failure.STARTING, Failure.STALE, Failure.DISTURBED, Failure.UNSURE]
     )
     def test_texts_prove_nothing(self, failure: Failure) -> None:
-        for answer in FAILURES[failure]:
-            seen = self.told(RequestKind.WRITE, redirect("http://leader:4001/"), answer)
+        for response in FAILURES[failure]:
+            seen = self.told(RequestKind.WRITE, redirect("http://leader:4001/"), response)
             assert type(seen.error) is OutcomeUnknownError
             assert len(seen.nodes.sent) == 2
 
     def test_but_for_one(self) -> None:
-        [answer] = FAILURES[Failure.TRANSFER]
-        assert self.told(RequestKind.WRITE, redirect("http://leader:4001/"), answer).answered
+        [response] = FAILURES[Failure.TRANSFER]
+        assert self.told(RequestKind.WRITE, redirect("http://leader:4001/"), response).answered
 
     def test_statuses_do(self) -> None:
         assert self.told(RequestKind.WRITE, redirect("http://leader:4001/"), no_leader()).answered
 
     def test_sqlites_word_is_its_word(self) -> None:
-        answer = failed_request("FOREIGN KEY constraint failed")
-        seen = self.told(RequestKind.WRITE, redirect("http://leader:4001/"), answer)
+        response = failed_request("FOREIGN KEY constraint failed")
+        seen = self.told(RequestKind.WRITE, redirect("http://leader:4001/"), response)
         assert type(seen.error).__name__ == "IntegrityError"
 
     @pytest.mark.parametrize("failure", [Failure.STARTING, Failure.DISTURBED])
     def test_reads_are_asked_again(self, failure: Failure) -> None:
-        for answer in FAILURES[failure]:
-            assert self.told(RequestKind.READ, redirect("http://leader:4001/"), answer).answered
+        for response in FAILURES[failure]:
+            assert self.told(RequestKind.READ, redirect("http://leader:4001/"), response).answered
 
 
 @pytest.mark.parametrize("kind", [RequestKind.READ, RequestKind.WRITE])
 @pytest.mark.parametrize(
-    "answer",
+    "response",
     [
         Reply(200, b"<html>"),
         failed_request("FOREIGN KEY constraint failed"),
@@ -280,8 +280,8 @@ class TestForwarded:
     ],
     ids=["no JSON", "SQLite's word", "long"],
 )
-def test_answers_that_only_their_reader_understands(kind: RequestKind, answer: Answering) -> None:
-    error = told(kind, answer).error
+def test_answers_that_only_their_reader_understands(kind: RequestKind, response: Answering) -> None:
+    error = told(kind, response).error
     assert error is not None
     unknown = kind is RequestKind.WRITE and "FOREIGN" not in str(error)
     assert isinstance(error, OutcomeUnknownError) is unknown

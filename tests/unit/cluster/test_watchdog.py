@@ -53,7 +53,7 @@ class Network(World):
     def elect(self, *, is_frozen: bool) -> None:
         self.told["a"].silent, self.told["a"].leads, self.told["c"].leads = is_frozen, False, True
 
-    def answer(self, node: Node, target: str) -> SendResult | None:
+    def respond(self, node: Node, target: str) -> SendResult | None:
         host = (
             self.rotation[next(self.turns) % len(self.rotation)] if node.host == "lb" else node.host
         )
@@ -63,7 +63,7 @@ class Network(World):
         if told.silent or not target.startswith("/db/query"):
             nodes = [{"id": name, "reachable": not each.silent} for name, each in self.told.items()]
             told.nodes = json.dumps({"nodes": nodes}).encode()
-            result = super().answer(Node("http", host, 4001), target)
+            result = super().respond(Node("http", host, 4001), target)
             return result and result._replace(node=node)
         leader = next(name for name, each in self.told.items() if each.leads)
         if not told.leads and "redirect" in target:
@@ -73,11 +73,11 @@ class Network(World):
         headers = {"x-rqlite-served-by": f"{leader}:{4001 if told.leads else 4002}"}
         return SendResult(node, Response(200, headers, b'{"results":[{"values":[[1]]}]}', node), 0)
 
-    def together(self, step: SendAll) -> list[SendResult]:
+    def together(self, io_operation: SendAll) -> list[SendResult]:
         self.now += 0.001
-        found = super().together(step)
-        if len(found) < len(step.sends) and not (found and step.enough(found)):
-            self.now += step.seconds
+        found = super().together(io_operation)
+        if len(found) < len(io_operation.sends) and not (found and io_operation.enough(found)):
+            self.now += io_operation.seconds
         return found
 
     def slow(self, node: Node, request: Request) -> Reply:
@@ -207,7 +207,12 @@ def run_on_the_clock(network: Network, cluster: Cluster, *replies: Answering) ->
 
     cluster.retry = leader_retry()
     nodes = Nodes(*replies, *replies[-1:] * 200, together=network.together)
-    run(send_request(cluster, READ), nodes.send, sleep, lambda step, _: network.together(step))
+    run(
+        send_request(cluster, READ),
+        nodes.send,
+        sleep,
+        lambda io_operation, _: network.together(io_operation),
+    )
 
 
 @any_user

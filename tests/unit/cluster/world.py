@@ -52,7 +52,7 @@ class World:
     told: dict[str, Told] = field(default_factory=dict)
     asked: list[str] = field(default_factory=list)
 
-    def answer(self, node: Node, target: str) -> SendResult | None:
+    def respond(self, node: Node, target: str) -> SendResult | None:
         self.asked.append(f"{node.host} {target.partition('?')[0]}")
         told = self.told.get(node.host)
         if told is None:
@@ -80,12 +80,12 @@ class World:
             "nodes": [{"id": each} for each in told.members],
         }
 
-    def together(self, step: SendAll) -> list[SendResult]:
+    def together(self, io_operation: SendAll) -> list[SendResult]:
         found: list[SendResult] = []
-        answers = [self.answer(send.node, send.request.target) for send in step.sends]
-        for arrival in sorted((a for a in answers if a), key=lambda arrival: arrival.seconds):
+        responses = [self.respond(send.node, send.request.target) for send in io_operation.sends]
+        for arrival in sorted((a for a in responses if a), key=lambda arrival: arrival.seconds):
             found.append(arrival)
-            if step.enough(found):
+            if io_operation.enough(found):
                 break
         return found
 

@@ -19,12 +19,12 @@ from pyrqlite import (
     OutcomeUnknownError,
     ProgrammingError,
 )
-from pyrqlite._database.state.session import Outcome
+from pyrqlite._database.state.session import CursorResult
 from pyrqlite._engine.engine_session import EngineSession
 from pyrqlite._engine.execute import execute, execute_many
 from pyrqlite._engine.script import execute_script
 from pyrqlite._plan.effects.change_counters import NO_ROWID
-from pyrqlite._transport.sans_io import AnswerLost
+from pyrqlite._transport.sans_io import ResponseLost
 from tests.unit.canned_writes import without_outside_changes  # noqa: F401
 from tests.unit.local_node import LocalNode
 from tests.unit.nodes import Answering, Nodes, applied, options_of, results, session
@@ -49,7 +49,7 @@ def wrote(
     *replies: Answering,
     made: EngineSession | None = None,
     **options: Any,
-) -> tuple[Outcome, Nodes]:
+) -> tuple[CursorResult, Nodes]:
     """The outcome of one statement, and what was sent for it."""
     made = made or started()
     nodes = Nodes(*(replies or (DONE,)))
@@ -58,7 +58,7 @@ def wrote(
 
 def wrote_many(
     sql: str, rows: Any, *replies: Answering, made: EngineSession | None = None, **options: Any
-) -> tuple[Outcome, Nodes]:
+) -> tuple[CursorResult, Nodes]:
     made = made or started()
     nodes = Nodes(*(replies or (DONE,)))
     return nodes.play(execute_many(made, sql, rows, options_of(made, **options))), nodes
@@ -105,16 +105,18 @@ class TestOneStatement:
     def test_counts(
         self, sql: str, result: dict[str, int], expected: tuple[int, int | None]
     ) -> None:
-        outcome, _ = wrote(sql, None, applied(result))
-        assert (outcome.rowcount, outcome.lastrowid) == expected
-        assert outcome.columns is None
+        cursor_result, _ = wrote(sql, None, applied(result))
+        assert (cursor_result.rowcount, cursor_result.lastrowid) == expected
+        assert cursor_result.columns is None
 
     def test_upsert_that_may_have_updated_shows_no_old_rowid(self) -> None:
         sql = "INSERT INTO t(id) VALUES (1) ON CONFLICT(id) DO UPDATE SET a = 2"
-        outcome, nodes = wrote(sql, None, applied({"last_insert_id": NO_ROWID, "rows_affected": 1}))
+        cursor_result, nodes = wrote(
+            sql, None, applied({"last_insert_id": NO_ROWID, "rows_affected": 1})
+        )
         assert str(NO_ROWID) in str(nodes.sent[-1].request.body)
-        assert (outcome.lastrowid, outcome.pending_rowid) == (None, None)
-        assert outcome.rowcount == 1
+        assert (cursor_result.lastrowid, cursor_result.pending_rowid) == (None, None)
+        assert cursor_result.rowcount == 1
 
     def test_error_of_the_statement(self) -> None:
         with pytest.raises(IntegrityError) as caught:
@@ -135,10 +137,10 @@ class TestOneStatement:
         newer = results({}, {}, {}, {"error": "bad JSON path: 'pyrqlite:schema'"})
         wrote("INSERT INTO t(a) VALUES (1)", None, newer, LOCAL, newer, LOCAL, DONE)
 
-    def test_lost_answer_without_exactly_once(self) -> None:
+    def test_lost_response_without_exactly_once(self) -> None:
         made = started(exactly_once=False)
         with pytest.raises(OutcomeUnknownError):
-            wrote("INSERT INTO t(a) VALUES (1)", None, AnswerLost("gone"), made=made)
+            wrote("INSERT INTO t(a) VALUES (1)", None, ResponseLost("gone"), made=made)
 
 
 class TestValues:
@@ -219,7 +221,7 @@ class TestManyRows:
     SQL = "INSERT INTO t(a, b) VALUES (?, ?)"
 
     def test_of_an_insert_are_one_parameter(self) -> None:
-        outcome, nodes = wrote_many(
+        cursor_result, nodes = wrote_many(
             self.SQL, [(1, "x"), (2.5, None)], applied({"rows_affected": 2})
         )
         ((sql, text),) = nodes.sent[0].own_statements
@@ -227,10 +229,10 @@ class TestManyRows:
         assert sql.startswith("INSERT INTO t(a, b) SELECT ")
         assert "json_each(?)" in sql
         assert "&transaction" in nodes.sent[0].request.target
-        assert outcome.rowcount == 2
+        assert cursor_result.rowcount == 2
 
     def test_of_other_statements_are_a_list(self) -> None:
-        outcome, nodes = wrote_many(
+        cursor_result, nodes = wrote_many(
             "UPDATE t SET a = ? WHERE id = ?", [(1, 2), (3, 4)], applied({"rows_affected": 1}, {})
         )
         assert nodes.sent[0].own_statements == [
@@ -239,14 +241,14 @@ class TestManyRows:
         ]
         assert "&transaction" in nodes.sent[0].request.target
         assert "&redirect" in nodes.sent[0].request.target
-        assert outcome.rowcount == 1
+        assert cursor_result.rowcount == 1
 
     @pytest.mark.parametrize("sql", [SQL, "UPDATE t SET a = ?, b = ?"])
     def test_none_at_all(self, sql: str) -> None:
         made = started()
         nodes = Nodes()
-        outcome = nodes.play(execute_many(made, sql, [], options_of(made)))
-        assert (outcome.rowcount, nodes.sent) == (0, [])
+        cursor_result = nodes.play(execute_many(made, sql, [], options_of(made)))
+        assert (cursor_result.rowcount, nodes.sent) == (0, [])
 
     def test_any_iterable_of_any_sequences(self) -> None:
         def rows() -> Iterator[Any]:
@@ -353,9 +355,9 @@ class TestManyRows:
                 *[{"rows_affected": 1}] * len(json.loads(request.body or b""))
             )
         )
-        outcome = nodes.play(execute_many(made, self.SQL, rows, options_of(made)))
+        cursor_result = nodes.play(execute_many(made, self.SQL, rows, options_of(made)))
         sent = nodes.sent[0].own_statements
-        assert outcome.rowcount == len(sent) == 10
+        assert cursor_result.rowcount == len(sent) == 10
         assert [row for _, text in sent for row in json.loads(text)] == [list(row) for row in rows]
 
 
@@ -363,17 +365,21 @@ class TestQueue:
     REPLIES = (applied(), applied(sequence_number=5))  # the first creates the driver's tables
 
     def test_flags(self) -> None:
-        outcome, nodes = wrote("INSERT INTO t(a) VALUES (1)", None, *self.REPLIES, queue=True)
+        cursor_result, nodes = wrote("INSERT INTO t(a) VALUES (1)", None, *self.REPLIES, queue=True)
         assert "&queue" in nodes.sent[-1].request.target
         assert "&wait" not in nodes.sent[-1].request.target
-        assert (outcome.rowcount, outcome.lastrowid, outcome.changes) == (-1, None, None)
+        assert (cursor_result.rowcount, cursor_result.lastrowid, cursor_result.changes) == (
+            -1,
+            None,
+            None,
+        )
 
     def test_many_rows(self) -> None:
         rows = [(1, 2), (3, 4)]
-        outcome, nodes = wrote_many(TestManyRows.SQL, rows, *self.REPLIES, queue=True)
+        cursor_result, nodes = wrote_many(TestManyRows.SQL, rows, *self.REPLIES, queue=True)
         assert nodes.sent[-1].own_statements == [[TestManyRows.SQL, 1, 2], [TestManyRows.SQL, 3, 4]]
         assert "&queue" in nodes.sent[-1].request.target
-        assert outcome == Outcome()
+        assert cursor_result == CursorResult()
 
     @pytest.mark.parametrize(
         "sql", ["CREATE TABLE x (a)", "SELECT 1", "PRAGMA user_version = 1", "ANALYZE"]

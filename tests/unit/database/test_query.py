@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from pyrqlite import DatabaseError, DataError, InterfaceError, OperationalError, ProgrammingError
-from pyrqlite._database.state.session import Outcome
+from pyrqlite._database.state.session import CursorResult
 from pyrqlite._engine.engine_session import EngineSession
 from pyrqlite._engine.execute import execute
 from pyrqlite._plan.binding.system_table_names import VERSIONS, create
@@ -26,7 +26,7 @@ class Asker:
         self.session: EngineSession = session(local.schema())
         self.targets: list[str] = []
 
-    def outcome(self, sql: str, values: Any = (), **options: Any) -> Outcome:
+    def cursor_result(self, sql: str, values: Any = (), **options: Any) -> CursorResult:
         nodes = Nodes(*[self.local] * 9)
         flow = execute(self.session, sql, values, options_of(self.session, **options))
         del self.local.requests[:]
@@ -38,7 +38,7 @@ class Asker:
             self.targets = [sent.request.target for sent in nodes.sent]
 
     def rows(self, sql: str, values: Any = (), **options: Any) -> list[Any]:
-        return list(self.outcome(sql, values, **options).rows)
+        return list(self.cursor_result(sql, values, **options).rows)
 
     @property
     def statements(self) -> list[int]:
@@ -70,7 +70,7 @@ def test_names_and_types_are_the_same_in_every_form() -> None:
         ("SELECT 1, a + 1, 'x' FROM t", [("1", ""), ("a + 1", ""), ("'x'", "")]),
         ("SELECT max(c) FROM t", [("max(c)", "")]),
     ):
-        assert [asker.outcome(sql).columns for _ in range(3)] == [expected] * 3
+        assert [asker.cursor_result(sql).columns for _ in range(3)] == [expected] * 3
 
 
 def test_operators_behind_a_column_are_no_aliases() -> None:
@@ -152,12 +152,12 @@ def test_blobs_in_columns_of_other_types(blob: bytes) -> None:
 @pytest.mark.parametrize("level", ["weak", "none"])
 def test_tables_that_others_have_made_anew(level: str) -> None:
     asker = Asker(LocalNode("CREATE TABLE t (a INTEGER PRIMARY KEY)", "INSERT INTO t VALUES (1)"))
-    assert asker.outcome("SELECT a FROM t", level=level).columns == [("a", "integer")]
+    assert asker.cursor_result("SELECT a FROM t", level=level).columns == [("a", "integer")]
     for kind, value in (("DATE", "2024-01-02"), ("BLOB", b"\x00"), ("TEXT", b"\x00\xff")):
         asker.local.database.execute(f"DROP TABLE t; CREATE TABLE t (A {kind})")
         asker.local.database.execute("INSERT INTO t VALUES (?)", (value,))
         for _ in range(3):
-            found = asker.outcome("SELECT a FROM t", level=level)
+            found = asker.cursor_result("SELECT a FROM t", level=level)
             assert (found.columns, found.rows) == ([("A", kind.lower())], [(value,)])
     assert len(asker.statements) == 1
 
@@ -328,7 +328,7 @@ class TestOptions:
     def test_level_and_freshness_go_with_every_request(self, sql: str) -> None:
         asker = Asker(LocalNode("CREATE TABLE t (a)", "INSERT INTO t VALUES (1)"))
         for _ in range(2):
-            asker.outcome(sql, (), level="none", freshness="2s", freshness_strict=True)
+            asker.cursor_result(sql, (), level="none", freshness="2s", freshness_strict=True)
             assert asker.targets
             for target in asker.targets:
                 assert target.startswith("/db/query?")
@@ -349,11 +349,11 @@ class TestOptions:
         asker.local.database.execute(f"INSERT INTO {VERSIONS} VALUES ('', 5)")
         for at_least, levels in ((5, ["none"]), (6, ["none", "linearizable"])):
             with suppress(DatabaseError):  # of the leader too
-                asker.outcome(sql, (), level="none", freshness="2s", at_least=at_least)
+                asker.cursor_result(sql, (), level="none", freshness="2s", at_least=at_least)
             asked = [re.findall("level=([a-z]+)", target)[0] for target in asker.targets]
             assert asked[:2] == levels
         with pytest.raises(InterfaceError, match="last_write"):
-            asker.outcome(sql, (), at_least="5")
+            asker.cursor_result(sql, (), at_least="5")
 
     def test_reads_are_repeatable_and_have_their_time(self) -> None:
         asker = Asker(LocalNode("CREATE TABLE t (a)"))
@@ -368,13 +368,13 @@ class TestOptions:
     def test_only_writes_can_be_queued(self) -> None:
         asker = Asker(LocalNode())
         with pytest.raises(ProgrammingError, match="queued"):
-            asker.outcome("SELECT 1", (), queue=True)
+            asker.cursor_result("SELECT 1", (), queue=True)
 
 
 def test_nothing_is_sent_for_nothing() -> None:
     asker = Asker(LocalNode())
     for sql in ("", "  ", "-- comment", ";", "/* */;"):
-        assert asker.outcome(sql) == Outcome()
+        assert asker.cursor_result(sql) == CursorResult()
         assert asker.targets == []
 
 
@@ -403,5 +403,5 @@ def test_names_show_the_statement_as_written() -> None:
             ("SELECT a, ? FROM t", ["a", "?"]),
         ):
             for _ in range(3):
-                columns = asker.outcome(sql, (value,) * sql.count("?")).columns or []
+                columns = asker.cursor_result(sql, (value,) * sql.count("?")).columns or []
                 assert [name for name, _ in columns] == names

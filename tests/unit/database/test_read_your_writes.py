@@ -24,8 +24,8 @@ def by(server: str, clock: int | None = None) -> Reply:
 
 
 def write(writer: EngineSession) -> EngineSession:
-    note = version_table.check_and_record((), {}, 100)
-    Nodes(by("one")).play(send_repeatable(writer, [note], note=note))
+    version_bump = version_table.check_and_record((), {}, 100)
+    Nodes(by("one")).play(send_repeatable(writer, [version_bump], version_bump=version_bump))
     return writer
 
 

@@ -29,10 +29,10 @@ def new() -> EngineSession:
 def read(by: EngineSession, version: str, level: str = "weak") -> list[Sent]:
     """Return the requests of one read from a node of this version."""
 
-    def answer(node: Node, request: Request) -> Reply:
+    def respond(node: Node, request: Request) -> Reply:
         return replace(LocalNode()(node, request), headers={"x-rqlite-version": version})
 
-    nodes = Nodes(*[answer] * 5)
+    nodes = Nodes(*[respond] * 5)
     outcome = nodes.run(execute(by, "SELECT 0.1 + 0.2", (), options_of(by, level=level)))
     assert outcome.rows == [(0.1 + 0.2,)]
     return nodes.sent
@@ -79,11 +79,11 @@ def test_old_leader_behind_a_new_node_that_forwards(new: EngineSession) -> None:
         def tamper(sql: str, result: dict[str, Any]) -> dict[str, Any]:
             return {"values": [[sqlite, "UTF-8", None]]} if sql == CAPABILITIES_QUERY else result
 
-        def answer(node: Node, request: Request) -> Reply:
+        def respond(node: Node, request: Request) -> Reply:
             headers = {"x-rqlite-version": "v10.2.7", "x-rqlite-served-by": leader}
             return replace(LocalNode(tamper=tamper)(node, request), headers=headers)
 
-        nodes = Nodes(*[answer] * 5)
+        nodes = Nodes(*[respond] * 5)
         nodes.run(execute(new, "SELECT 0.1 + 0.2", (), options_of(new)))
         return [sent.statements[0] for sent in nodes.sent]
 
@@ -97,12 +97,12 @@ def test_versions_without_the_permission_status() -> None:
     made = session(host="a,b")
 
     def oldest(**versions: str) -> tuple[int, ...] | None:
-        def refuse(step: SendAll) -> list[SendResult]:
+        def refuse(io_operation: SendAll) -> list[SendResult]:
             outcomes = {
-                host: Response(401, {"x-rqlite-version": version}, b"", step.sends[0].node)
+                host: Response(401, {"x-rqlite-version": version}, b"", io_operation.sends[0].node)
                 for host, version in versions.items()
             }
-            asked = (send.node for send in step.sends)
+            asked = (send.node for send in io_operation.sends)
             return [SendResult(node, outcomes.get(node.host, NotSent()), 0) for node in asked]
 
         Nodes(together=refuse).play(list_versions(made.database))

@@ -11,12 +11,12 @@ import pytest
 from pyrqlite._database.system_tables import version_table
 from pyrqlite._database.system_tables.version_table import (
     Clock,
-    changed_regions,
+    changed_ranges,
     check_and_record,
     is_conflict,
 )
-from pyrqlite._plan.conflicts.regions import EVERYTHING, Region
-from pyrqlite._protocol.messages import Result
+from pyrqlite._plan.conflicts.conflict_ranges import WRITES_ALL, ConflictRange
+from pyrqlite._protocol.messages import WireResult
 from tests.unit.plan.plain_sqlite import Database, Sql
 
 
@@ -30,8 +30,8 @@ def times(database: Database) -> dict[str, int]:
 
 
 def test_each_write_moves_the_clock(database: Database) -> None:
-    database.ask(check_and_record({Region("a*"), Region("a:1")}, {}, 0))
-    database.ask(check_and_record({Region("a*"), Region("b*")}, {}, 0))
+    database.ask(check_and_record({ConflictRange("a*"), ConflictRange("a:1")}, {}, 0))
+    database.ask(check_and_record({ConflictRange("a*"), ConflictRange("b*")}, {}, 0))
     assert times(database) == {"": 2, "a*": 2, "a:1": 1, "b*": 2}
 
 
@@ -39,7 +39,7 @@ def test_each_write_moves_the_clock(database: Database) -> None:
 def test_lone_and_grouped_writes_are_counted(database: Database, start: int) -> None:
     if start >= 0:  # -1 stands for a missing row
         database.ask(["INSERT INTO _pyrqlite_versions VALUES ('+', ?)", start])
-    lone = check_and_record({Region("a*")}, {}, 123_456_789)
+    lone = check_and_record({ConflictRange("a*")}, {}, 123_456_789)
     store_token, member = version_table.group_token()
     for statement in (lone, store_token, member, member, lone):
         database.ask(statement)
@@ -49,52 +49,62 @@ def test_lone_and_grouped_writes_are_counted(database: Database, start: int) -> 
 
 
 def test_a_late_clock_catches_up_with_what_the_process_knows(database: Database) -> None:
-    database.ask(check_and_record({Region("a*")}, {}, 7))
-    database.ask(check_and_record({Region("b*")}, {}, 3))
+    database.ask(check_and_record({ConflictRange("a*")}, {}, 7))
+    database.ask(check_and_record({ConflictRange("b*")}, {}, 3))
     assert times(database) == {"": 8, "a*": 7, "b*": 8}
 
 
 def test_only_what_is_newer_is_a_conflict(database: Database) -> None:
-    database.ask(check_and_record({Region("a*"), Region("a:1")}, {}, 5))
+    database.ask(check_and_record({ConflictRange("a*"), ConflictRange("a:1")}, {}, 5))
     before = times(database)
     with pytest.raises(sqlite3.OperationalError) as caught:
         database.ask(
             check_and_record(
-                {Region("b*")}, {Region("a*"): 5, Region("a:1"): 4, Region("c*"): 0}, 9
+                {ConflictRange("b*")},
+                {ConflictRange("a*"): 5, ConflictRange("a:1"): 4, ConflictRange("c*"): 0},
+                9,
             )
         )
     assert is_conflict(str(caught.value))
     assert times(database) == before
-    assert database.ask(changed_regions(4, [Region("a:1"), Region("c*")])) == [("a:1", 5)]
-    assert database.ask(changed_regions(5, [Region("a*")])) == []
+    assert database.ask(changed_ranges(4, [ConflictRange("a:1"), ConflictRange("c*")])) == [
+        ("a:1", 5)
+    ]
+    assert database.ask(changed_ranges(5, [ConflictRange("a*")])) == []
     # A node that has missed writes has older times, and lets the transaction pass.
     database.ask(
-        check_and_record({Region("b*")}, {Region("a*"): 5, Region("a:1"): 99, Region("c*"): 0}, 9)
+        check_and_record(
+            {ConflictRange("b*")},
+            {ConflictRange("a*"): 5, ConflictRange("a:1"): 99, ConflictRange("c*"): 0},
+            9,
+        )
     )
     assert times(database) == {"": 9, "a*": 5, "a:1": 5, "b*": 9}
 
 
 @pytest.mark.parametrize("table", ["='", "=", "$.a", "$", 'a"b\\', "é\U0001f600", "a'", "\n"])
 def test_any_name_of_a_table(database: Database, table: str) -> None:
-    database.ask(check_and_record({Region(f"{table}*")}, {}, 5, table))
+    database.ask(check_and_record({ConflictRange(f"{table}*")}, {}, 5, table))
     assert times(database)[f"{table}*"] == 5
-    database.ask(check_and_record((), {Region(f"{table}*"): 5}, 6))
+    database.ask(check_and_record((), {ConflictRange(f"{table}*"): 5}, 6))
     with pytest.raises(sqlite3.OperationalError) as caught:
-        database.ask(check_and_record((), {Region(f"{table}*"): 4}, 7))
+        database.ask(check_and_record((), {ConflictRange(f"{table}*"): 4}, 7))
     assert is_conflict(str(caught.value))
-    assert database.ask(changed_regions(4, [Region(f"{table}*")])) == [(f"{table}*", 5)]
+    assert database.ask(changed_ranges(4, [ConflictRange(f"{table}*")])) == [(f"{table}*", 5)]
 
 
-def test_writes_wait_while_the_gate_is_closed(database: Database) -> None:
-    database.ask(["REPLACE INTO _pyrqlite_versions VALUES (?, 1)", str(version_table.GATE)])
-    for seen in ({}, {Region("a*"): 9}):
+def test_writes_wait_while_the_lock_counter_is_closed(database: Database) -> None:
+    database.ask(["REPLACE INTO _pyrqlite_versions VALUES (?, 1)", str(version_table.LOCK_COUNTER)])
+    for seen in ({}, {ConflictRange("a*"): 9}):
         with pytest.raises(sqlite3.OperationalError) as caught:
-            database.ask(check_and_record({Region("b*")}, seen, 1 << 60))
+            database.ask(check_and_record({ConflictRange("b*")}, seen, 1 << 60))
         assert version_table.is_locked(str(caught.value))
         assert not is_conflict(str(caught.value))
-    database.ask(check_and_record({Region("its own")}, {Region("a*"): 9}, 8, waits=False))
-    database.ask(["REPLACE INTO _pyrqlite_versions VALUES (?, 0)", str(version_table.GATE)])
-    database.ask(check_and_record({Region("b*")}, {}, 9))
+    database.ask(
+        check_and_record({ConflictRange("its own")}, {ConflictRange("a*"): 9}, 8, waits=False)
+    )
+    database.ask(["REPLACE INTO _pyrqlite_versions VALUES (?, 0)", str(version_table.LOCK_COUNTER)])
+    database.ask(check_and_record({ConflictRange("b*")}, {}, 9))
     assert times(database)["b*"] == 9
 
 
@@ -104,11 +114,11 @@ def test_a_note_with_its_watermark_does_not_look_like_a_restore(
     clock = Clock()
     monkeypatch.setattr(clock, "next", partial(next, count(1000, 1000)))
     for _ in range(2):
-        for statement in version_table.watermark_and_record(clock, {Region("a*")}):
+        for statement in version_table.watermark_and_record(clock, {ConflictRange("a*")}):
             database.ask(statement)
         clock.record(times(database)["a*"])
     assert times(database)["a*"] == 3000
-    assert times(database)[EVERYTHING] < 1000
+    assert times(database)[WRITES_ALL] < 1000
 
 
 def test_other_errors_are_no_conflicts() -> None:
@@ -119,12 +129,12 @@ def test_other_errors_are_no_conflicts() -> None:
 def test_the_key_that_sqlite_has_made_is_named(database: Database) -> None:
     for key in (1030, -3):
         database.ask(f"INSERT INTO t VALUES ({key})")
-        database.ask(check_and_record({Region("t*")}, {}, 0, "t"))
+        database.ask(check_and_record({ConflictRange("t*")}, {}, 0, "t"))
     assert times(database) == {"": 2, "t*": 2, "t:6": 1, f"t:{-3 & 1023}": 2}
 
 
 def test_the_lock_is_taken_by_a_write_that_changes_nothing(database: Database) -> None:
-    database.ask(check_and_record({Region("a*")}, {}, 0))
+    database.ask(check_and_record({ConflictRange("a*")}, {}, 0))
     assert database.show(Sql(version_table.TAKE_LOCK)).changed == 0
     assert times(database) == {"": 1, "a*": 1}
 
@@ -134,10 +144,10 @@ def test_the_clock_remembers_the_latest_time(database: Database) -> None:
     for known in (None, 6, 2):
         if known is not None:
             database.connection.execute("DELETE FROM _pyrqlite_versions")
-            database.ask(check_and_record({Region("a*")}, {}, known))
+            database.ask(check_and_record({ConflictRange("a*")}, {}, known))
         [row] = database.ask(version_table.CLOCK)
-        answer = Result(["n", "schema_version"], ["", ""], [[*row]], None, 0, None)
+        answer = WireResult(["n", "schema_version"], ["", ""], [[*row]], None, 0, None)
         assert clock.read(answer) == (known or 0)
     assert clock.latest == 6
-    missing = Result(None, [], [], None, 0, "no such table: _pyrqlite_versions")
+    missing = WireResult(None, [], [], None, 0, "no such table: _pyrqlite_versions")
     assert clock.read(missing) == 0

@@ -28,9 +28,9 @@ from tests.unit.nodes import Reply, attempts, results
 SEND = Send(Node("http", "a", 1), Request("POST", "/", b"", RequestKind.WRITE, None))
 
 
-def flow(step: Send | Sleep, noted: list[bool]) -> Flow[None]:
+def flow(io_operation: Send | Sleep, noted: list[bool]) -> Flow[None]:
     try:
-        yield step
+        yield io_operation
     except Interrupted as interrupted:
         noted.append(interrupted.sent)
         raise
@@ -43,14 +43,14 @@ def stopped(error: BaseException) -> Any:
     return stop
 
 
-@pytest.mark.parametrize(("step", "sent"), [(SEND, True), (Sleep(1.0), False)])
+@pytest.mark.parametrize(("io_operation", "sent"), [(SEND, True), (Sleep(1.0), False)])
 @pytest.mark.parametrize("error", [KeyboardInterrupt(), SystemExit(), RuntimeError("a bug")])
 def test_flow_is_told_whether_something_may_have_left(
-    step: Send | Sleep, sent: bool, error: BaseException
+    io_operation: Send | Sleep, sent: bool, error: BaseException
 ) -> None:
     noted: list[bool] = []
     with pytest.raises(type(error)) as caught:
-        run(flow(step, noted), stopped(error), stopped(error))
+        run(flow(io_operation, noted), stopped(error), stopped(error))
     assert (caught.value, noted) == (error, [sent])
 
 
@@ -71,9 +71,9 @@ def test_flow_that_goes_on_is_a_bug() -> None:
             yield SEND
 
     started = stubborn()
-    step = next(started)
+    io_operation = next(started)
     with pytest.raises(RuntimeError, match="went on"):
-        interrupt(started, step, KeyboardInterrupt())
+        interrupt(started, io_operation, KeyboardInterrupt())
 
 
 class Stopping:

@@ -14,7 +14,7 @@ from pyrqlite._engine.execute import execute
 from pyrqlite._engine.transaction_control import commit_open
 from pyrqlite._plan.binding.system_table_names import QUEUE, VERSIONS, create
 from pyrqlite._runner import run
-from pyrqlite._transport.sans_io import AnswerLost, Request
+from pyrqlite._transport.sans_io import Request, ResponseLost
 from pyrqlite.errors import (
     DatabaseError,
     Error,
@@ -67,7 +67,7 @@ def nobody_first(node: Node, request: Request) -> Reply:
     return results(*[WROTE] * len(changes), own)
 
 
-def newer_in_turn(node: Node, request: Request) -> Reply:
+def newer_when_granted(node: Node, request: Request) -> Reply:
     """NEWER for a commit that has a ticket for the database."""
     earlier = [WROTE] * (len(json.loads(request.body or b"")) - 1)
     return results(*earlier, {"error": "bad JSON path: 'pyrqlite:t!'"})
@@ -122,17 +122,17 @@ class TestDryRun:
     def test_may_be_repeated(self, without_sandbox: None) -> None:
         made = session(SCHEMA, host="a,b")
         made.begin()
-        nodes = do(made, UPDATE, AnswerLost("reset"), TRIED)
+        nodes = do(made, UPDATE, ResponseLost("reset"), TRIED)
         assert nodes.hosts == ["a", "b"]
 
     @pytest.mark.parametrize(
-        "answer",
+        "response",
         [(), (WROTE,), (WROTE, WROTE), (WROTE, {"error": "something else"}), (WROTE, ABORT, ABORT)],
     )
     def test_that_does_not_end_so_is_an_alarm(
-        self, answer: tuple[dict[str, Any], ...], made: EngineSession
+        self, response: tuple[dict[str, Any], ...], made: EngineSession
     ) -> None:
-        assert isinstance(failure(made, UPDATE, applied(*answer)), InternalError)
+        assert isinstance(failure(made, UPDATE, applied(*response)), InternalError)
 
     def test_statement_that_fails_is_not_logged(self, made: EngineSession) -> None:
         error = failure(made, UPDATE, applied({"error": "UNIQUE constraint failed: t.a"}))
@@ -190,7 +190,7 @@ class TestCommit:
 
     def test_names_that_are_newer_each_time(self, made: EngineSession) -> None:
         freely: list[Answering] = [NEWER, ROW, TRIED]
-        while_others_wait: list[Answering] = [ROW, TRIED, newer_in_turn, applied()]
+        while_others_wait: list[Answering] = [ROW, TRIED, newer_when_granted, applied()]
         replies = [*(freely * 10)[:-2], nobody_first, *while_others_wait * 20, applied()]
         error = commit_failure(made, *replies)
         assert isinstance(error, SerializationError)
@@ -238,16 +238,16 @@ class TestCommit:
         error = commit_failure(made, failed_request("FOREIGN KEY constraint failed"))
         assert isinstance(error, IntegrityError)
 
-    def test_lost_answer(self, made: EngineSession) -> None:
-        nodes = Nodes(AnswerLost("reset"), applied(WROTE))
+    def test_lost_response(self, made: EngineSession) -> None:
+        nodes = Nodes(ResponseLost("reset"), applied(WROTE))
         nodes.play(commit_open(made))
         assert nodes.sent[0].statements == nodes.sent[1].statements
 
-    def test_lost_answer_without_exactly_once(self) -> None:
+    def test_lost_response_without_exactly_once(self) -> None:
         made = session(SCHEMA, exactly_once=False)
         made.begin()
         do(made, UPDATE, TRIED)
-        assert isinstance(commit_failure(made, AnswerLost("reset")), OutcomeUnknownError)
+        assert isinstance(commit_failure(made, ResponseLost("reset")), OutcomeUnknownError)
         assert not made.retry_hints.has_conflicted
 
     def test_too_few_results(self, made: EngineSession) -> None:

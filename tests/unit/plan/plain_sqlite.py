@@ -10,7 +10,7 @@ from random import Random
 from typing import Any, NamedTuple
 
 from pyrqlite._plan.binding.system_table_names import ROW_KEYS, VERSIONS, create
-from pyrqlite._protocol.messages import Result
+from pyrqlite._protocol.messages import WireResult
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.schema_queries import SCHEMA_QUERIES, schema_from_rows
 from pyrqlite.types import Value
@@ -53,8 +53,8 @@ class Database:
 
     def read_schema(self) -> Schema:
         """Read the schema as the driver reads it."""
-        answers = [self.connection.execute(query).fetchone()[0] for query in SCHEMA_QUERIES]
-        self.schema = schema_from_rows(answers)
+        schema_texts = [self.connection.execute(query).fetchone()[0] for query in SCHEMA_QUERIES]
+        self.schema = schema_from_rows(schema_texts)
         return self.schema
 
     def show(self, sql: Sql) -> Shown:
@@ -67,18 +67,22 @@ class Database:
         is_write = cursor.rowcount >= 0
         return Shown(rows, cursor.rowcount, key=cursor.lastrowid if is_write else None)
 
-    def ask(self, item: str | list[Any]) -> list[tuple[Any, ...]]:
+    def ask(self, wire_statement: str | list[Any]) -> list[tuple[Any, ...]]:
         """The rows for a statement of the driver, in the form in which it sends them."""
-        return self._execute(item).fetchall()
+        return self._execute(wire_statement).fetchall()
 
-    def result(self, item: str | list[Any]) -> Result:
+    def result(self, wire_statement: str | list[Any]) -> WireResult:
         """The same with the names of the columns, as a server answers."""
-        cursor = self._execute(item)
+        cursor = self._execute(wire_statement)
         names = [column[0] for column in cursor.description or ()]
-        return Result(names, [], [*map(list, cursor)], None, 0, None)
+        return WireResult(names, [], [*map(list, cursor)], None, 0, None)
 
-    def _execute(self, item: str | list[Any]) -> sqlite3.Cursor:
-        text, values = (item, []) if isinstance(item, str) else (item[0], item[1:])
+    def _execute(self, wire_statement: str | list[Any]) -> sqlite3.Cursor:
+        text, values = (
+            (wire_statement, [])
+            if isinstance(wire_statement, str)
+            else (wire_statement[0], wire_statement[1:])
+        )
         return self.connection.execute(text, [*map(_received, values)])
 
     @contextmanager

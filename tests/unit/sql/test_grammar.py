@@ -50,7 +50,7 @@ THEIR_TYPES = {
     "CastExpr": "Cast",
     "CollateExpr": "Collate",
     "ColumnDef": "ColumnDefinition",
-    "CteDefinition": "CommonTable",
+    "CteDefinition": "CTE",
     "ExistsExpr": "Exists",
     "InExpr": "In",
     "LikeExpr": "Like",

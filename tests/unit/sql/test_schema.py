@@ -168,11 +168,11 @@ def test_the_same_answers_give_the_same_schema() -> None:
     connection = apsw.Connection(":memory:")
     connection.execute(DEFINITIONS)
     first = schema_of(connection)
-    answers = [connection.execute(query).get for query in SCHEMA_QUERIES]
-    assert schema_from_rows(answers, first) is first
+    schema_texts = [connection.execute(query).get for query in SCHEMA_QUERIES]
+    assert schema_from_rows(schema_texts, first) is first
     connection.execute("CREATE TABLE more(a)")
-    answers = [connection.execute(query).get for query in SCHEMA_QUERIES]
-    changed = schema_from_rows(answers, first)
+    schema_texts = [connection.execute(query).get for query in SCHEMA_QUERIES]
+    changed = schema_from_rows(schema_texts, first)
     assert changed is not first
     assert changed.version != first.version
 
@@ -196,8 +196,8 @@ def test_the_standard_librarys_sqlite_gives_the_same_schema() -> None:
     old, new = sqlite3.connect(":memory:"), apsw.Connection(":memory:")
     old.executescript(DEFINITIONS)
     new.execute(DEFINITIONS)
-    answers = [old.execute(query).fetchone()[0] for query in SCHEMA_QUERIES]
-    of_old, of_new = schema_from_rows(answers), schema_of(new)
+    schema_texts = [old.execute(query).fetchone()[0] for query in SCHEMA_QUERIES]
+    of_old, of_new = schema_from_rows(schema_texts), schema_of(new)
     old.close()
 
     def summary(schema: Schema) -> object:

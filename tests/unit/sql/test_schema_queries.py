@@ -42,7 +42,7 @@ CHANGES = {
 def load(database: apsw.Connection, known: Schema | None) -> tuple[Schema, str]:
     """Return the schema, and the text that has come for it."""
     changes = Changes(known)
-    text, *values = changes.item
+    text, *values = changes.wire_statement
     row: Any = database.execute(text, values).get
     return changes.schema(row), "".join(row)
 

@@ -109,7 +109,7 @@ def test_placeholders_in_any_mixture(parameters: list[str]) -> None:
     assert placeholders.names == details.bindings_names
 
 
-CHANGING = {StatementKind.WRITE, StatementKind.DEFINITION}
+CHANGING = {StatementKind.WRITE, StatementKind.DDL}
 # What SQLite calls read-only here changes nothing because there is nothing to change, and BEGIN IMMEDIATE
 # takes a lock.
 NOTHING_TO_DO = {"DROP TABLE IF EXISTS nowhere", "REINDEX"}

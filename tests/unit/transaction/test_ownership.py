@@ -44,7 +44,7 @@ def test_no_other_module_sets_a_field() -> None:
         "a, self._transaction.error = pair",
         "transaction.conflicts += 1",
         "transaction.log.writes.append(write)",
-        "del log.steps[1:]",
+        "del log.entries[1:]",
     ],
 )
 def test_a_change_is_found(source: str) -> None:

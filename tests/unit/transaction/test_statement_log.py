@@ -9,16 +9,16 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pyrqlite._database.state.transaction_mode import Isolation
-from pyrqlite._plan.conflicts.regions import ANYTHING, EVERYTHING, Region
+from pyrqlite._plan.conflicts.conflict_ranges import READS_ALL, WRITES_ALL, ConflictRange
 from pyrqlite._plan.plan import rw_sets_of
-from pyrqlite._protocol.messages import Result
+from pyrqlite._protocol.messages import WireResult
 from pyrqlite._sql.statement import parse
 from pyrqlite._transaction.log import read_set as read_set_module
 from pyrqlite._transaction.log import statement_log as log_module
 from pyrqlite._transaction.log.digest import Digest
-from pyrqlite._transaction.log.read_set import Reliance
-from pyrqlite._transaction.log.statement_log import Log
-from pyrqlite._transaction.log.steps import Step, Write
+from pyrqlite._transaction.log.log_entries import LoggedStatement, Write
+from pyrqlite._transaction.log.read_set import Dependency
+from pyrqlite._transaction.log.statement_log import StatementLog
 from pyrqlite.errors import IntegrityError, OperationalError, ProgrammingError, SerializationError
 from tests.support.properties import examples
 from tests.unit.plan.plain_sqlite import Database
@@ -26,42 +26,44 @@ from tests.unit.plan.plain_sqlite import Database
 SCHEMA = Database("CREATE TABLE t(id INTEGER PRIMARY KEY, x)", "CREATE TABLE u(a)").schema
 
 
-def read(sql: str, time: int, *rows: tuple[Any, ...], follows_writes: bool = False) -> Step:
+def read(
+    sql: str, time: int, *rows: tuple[Any, ...], follows_writes: bool = False
+) -> LoggedStatement:
     def rows_in(results: Any) -> list[tuple[Any, ...]]:
         return [tuple(row) for row in results[-1].check().values]
 
     rw_sets = rw_sets_of(parse(sql), [()], SCHEMA)
-    return Step(sql, rw_sets, [sql], rows_in, [*rows], time, follows_writes)
+    return LoggedStatement(sql, rw_sets, [sql], rows_in, [*rows], time, follows_writes)
 
 
 def write(sql: str, *, has_result: bool = True) -> Write:
     return Write(sql, rw_sets_of(parse(sql), [()], SCHEMA), [sql], has_result=has_result)
 
 
-def result(*rows: list[Any], error: str | None = None) -> Result:
-    return Result(["x"], [""], list(rows), None, 0, error)
+def result(*rows: list[Any], error: str | None = None) -> WireResult:
+    return WireResult(["x"], [""], list(rows), None, 0, error)
 
 
-def opened(*steps: Step) -> Log:
-    log = Log(Isolation.SERIALIZABLE)
-    for step in steps:
-        log.add_write(step) if isinstance(step, Write) else log.add_read(step)
+def opened(*entries: LoggedStatement) -> StatementLog:
+    log = StatementLog(Isolation.SERIALIZABLE)
+    for entry in entries:
+        log.add_write(entry) if isinstance(entry, Write) else log.add_read(entry)
     return log
 
 
-def doubted_by(log: Log, time: int, *newer: list[Any]) -> list[Step]:
+def possibly_stale_after(log: StatementLog, time: int, *newer: list[Any]) -> list[LoggedStatement]:
     """Return the steps in doubt after a probe at this time has found these regions and versions."""
     log.read_set.advance(log.read_set.probe(), result(*newer), time)
-    return log.read_set.doubted(Reliance.SHOWN)
+    return log.read_set.possibly_stale(Dependency.OBSERVED)
 
 
-def test_all_regions_have_the_earliest_time_until_a_probe_moves_it() -> None:
+def test_all_conflict_ranges_have_the_earliest_time_until_a_probe_moves_it() -> None:
     log = opened(read("SELECT * FROM t WHERE id = 1", 5), read("SELECT * FROM t WHERE id = 2", 3))
-    assert log.asserted() == {"t!": 3, "t:1": 3, "t:2": 3, EVERYTHING: 3}
-    assert not log.read_set.has_one_time
-    assert doubted_by(log, 8, ["t:1", 4]) == []  # that write came before the read
+    assert log.asserted() == {"t!": 3, "t:1": 3, "t:2": 3, WRITES_ALL: 3}
+    assert not log.read_set.has_consistent_snapshot
+    assert possibly_stale_after(log, 8, ["t:1", 4]) == []  # that write came before the read
     assert {*log.asserted().values()} == {8}
-    assert log.read_set.has_one_time
+    assert log.read_set.has_consistent_snapshot
 
 
 def test_a_probe_moves_the_time_of_no_step_that_it_has_not_asked_for() -> None:
@@ -69,37 +71,39 @@ def test_a_probe_moves_the_time_of_no_step_that_it_has_not_asked_for() -> None:
     probe = log.read_set.probe()
     log.add_read(read("SELECT * FROM u", 6))  # of another task
     log.read_set.advance(probe, result(), 9)
-    assert log.asserted()[Region("u*")] <= 6
+    assert log.asserted()[ConflictRange("u*")] <= 6
 
 
-def test_with_very_many_regions_anything_is_a_change(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_with_very_many_conflict_ranges_anything_is_a_change(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(read_set_module, "_MOST_ASSERTED", 2)
     log = opened(read("SELECT * FROM t WHERE id IN (1, 2)", 5))
-    assert log.asserted() == {ANYTHING: 5, EVERYTHING: 5}
+    assert log.asserted() == {READS_ALL: 5, WRITES_ALL: 5}
 
 
-def test_the_steps_of_newer_regions_are_in_doubt() -> None:
+def test_the_steps_of_newer_conflict_ranges_are_possibly_stale() -> None:
     one, other = read("SELECT * FROM t WHERE id = 1", 5), read("SELECT * FROM u", 5)
     log = opened(one, other)
-    assert doubted_by(log, 6, ["t:2", 6]) == []
-    assert doubted_by(log, 7, ["t:1", 7]) == [one]
-    assert doubted_by(log, 8, [EVERYTHING, 8]) == [one, other]
-    log.read_set.settle([one], 8)
-    assert doubted_by(log, 9) == [other]
+    assert possibly_stale_after(log, 6, ["t:2", 6]) == []
+    assert possibly_stale_after(log, 7, ["t:1", 7]) == [one]
+    assert possibly_stale_after(log, 8, [WRITES_ALL, 8]) == [one, other]
+    log.read_set.mark_revalidated([one], 8)
+    assert possibly_stale_after(log, 9) == [other]
 
 
-def test_after_a_restore_all_steps_are_in_doubt() -> None:
-    step = read("SELECT * FROM u", 5)
-    assert doubted_by(opened(step), 4) == [step]
+def test_after_a_restore_all_steps_are_possibly_stale() -> None:
+    entry = read("SELECT * FROM u", 5)
+    assert possibly_stale_after(opened(entry), 4) == [entry]
 
 
-def test_of_too_many_reads_the_regions_are_kept(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(log_module, "_MOST_READ_ONLY_STEPS", 0)
+def test_of_too_many_reads_the_conflict_ranges_are_kept(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(log_module, "_MOST_READ_ONLY_ENTRIES", 0)
     log = opened(read("SELECT * FROM u", 5, (1,), (2,)))
-    assert log.steps == []
-    assert log.asserted() == {"u*": 5, EVERYTHING: 5}
-    assert doubted_by(log, 6, ["t*", 6]) == []
-    assert doubted_by(log, 7, ["u*", 7]) == [log.compacted]
+    assert log.entries == []
+    assert log.asserted() == {"u*": 5, WRITES_ALL: 5}
+    assert possibly_stale_after(log, 6, ["t*", 6]) == []
+    assert possibly_stale_after(log, 7, ["u*", 7]) == [log.compacted]
 
 
 def test_comparing_what_looks_the_same() -> None:
@@ -120,13 +124,13 @@ def test_own_writes_change_what_is_read() -> None:
         "SELECT * FROM t WHERE id = 3", "SELECT * FROM t", "SELECT * FROM t WHERE id = 4", "SELECT * FROM u"
     )] == [True, True, False, False]  # fmt: skip
     log.add_write(write("CREATE TABLE v(a)"))
-    assert log.has_changed(frozenset({Region("u*")}))
+    assert log.has_changed(frozenset({ConflictRange("u*")}))
 
 
 def test_what_follows_a_write_that_was_not_seen_depends_on_what_that_has_read() -> None:
     update = write("UPDATE t SET x = (SELECT max(a) FROM u) WHERE id = 1", has_result=False)
     log = opened(update, read("SELECT * FROM t WHERE id = 1", 5, follows_writes=True))
-    assert log.asserted() == {"t!": 5, "t:1": 5, "t*": 5, "u*": 5, EVERYTHING: 5}
+    assert log.asserted() == {"t!": 5, "t:1": 5, "t*": 5, "u*": 5, WRITES_ALL: 5}
 
 
 def test_rolling_back_to_a_savepoint_forgets_writes_alone() -> None:
@@ -136,7 +140,7 @@ def test_rolling_back_to_a_savepoint_forgets_writes_alone() -> None:
     log.add_read(read("SELECT * FROM u", 5))
     log.rollback_to("inner")
     assert log.write_set == {"t*", "t:1"}
-    assert len(log.read_set.steps(Reliance.SHOWN)) == 1
+    assert len(log.read_set.entries(Dependency.OBSERVED)) == 1
     log.release("INNER")
     with pytest.raises(ProgrammingError, match="no such savepoint"):
         log.rollback_to("inner")

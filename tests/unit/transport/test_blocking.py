@@ -28,19 +28,19 @@ def received(*pieces: bytes) -> Response:
         return connection.send(Request("GET", "/", None, RequestKind.READ, None))
 
 
-def test_what_comes_behind_an_answer_ends_the_connection() -> None:
+def test_what_comes_behind_a_response_ends_the_connection() -> None:
     answer = received(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nabHTTP/1.1 200 OK\r\n\r\n")
     assert (answer.body, answer.reusable) == (b"ab", False)
 
 
 @pytest.mark.parametrize("sent", [0, 1, 30, 50])
-def test_an_answer_that_ends_early(sent: int) -> None:
+def test_a_response_that_ends_early(sent: int) -> None:
     data = b"HTTP/1.1 200 OK\r\nContent-Length: 20\r\n\r\n0123456789"
     with pytest.raises(InvalidResponse):
         received(data[:sent])
 
 
-def test_the_end_of_the_connection_is_that_of_the_answer() -> None:
+def test_the_end_of_the_connection_is_that_of_the_response() -> None:
     answer = received(b"HTTP/1.1 200 OK\r\n\r\n", b"ab", b"cd")
     assert (answer.body, answer.reusable) == (b"abcd", False)
 

@@ -14,7 +14,7 @@ import pytest
 from pyrqlite._cluster.cluster import Cluster
 from pyrqlite._transport import TransportOptions
 from pyrqlite._transport.event_loop import AsyncioTransport
-from pyrqlite._transport.sans_io import AnswerLost, NotSent, Request, RequestKind, Response
+from pyrqlite._transport.sans_io import NotSent, Request, RequestKind, Response, ResponseLost
 from pyrqlite.aio import _transports
 from pyrqlite.aio._transports import AsyncEmbeddedTransport
 from pyrqlite.node import Node
@@ -149,7 +149,7 @@ def test_connection_that_the_kernel_gives_up() -> None:
         assert connection._transport is not None
         connection._transport.abort()
         connection.connection_lost(TimeoutError(110, "Connection timed out"))
-        with pytest.raises(AnswerLost):
+        with pytest.raises(ResponseLost):
             await sending
         await transport.close()
 
@@ -233,7 +233,7 @@ def test_cancelled_download(certificates: Certificates, tls: bool) -> None:
         sending.cancel()
         with pytest.raises(asyncio.CancelledError) as caught:
             await sending
-        assert isinstance(caught.value.__cause__, AnswerLost)
+        assert isinstance(caught.value.__cause__, ResponseLost)
         await transport.close()
 
     half = raw(b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nab")

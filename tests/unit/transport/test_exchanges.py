@@ -17,7 +17,7 @@ from pathlib import Path
 import pytest
 
 from pyrqlite._transport import Transport
-from pyrqlite._transport.sans_io import AnswerLost, NotSent, Request, RequestKind, Response
+from pyrqlite._transport.sans_io import NotSent, Request, RequestKind, Response, ResponseLost
 from pyrqlite.errors import InterfaceError
 from pyrqlite.node import Node
 from tests.support.rqlited import wait_until
@@ -109,7 +109,7 @@ class TestRequests:
             assert sorted(server.bodies) == sorted(bodies)
 
 
-class TestAnswers:
+class TestResponses:
     @pytest.mark.parametrize("status", [200, 204, 301, 302, 307, 400, 401, 404, 500, 503])
     def test_statuses_are_handed_on(self, make: MakeTransport, status: int) -> None:
         body = b"" if status == 204 else b"text"
@@ -149,7 +149,7 @@ class TestAnswers:
         script = [together(interim, answer(b"first")), answer(b"second")]
         with SocketServer(script, [answer(b"second")]) as server:
             transport = make()
-            with contextlib.suppress(AnswerLost):
+            with contextlib.suppress(ResponseLost):
                 assert post(transport, server).body == b"first"
             assert post(transport, server).body == b"second"
 
@@ -162,7 +162,7 @@ class TestAnswers:
             transport = make()
             response = post(transport, server)
             assert (response.status, response.body) == (400, b"no")
-            with pytest.raises(AnswerLost):
+            with pytest.raises(ResponseLost):
                 post(transport, server)
 
     @pytest.mark.parametrize("name", ["urllib3", "loop"])
@@ -215,12 +215,12 @@ class TestKeptConnections:
         with SocketServer([answer(), end], [answer()], [answer()]) as server:
             transport = make()
             post(transport, server, b"first")
-            with pytest.raises(AnswerLost):
+            with pytest.raises(ResponseLost):
                 post(transport, server, b"second")
             post(transport, server, b"third")
         assert server.bodies == [b"first", b"second", b"third"]
 
-    def test_garbage_behind_an_answer(self, make: MakeTransport) -> None:
+    def test_garbage_behind_a_response(self, make: MakeTransport) -> None:
         both = b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nfirst" + b"HTTP/1.1 200 OK\r\n\r\nbad"
         with SocketServer([raw(both), answer(b"second")], [answer(b"second")]) as server:
             transport = make()
@@ -249,7 +249,7 @@ class TestKeptConnections:
         with SocketServer([answer(b"1"), no_response], [answer(b"2")]) as server:
             transport = make()
             post(transport, server)
-            with pytest.raises(AnswerLost):
+            with pytest.raises(ResponseLost):
                 post(transport, server, timeout=0.1)
             assert post(transport, server).body == b"2"
 
@@ -268,12 +268,12 @@ CUT = [
 ]
 
 
-class TestLostAnswers:
+class TestLostResponses:
     @pytest.mark.parametrize("end", [nothing, reset], ids=["end", "reset"])
     @pytest.mark.parametrize("data", CUT)
     def test_cut(self, make: MakeTransport, data: bytes, end: Act) -> None:
         with SocketServer([together(raw(data), end)], [answer()]) as server:
-            with pytest.raises(AnswerLost) as caught:
+            with pytest.raises(ResponseLost) as caught:
                 post(make(), server)
             assert caught.value.sent
             assert str(caught.value)
@@ -284,19 +284,19 @@ class TestLostAnswers:
     )
     def test_cut_in_the_head(self, make: MakeTransport, data: bytes) -> None:
         """Some libraries take that for an answer without a body, which is no answer of rqlite's."""
-        with SocketServer([raw(data)]) as server, contextlib.suppress(AnswerLost):
+        with SocketServer([raw(data)]) as server, contextlib.suppress(ResponseLost):
             assert post(make(), server).body == b""
         assert len(server.received) == 1
 
     def test_silence_ends_with_the_timeout(self, make: MakeTransport) -> None:
         with SocketServer([no_response]) as server:
-            with pytest.raises(AnswerLost, match=r"0\.15") as caught:
+            with pytest.raises(ResponseLost, match=r"0\.15") as caught:
                 post(make(), server, timeout=0.15)
             wait_until(lambda: len(server.received) == 1, what="the server reads the request")
             assert caught.value.timed_out
 
     def test_a_connection_that_breaks_is_no_silence(self, make: MakeTransport) -> None:
-        with SocketServer([raw(b"")]) as server, pytest.raises(AnswerLost) as caught:
+        with SocketServer([raw(b"")]) as server, pytest.raises(ResponseLost) as caught:
             post(make(), server)
         assert not caught.value.timed_out
 
@@ -305,12 +305,12 @@ class TestLostAnswers:
         body = b"x" * (1 << 25)
         with socket.create_server(("127.0.0.1", 0)) as listener:
             silent = Node("http", "127.0.0.1", listener.getsockname()[1])
-            with pytest.raises(AnswerLost):
+            with pytest.raises(ResponseLost):
                 make().send(silent, Request("POST", "/", body, RequestKind.WRITE, 0.3))
 
-    def test_silence_in_an_answer(self, make: MakeTransport) -> None:
+    def test_silence_in_a_response(self, make: MakeTransport) -> None:
         half = raw(b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nab")
-        with SocketServer([together(half, no_response)]) as server, pytest.raises(AnswerLost):
+        with SocketServer([together(half, no_response)]) as server, pytest.raises(ResponseLost):
             post(make(), server, timeout=0.15)
 
     @pytest.mark.slow
@@ -343,7 +343,7 @@ class TestLostAnswers:
             ended.set()
 
         with SocketServer([watch]) as server:
-            with pytest.raises(AnswerLost):
+            with pytest.raises(ResponseLost):
                 post(make(), server, timeout=0.1)
             assert ended.wait(5.0)
         assert seen == [ConnectionResetError]

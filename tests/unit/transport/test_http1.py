@@ -218,7 +218,7 @@ def test_nonsense_is_noticed_at_once(data: bytes) -> None:
         ResponseParser(EMBEDDED).feed(data)
 
 
-def test_many_small_pieces_of_a_large_answer() -> None:
+def test_many_small_pieces_of_a_large_response() -> None:
     chunk = b"8000\r\n" + b"x" * 0x8000 + b"\r\n"
     data = CHUNKED + chunk * 100 + b"0\r\n\r\n"
     answer = arrived([data[start : start + 4096] for start in range(0, len(data), 4096)])

@@ -13,12 +13,12 @@ import pytest
 
 from pyrqlite._transport import Transport
 from pyrqlite._transport.sans_io import (
-    AnswerLost,
     LocalFailure,
     NotSent,
     Request,
     RequestKind,
     Response,
+    ResponseLost,
 )
 from pyrqlite.node import Node
 from tests.unit.transport.conftest import Certificates, MakeTransport
@@ -124,8 +124,8 @@ class TestUploads:
         with HalfReader(lambda connection: None) as server, pytest.raises(NotSent):
             load(make(), server, Source(os.urandom(5 * SIZE)))
 
-    def test_whole_without_an_answer_it_may_have_been_applied(self, make: MakeTransport) -> None:
-        with SocketServer([reset]) as server, pytest.raises(AnswerLost):
+    def test_whole_without_a_response_it_may_have_been_applied(self, make: MakeTransport) -> None:
+        with SocketServer([reset]) as server, pytest.raises(ResponseLost):
             load(make(), server, Source(os.urandom(1000)))
 
     @pytest.mark.parametrize("status", ["401 Unauthorized", "503 Service Unavailable"])
@@ -201,7 +201,7 @@ class TestDownloads:
     def test_cut(self, make: MakeTransport, head: str, body: bytes, end: str) -> None:
         data = f"HTTP/1.1 200 OK\r\n{head}\r\n\r\n".encode() + body
         acts: list[Act] = [raw(data)] if end == "close" else [together_reset(data)]
-        with SocketServer(acts) as server, pytest.raises(AnswerLost):
+        with SocketServer(acts) as server, pytest.raises(ResponseLost):
             fetch(make(), server, Sink())
 
     @pytest.mark.parametrize("status", [204, 301, 400, 401, 500, 503])

@@ -9,11 +9,11 @@ import pytest
 from pyrqlite._transport import Transport, TransportOptions
 from pyrqlite._transport.blocking import Urllib3Transport
 from pyrqlite._transport.sans_io import (
-    AnswerLost,
     NotSent,
     Request,
     RequestKind,
     Response,
+    ResponseLost,
     TransportError,
 )
 from pyrqlite.errors import Error
@@ -103,7 +103,7 @@ def test_missing_files_are_named(
     assert server.received == []
 
 
-def test_garbage_behind_an_answer(make: MakeTransport, certificates: Certificates) -> None:
+def test_garbage_behind_a_response(make: MakeTransport, certificates: Certificates) -> None:
     """Where it comes in one record with the answer's end, the system knows of nothing more to read."""
     rest = b"first" + b"HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\nbad"
     head = raw(b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\n")
@@ -125,6 +125,6 @@ def test_broken_behind_the_request(
         transport = make(ca_cert=str(certificates.ca))
         for _ in range(earlier):
             post(transport, server)
-        with pytest.raises(AnswerLost):
+        with pytest.raises(ResponseLost):
             post(transport, server)
     assert len(server.received) == earlier + 1

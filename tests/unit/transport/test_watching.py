@@ -14,7 +14,13 @@ from unittest import mock
 import pytest
 
 from pyrqlite import _transport
-from pyrqlite._transport.sans_io import AnswerLost, NodeUnresponsive, Request, RequestKind, Response
+from pyrqlite._transport.sans_io import (
+    NodeUnresponsive,
+    Request,
+    RequestKind,
+    Response,
+    ResponseLost,
+)
 from pyrqlite.node import Node
 from tests.unit.transport.conftest import Certificates, MakeTransport
 from tests.unit.transport.socket_server import (
@@ -115,7 +121,7 @@ def test_a_download_is_watched_too(
     assert watch.calls == 1
 
 
-def test_half_an_answer_is_watched_too(make: MakeTransport, name: str) -> None:
+def test_half_a_response_is_watched_too(make: MakeTransport, name: str) -> None:
     head = raw(b"HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\nla")
     with pytest.raises(NodeUnresponsive):
         ask(make, Watch(name, False), together(head, no_response), timeout=SECONDS)
@@ -162,25 +168,25 @@ def test_it_fails(make: MakeTransport, name: str) -> None:
 
 def test_it_is_not_asked_behind_the_timeout(make: MakeTransport, name: str) -> None:
     watch = Watch(name, True)
-    with pytest.raises(AnswerLost, match=r"0\.009 s"):
+    with pytest.raises(ResponseLost, match=r"0\.009 s"):
         ask(make, watch, no_response, timeout=0.009)
     assert watch.calls == 0
 
 
 def test_time_goes_on_behind_it(make: MakeTransport, name: str) -> None:
     watch = Watch(name, True)
-    with pytest.raises(AnswerLost, match=r"within 1 s"):
+    with pytest.raises(ResponseLost, match=r"within 1 s"):
         ask(make, watch, no_response, timeout=1)
     assert watch.calls >= 1
 
 
-def test_half_an_answer_may_take_its_time(make: MakeTransport, name: str) -> None:
+def test_half_a_response_may_take_its_time(make: MakeTransport, name: str) -> None:
     head = raw(b"HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\nla")
     watch = Watch(name, True)
     assert ask(make, watch, together(watch.seen, head, raw(b"te"))).body == b"late"
 
 
-def test_half_an_answer_may_take_longer_than_a_look(make: MakeTransport, name: str) -> None:
+def test_half_a_response_may_take_longer_than_a_look(make: MakeTransport, name: str) -> None:
     head = raw(b"HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\nla")
     assert ask(make, Watch(name, True), together(head, pause, raw(b"te"))).body == b"late"
 

@@ -89,7 +89,7 @@ def counts_of_writes(module: Any, connection: Any) -> Observed:
 
 
 @call()
-def counts_of_definitions(module: Any, connection: Any) -> Observed:
+def counts_of_ddl(module: Any, connection: Any) -> Observed:
     cursor = connection.cursor()
     seen = []
     for sql in (

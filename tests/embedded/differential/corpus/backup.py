@@ -111,7 +111,7 @@ def round_trip(flags: str, endpoint: str = "/db/load") -> Case:
         setup(*CONTENT),
         get(f"/db/backup?{flags}").replace(compare=Compare.NOTHING),
         setup("DROP TABLE child", "DELETE FROM plain", "INSERT INTO counted (a) VALUES ('three')"),
-        post(endpoint).replace(load_answer=True),
+        post(endpoint).replace(load_response=True),
         get("/db/backup?fmt=sql"),
         query("PRAGMA user_version", "SELECT * FROM sqlite_sequence"),
     )

@@ -18,7 +18,7 @@ from tests.failover.endurance.bank.models import Account, Letter, Transfer
 committed: deque[str] = deque(maxlen=3)
 
 
-class WrongAnswerError(Exception):
+class WrongResultError(Exception):
     """A query has returned what cannot be true."""
 
 
@@ -35,7 +35,7 @@ def move_money(token: str) -> None:
 
 def check_own_writes() -> None:
     if Transfer.objects.filter(token__in=committed).count() != len(committed):
-        raise WrongAnswerError("a worker does not see its own transfer")
+        raise WrongResultError("a worker does not see its own transfer")
 
 
 def transfer(token: str) -> None:
@@ -48,13 +48,13 @@ def read(token: str) -> None:
     check_own_writes()
     total = Account.objects.aggregate(total=Sum("balance"))["total"]
     if total != ACCOUNTS * BALANCE:
-        raise WrongAnswerError(f"the sum of all accounts is {total}")
+        raise WrongResultError(f"the sum of all accounts is {total}")
 
 
 def stream(token: str) -> None:
     total = sum(key for key, _ in Letter.objects.values_list("id", "text").iterator())
     if total != LETTERS * (LETTERS + 1) // 2:
-        raise WrongAnswerError("a stream has lost or repeated rows")
+        raise WrongResultError("a stream has lost or repeated rows")
 
 
 def page(request: HttpRequest, name: str, token: str) -> JsonResponse:

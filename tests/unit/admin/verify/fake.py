@@ -21,7 +21,7 @@ from pyrqlite.admin._verify.report import ComparedRow
 from pyrqlite.node import Node
 
 _BLOB = re.compile(r"x'([0-9a-f]*)'")
-Item = str | list[Any]
+WireStatement = str | list[Any]
 Event = Callable[["FakeNode", Request], Response | None]
 
 
@@ -50,14 +50,16 @@ class FakeNode:
     def rows(self, sql: str) -> list[Any]:
         return self.database.execute(sql).fetchall()
 
-    def execute(self, items: Sequence[Item], *, transaction: bool) -> list[dict[str, Any]]:
+    def execute(
+        self, wire_statements: Sequence[WireStatement], *, transaction: bool
+    ) -> list[dict[str, Any]]:
         """What the server does with a list of statements."""
         results: list[dict[str, Any]] = []
         if transaction:
             self.database.execute("BEGIN")
-        for item in items:
+        for wire_statement in wire_statements:
             try:
-                results.append(self._result(item))
+                results.append(self._result(wire_statement))
             except apsw.Error as error:
                 results.append({"error": str(error)})
                 if transaction:
@@ -67,8 +69,8 @@ class FakeNode:
             self.database.execute("COMMIT")
         return results
 
-    def _result(self, item: Item) -> dict[str, Any]:
-        sql, *values = [item] if isinstance(item, str) else item
+    def _result(self, wire_statement: WireStatement) -> dict[str, Any]:
+        sql, *values = [wire_statement] if isinstance(wire_statement, str) else wire_statement
         bound = [_bound(value) for value in values]
         if not apsw.ext.query_info(self.database, sql).description:
             before = self.database.total_changes()
@@ -90,7 +92,7 @@ class FakeCluster:
     def __init__(self, script: str = "", size: int = 3) -> None:
         self.nodes = [FakeNode(f"n{number}") for number in range(1, size + 1)]
         self.leader = self.nodes[0]
-        self.log: list[list[Item]] = []
+        self.log: list[list[WireStatement]] = []
         self.sent: list[tuple[str, str]] = []
         self.slept = 0.0
         self.events: list[Event] = []
@@ -100,12 +102,12 @@ class FakeCluster:
     def __getitem__(self, number: int) -> FakeNode:
         return self.nodes[number - 1]
 
-    def write(self, *items: Item) -> list[dict[str, Any]]:
+    def write(self, *wire_statements: WireStatement) -> list[dict[str, Any]]:
         """What another client does: an entry in the log; gives the leader's results."""
-        return self._append(list(items))
+        return self._append(list(wire_statements))
 
-    def _append(self, items: list[Item]) -> list[dict[str, Any]]:
-        self.log.append(items)
+    def _append(self, wire_statements: list[WireStatement]) -> list[dict[str, Any]]:
+        self.log.append(wire_statements)
         results = self._apply(self.leader)
         for node in self.nodes:
             if not node.slow:
@@ -150,12 +152,12 @@ class FakeCluster:
                 "addr": f"{node.name}:4002",
                 "leader": {"node_id": self.leader.name},
             }
-        items = json.loads(request.body or b"[]")
+        wire_statements = json.loads(request.body or b"[]")
         if target.startswith("/db/query"):
             reader = node if "level=none" in target else self.leader
-            return {"results": reader.execute(items, transaction=False)}
+            return {"results": reader.execute(wire_statements, transaction=False)}
         if target.startswith("/db/execute"):
-            return {"results": self._append(items)}
+            return {"results": self._append(wire_statements)}
         return None
 
     def _listed(self, node: FakeNode) -> dict[str, Any]:

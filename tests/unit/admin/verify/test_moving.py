@@ -8,7 +8,7 @@ from collections.abc import Callable
 import pytest
 
 from pyrqlite import AccessDeniedError, OperationalError, ProgrammingError
-from pyrqlite._transport.sans_io import AnswerLost, Request, Response
+from pyrqlite._transport.sans_io import Request, Response, ResponseLost
 from pyrqlite.admin import verify
 from tests.unit.admin.verify.fake import Event, FakeCluster, FakeNode, found
 
@@ -170,7 +170,7 @@ class TestNodesThatGo:
 
         def hang(node: FakeNode, request: Request) -> None:
             if node is cluster[2] and is_read(node, request):
-                raise AnswerLost("timed out")
+                raise ResponseLost("timed out")
 
         cluster.events.append(hang)
         assert "timed out" in str(cluster.verify().nodes[1].problem)

@@ -10,10 +10,16 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pyrqlite._plan.conflicts import predicate_regions, read_write_sets, regions
-from pyrqlite._plan.conflicts.predicate_regions import MOST_KEYS
-from pyrqlite._plan.conflicts.read_write_sets import DEFINITION, UNKNOWN, ReadWriteSets
-from pyrqlite._plan.conflicts.regions import ANYTHING, EVERYTHING, SCHEMA, Region, bucket
+from pyrqlite._plan.conflicts import conflict_ranges, predicate_ranges, read_write_sets
+from pyrqlite._plan.conflicts.conflict_ranges import (
+    READS_ALL,
+    SCHEMA,
+    WRITES_ALL,
+    ConflictRange,
+    bucket,
+)
+from pyrqlite._plan.conflicts.predicate_ranges import MOST_KEYS
+from pyrqlite._plan.conflicts.read_write_sets import DDL, UNKNOWN, ReadWriteSets
 from pyrqlite._plan.plan import rw_sets_of
 from pyrqlite._sql.statement import parse
 from pyrqlite.types import Value
@@ -64,9 +70,9 @@ AT_X = f"customers.email:{bucket('x')}"
         ("SELECT * FROM files WHERE id = ?", ("12e4",), {"files*"}, set()),
         ("INSERT INTO pairs VALUES (1, 2)", (), set(), {"pairs*", "pairs:635", "pairs.a:1"}),
         ("DELETE FROM orders WHERE customer = 5", (), {"orders*"}, {"orders*", "orders!", "orders-!"}),
-        ("CREATE TABLE t(a)", (), {SCHEMA}, {EVERYTHING, SCHEMA}),
-        ("CREATE TABLE t AS SELECT 1", (), {ANYTHING}, {EVERYTHING, SCHEMA}),
-        ("SELECT * FROM nowhere", (), {ANYTHING}, {EVERYTHING}),
+        ("CREATE TABLE t(a)", (), {SCHEMA}, {WRITES_ALL, SCHEMA}),
+        ("CREATE TABLE t AS SELECT 1", (), {READS_ALL}, {WRITES_ALL, SCHEMA}),
+        ("SELECT * FROM nowhere", (), {READS_ALL}, {WRITES_ALL}),
     ],
 )  # fmt: skip
 def test_names(sql: str, values: tuple[Value, ...], reads: set[str], writes: set[str]) -> None:
@@ -77,7 +83,7 @@ def test_names(sql: str, values: tuple[Value, ...], reads: set[str], writes: set
 
 def test_without_a_schema_nothing_is_known() -> None:
     assert rw_sets_of(parse("SELECT 1"), [()], None) is UNKNOWN
-    assert rw_sets_of(parse("DROP TABLE t"), [()], None) is DEFINITION
+    assert rw_sets_of(parse("DROP TABLE t"), [()], None) is DDL
 
 
 def test_rows_after_a_column_are_read_by_their_keys() -> None:
@@ -123,7 +129,7 @@ def test_joins(source: str, reads: str) -> None:
 
 def test_errors_depend_on_whole_tables() -> None:
     assert rw_sets_of(parse("DELETE FROM orders WHERE id = 5"), [()], SHOP).wide == {"orders*"}
-    assert UNKNOWN.wide == {ANYTHING}
+    assert UNKNOWN.wide == {READS_ALL}
 
 
 def test_many_rows_have_the_names_of_each() -> None:
@@ -163,13 +169,13 @@ def check(database: Database, reads: list[Sql], writes: list[Sql]) -> int:
             written = found.write_set
             if found.inserted is not None:
                 assert done.key is not None
-                written |= {Region(f"{found.inserted}:{done.key & 1023}")}
+                written |= {ConflictRange(f"{found.inserted}:{done.key & 1023}")}
             for read, names_read, before in seen:
                 if database.show(read) != before:
                     changes += 1
                     # Whatever has a name is checked for changes of everything too.
-                    met = names_read and not written.isdisjoint(names_read | {EVERYTHING})
-                    assert met or ANYTHING in names_read, (read, names_read, write, written)
+                    met = names_read and not written.isdisjoint(names_read | {WRITES_ALL})
+                    assert met or READS_ALL in names_read, (read, names_read, write, written)
     return changes
 
 
@@ -198,7 +204,7 @@ SABOTAGES: dict[str, tuple[object, str, object]] = {
         lambda found, keys: found.read_set,
     ),
     "the new values of columns": (read_write_sets, "_enter", lambda *_: None),
-    "that collations take texts for equal": (regions, "bucket", _exact_bucket),
+    "that collations take texts for equal": (conflict_ranges, "bucket", _exact_bucket),
 }
 
 
@@ -224,7 +230,7 @@ def test_names_meet_if_a_write_changes_a_join(seed: int) -> None:
 
 
 def _changed_join(change: Callable[[str, list[Any]], object]) -> tuple[str, object]:
-    join = predicate_regions._join
+    join = predicate_ranges._join
     return "_join", lambda *given: (found := join(*given)) and change(*found)
 
 
@@ -242,7 +248,7 @@ JOIN_SABOTAGES = {
 @pytest.mark.slow
 @pytest.mark.parametrize("left_out", JOIN_SABOTAGES)
 def test_finds_what_joins_leave_out(left_out: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(predicate_regions, *JOIN_SABOTAGES[left_out])
+    monkeypatch.setattr(predicate_ranges, *JOIN_SABOTAGES[left_out])
     with pytest.raises(AssertionError, match="JOIN"):
         all(map(check_joins, range(1000)))
 

@@ -67,14 +67,14 @@ def database() -> apsw.Connection:
     return connection
 
 
-class Answer(NamedTuple):
+class Evaluation(NamedTuple):
     names: list[str]
     rows: list[tuple[object, ...]]
 
 
 def ask(
     connection: apsw.Connection, milliseconds: int, sql: str, values: Sequence[Value]
-) -> Answer | str:
+) -> Evaluation | str:
     """The result, or the complaint, at this time."""
     CLOCK.milliseconds = milliseconds
     try:
@@ -85,7 +85,7 @@ def ask(
         names = [column[0] for column in cursor.get_description()]
     except apsw.ExecutionCompleteError:  # no rows, as of most writes
         names = []
-    return Answer(names, list(cursor))
+    return Evaluation(names, list(cursor))
 
 
 DATABASE = database()
@@ -355,15 +355,15 @@ def writes(draw: st.DrawFn) -> Piece:
 
 def _after(
     milliseconds: int, sql: str, values: Sequence[Value]
-) -> tuple[Answer | str, list[tuple[object, Answer | str]]]:
+) -> tuple[Evaluation | str, list[tuple[object, Evaluation | str]]]:
     """The answer to a write at this time, and what the tables hold then."""
     connection = database()
     connection.execute(
         "CREATE TABLE u(x, y); CREATE TABLE k(x PRIMARY KEY, y); INSERT INTO k VALUES (1, 2)"
     )
-    answer = ask(connection, milliseconds, sql, values)
+    evaluation = ask(connection, milliseconds, sql, values)
     tables = [row[0] for row in connection.execute("SELECT name FROM sqlite_schema ORDER BY 1")]
-    return answer, [
+    return evaluation, [
         (table, ask(connection, 0, f"SELECT * FROM {table} ORDER BY rowid", ()))
         for table in tables
         if not table.startswith("sqlite_")
@@ -527,7 +527,7 @@ def test_one_random_value_for_one_row_is_replaced(sql: str) -> None:
     assert "random" not in result.text.replace('AS "random()"', "")
     first, second = _after(0, result.text, ()), _after(0, result.text, ())
     assert first == second
-    assert isinstance(first[0], Answer)
+    assert isinstance(first[0], Evaluation)
 
 
 @pytest.mark.parametrize("sql", RANDOM_OFTEN)
@@ -606,7 +606,7 @@ def test_what_cannot_be_made_constant_is_refused(
 )
 def test_a_computed_time_never_reads_the_clock_of_a_node(sql: str, values: list[Value]) -> None:
     wanted = _after(1_795_435_200_123, sql, values)
-    assert isinstance(wanted[0], Answer)
+    assert isinstance(wanted[0], Evaluation)
     result = frozen(sql, *values)
     assert _after(0, result.text, result.rows[0]) == wanted
 
@@ -644,8 +644,8 @@ def test_a_time_in_double_quotes_must_not_be_a_column_too() -> None:
 
 def test_the_state_of_the_connection_is_what_the_driver_knows() -> None:
     sql = "SELECT last_insert_rowid(), changes() AS c FROM t ORDER BY total_changes(), a"
-    answer = ask(DATABASE, 0, frozen(sql).text, ())
-    assert answer == Answer(["last_insert_rowid()", "c"], [(7, 2), (7, 2)])
+    evaluation = ask(DATABASE, 0, frozen(sql).text, ())
+    assert evaluation == Evaluation(["last_insert_rowid()", "c"], [(7, 2), (7, 2)])
     assert (
         frozen("INSERT INTO t VALUES (last_insert_rowid(), 1)").text
         == "INSERT INTO t VALUES (7, 1)"

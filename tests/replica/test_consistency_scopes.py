@@ -44,9 +44,9 @@ def test_the_first_read_waits_for_one_poll(
         # A new leader may answer at the level weak before it has applied the commit.
         assert any("level=linearizable" in each.target for each in sent.requests)
         sent.requests.clear()
-        answers = replica_of(warm).reader.answers
+        hits = replica_of(warm).reader.hits
         assert query(connection, "SELECT max(n) FROM t") == [(n,)]
-        assert (sent.paths, replica_of(warm).reader.answers) == ([], answers + 1)
+        assert (sent.paths, replica_of(warm).reader.hits) == ([], hits + 1)
         connection.commit()
 
 

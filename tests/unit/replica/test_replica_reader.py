@@ -17,8 +17,8 @@ import pytest
 
 from pyrqlite import _fork_safety
 from pyrqlite._plan.binding.system_table_names import VERSIONS, create
-from pyrqlite._replica import file_reader
-from pyrqlite._replica.file_reader import POSITION, FileState, ReplicaReader
+from pyrqlite._replica import replica_reader
+from pyrqlite._replica.replica_reader import POSITION, ReplicaReader, ReplicaState
 from pyrqlite._sql.parameters import bind
 from pyrqlite._sql.statement import Query, parse
 from pyrqlite.types import adapt
@@ -56,10 +56,10 @@ def file(
     writer: sqlite3.Connection, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> Iterator[ReplicaReader]:
     """The same file, as an application reads it. A busy machine does not end a read."""
-    monkeypatch.setattr(file_reader, "_MOST_SECONDS", 1e6)
-    opened = file_reader.acquire(str(tmp_path / "db.sqlite"))
+    monkeypatch.setattr(replica_reader, "_MOST_SECONDS", 1e6)
+    opened = replica_reader.acquire(str(tmp_path / "db.sqlite"))
     yield opened
-    file_reader.release(opened)
+    replica_reader.release(opened)
 
 
 def query(sql: str, *values: Any) -> Query:
@@ -104,9 +104,9 @@ def test_files_of_a_killed_writer_stay_as_they_are(
     for name in ("db.sqlite", "db.sqlite-wal", "db.sqlite-shm"):
         shutil.copy(tmp_path / name, killed)
     before = {found.name: found.stat().st_size for found in killed.iterdir()}
-    file = file_reader.acquire(str(killed / "db.sqlite"))
+    file = replica_reader.acquire(str(killed / "db.sqlite"))
     assert rows(file, BY_KEY, 1)
-    file_reader.release(file)
+    replica_reader.release(file)
     assert {found.name: found.stat().st_size for found in killed.iterdir()} == before
 
 
@@ -130,18 +130,18 @@ def test_who_may_open_it(
         monkeypatch.setattr(os, "geteuid", lambda user=user: user)
         monkeypatch.setattr(os, "access", lambda *_, answer=may_write: answer)
         if is_allowed:
-            file_reader.check_access(path)
+            replica_reader.check_access(path)
         else:
             with pytest.raises(PermissionError, match="another user"):
-                file_reader.check_access(path)
+                replica_reader.check_access(path)
 
 
 def test_one_connection_for_the_process(file: ReplicaReader, tmp_path: Path) -> None:
     (tmp_path / "link").symlink_to(tmp_path)
-    other = file_reader.acquire(str(tmp_path / "link" / "db.sqlite"))
+    other = replica_reader.acquire(str(tmp_path / "link" / "db.sqlite"))
     assert other is file
     assert rows(file, BY_KEY, 1)
-    file_reader.release(other)
+    replica_reader.release(other)
     assert file._connection is not None
 
 
@@ -254,9 +254,9 @@ def test_columns_from_before_another_thread_has_opened_it_again(
 
 
 def test_a_long_read_ends(file: ReplicaReader, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(file_reader, "_STEPS", 1)
+    monkeypatch.setattr(replica_reader, "_STEPS", 1)
     assert rows(file, BY_KEY, 1)
-    monkeypatch.setattr(file_reader, "_MOST_SECONDS", 0)
+    monkeypatch.setattr(replica_reader, "_MOST_SECONDS", 0)
     assert rows(file, BY_KEY, 1) is None
 
 
@@ -279,7 +279,7 @@ def test_after_an_error_it_pauses(
     file: ReplicaReader, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     now = 100.0
-    monkeypatch.setattr(file_reader, "monotonic", lambda: now)
+    monkeypatch.setattr(replica_reader, "monotonic", lambda: now)
     assert rows(file, BY_KEY, 1)
     file.close()
     (tmp_path / "db.sqlite-wal").rename(tmp_path / "away")
@@ -295,15 +295,15 @@ def test_an_event_loop_waits_less(file: ReplicaReader, monkeypatch: pytest.Monke
     async def read() -> Any:
         return rows(file, BY_KEY, 1)
 
-    monkeypatch.setattr(file_reader, "_STEPS", 1)
-    monkeypatch.setattr(file_reader, "_MOST_SECONDS_IN_LOOP", -1)
+    monkeypatch.setattr(replica_reader, "_STEPS", 1)
+    monkeypatch.setattr(replica_reader, "_MOST_SECONDS_IN_LOOP", -1)
     assert rows(file, BY_KEY, 1)
     assert asyncio.run(read()) is None
 
 
 def test_a_long_count_is_not_repeated(file: ReplicaReader, monkeypatch: pytest.MonkeyPatch) -> None:
     """Nothing can interrupt it."""
-    monkeypatch.setattr(file_reader, "_MOST_SECONDS", -1)
+    monkeypatch.setattr(replica_reader, "_MOST_SECONDS", -1)
     assert [rows(file, "SELECT count(*) FROM u") for _ in range(2)] == [[(3,)], None]
 
 
@@ -317,7 +317,7 @@ def test_named_placeholders(file: ReplicaReader) -> None:
 def test_a_table_that_arrives_later(
     file: ReplicaReader, writer: sqlite3.Connection, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(file_reader, "_PAUSE_SECONDS", 0.0)
+    monkeypatch.setattr(replica_reader, "_PAUSE_SECONDS", 0.0)
     sql = "SELECT id FROM late WHERE id = 1"
     assert rows(file, sql) is None
     writer.execute("CREATE TABLE late (id INTEGER PRIMARY KEY)")
@@ -328,12 +328,12 @@ def test_a_long_read_is_not_tried_again_at_once(
     file: ReplicaReader, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     now = 100.0
-    monkeypatch.setattr(file_reader, "monotonic", lambda: now)
-    monkeypatch.setattr(file_reader, "_STEPS", 1)
+    monkeypatch.setattr(replica_reader, "monotonic", lambda: now)
+    monkeypatch.setattr(replica_reader, "_STEPS", 1)
     assert rows(file, BY_KEY, 1)
-    monkeypatch.setattr(file_reader, "_MOST_SECONDS", -1)
+    monkeypatch.setattr(replica_reader, "_MOST_SECONDS", -1)
     assert rows(file, BY_KEY, 1) is None
-    monkeypatch.setattr(file_reader, "_MOST_SECONDS", 1)
+    monkeypatch.setattr(replica_reader, "_MOST_SECONDS", 1)
     now += 1
     assert rows(file, BY_KEY, 1) is None
     assert rows(file, "SELECT id FROM u WHERE id = 1")
@@ -356,9 +356,9 @@ def test_ctrl_c_during_a_read_is_not_lost(file: ReplicaReader) -> None:
 
 def test_a_link_to_the_file(writer: sqlite3.Connection, tmp_path: Path) -> None:
     (tmp_path / "link").symlink_to(tmp_path / "db.sqlite")
-    file = file_reader.acquire(str(tmp_path / "link"))
+    file = replica_reader.acquire(str(tmp_path / "link"))
     assert rows(file, BY_KEY, 1)
-    file_reader.release(file)
+    replica_reader.release(file)
 
 
 def test_two_threads_fork_at_once(file: ReplicaReader, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -366,7 +366,7 @@ def test_two_threads_fork_at_once(file: ReplicaReader, monkeypatch: pytest.Monke
     with monkeypatch.context() as patch, ThreadPoolExecutor(1) as other:
         lock = threading.Semaphore(3)
         patch.setattr(file, "_lock", lock)
-        patch.setattr(file_reader, "_files", {"": file})
+        patch.setattr(replica_reader, "_files", {"": file})
         patch.setattr(_fork_safety, "_forking", threading.Semaphore(2))
         patch.setattr(_fork_safety, "_barriers", set())
         _fork_safety._stop_threads()
@@ -392,7 +392,7 @@ def test_rows_and_state_are_of_one_snapshot(
         writer.execute(f"UPDATE {VERSIONS} SET n = ? WHERE name = ''", (time,))
         answer = file.read_together([clock, clock], *KNOWN)
         assert answer is not None
-        assert (answer.state, answer.results) == (FileState(5, time, 77), [[(time,)]] * 2)
+        assert (answer.state, answer.results) == (ReplicaState(5, time, 77), [[(time,)]] * 2)
     assert file.read_together([clock], 5, 12) is None
     assert file.read_together([clock], 6, 10) is None
 

@@ -26,11 +26,11 @@ from pyrqlite._database.system_tables.capture_triggers import LoggedTable, logge
 from pyrqlite._feed.log_reader import LAST_ROW, Page, Position
 from pyrqlite._fork_safety import before_fork, with_lock
 from pyrqlite._plan.binding.system_table_names import VERSIONS
-from pyrqlite._plan.conflicts.regions import ANYTHING
-from pyrqlite._replica.file_reader import POSITION
+from pyrqlite._plan.conflicts.conflict_ranges import READS_ALL
 from pyrqlite._replica.lock_file import make_private, open_private
-from pyrqlite._replica.offline_metadata import Answers
+from pyrqlite._replica.offline_metadata import ServerMetadata
 from pyrqlite._replica.path_check import APPLICATION_ID, is_free
+from pyrqlite._replica.replica_reader import POSITION
 from pyrqlite._sql.identifiers import quote_name
 from pyrqlite._sql.operator_chains import join_terms
 from pyrqlite._sql.schema import INTERNAL_PREFIX
@@ -67,7 +67,7 @@ class Origin(NamedTuple):
     rows: int
     addresses: Sequence[str]  # of the cluster
     schema_texts: Sequence[str]  # what the leader would have answered to SCHEMA_QUERIES
-    answers: Answers
+    metadata: ServerMetadata
     tables: Mapping[str, LoggedTable]  # all that the copy has, by their folded names
 
 
@@ -99,7 +99,11 @@ class Copy:
         return Origin._make([*fields, logged])
 
     def prepare(
-        self, version: int, enforces_keys: bool, addresses: Collection[str], answers: Answers
+        self,
+        version: int,
+        enforces_keys: bool,
+        addresses: Collection[str],
+        metadata: ServerMetadata,
     ) -> bool:
         """Make a replica of a download, whose schema has this version at the leader. False if it has no log."""
         connection = self.connection
@@ -116,9 +120,9 @@ class Copy:
         self._drop_all_but({VERSIONS, *(each.name for each in tables.values())})
         counts = (f"SELECT count(*) FROM {quote_name(each.name)}" for each in tables.values())
         rows = sum(connection.execute(count).get for count in counts)
-        origin = Origin(secrets.randbits(63), rows, sorted(addresses), texts, answers, tables)
+        origin = Origin(secrets.randbits(63), rows, sorted(addresses), texts, metadata, tables)
         connection.execute(
-            f"DELETE FROM {VERSIONS} WHERE name NOT IN ('{ANYTHING}', '{version_table.DATABASE}');"
+            f"DELETE FROM {VERSIONS} WHERE name NOT IN ('{READS_ALL}', '{version_table.DATABASE}');"
             f"CREATE TABLE {POSITION} ({_POSITION_COLUMNS}, download);"
             f"INSERT INTO {POSITION} VALUES ({_POSITION_MARKS}, ?);"
             f"CREATE TABLE {_ORIGIN} AS SELECT ? AS origin;"
@@ -176,7 +180,7 @@ class Copy:
             self._run(_insert, table, [each.row for each in changes if each.row is not None])
         if page.is_end:
             connection.execute(
-                f"REPLACE INTO {VERSIONS} VALUES ('{ANYTHING}', ?);"
+                f"REPLACE INTO {VERSIONS} VALUES ('{READS_ALL}', ?);"
                 f"UPDATE {POSITION} SET ({_POSITION_COLUMNS}) = ({_POSITION_MARKS}); COMMIT",
                 (page.clock, *page.position),
             )

@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pyrqlite._plan.binding.used_tables import UsedTablesFinder
-from pyrqlite._plan.conflicts import predicate, predicate_regions, regions
+from pyrqlite._plan.conflicts import conflict_ranges, predicate, predicate_ranges
 from pyrqlite._plan.conflicts.predicate import Predicate, layouts_of
 from pyrqlite._plan.plan import rw_sets_of
 from pyrqlite._sql.statement import parse
@@ -101,18 +101,18 @@ def check_covers(seed: int) -> None:
             case.database.show(write)
             for watched, rows in seen:
                 if (now := case.rows(watched)) != rows:
-                    assert written & predicate_regions.regions_of(case.layout, watched, rows), (
+                    assert written & predicate_ranges.ranges_of(case.layout, watched, rows), (
                         watched,
                         write,
                     )
                 if rows and not now and watched.columns in case.layout.keys:
-                    existence = predicate_regions.existence_of(case.layout, watched)
+                    existence = predicate_ranges.existence_of(case.layout, watched)
                     assert written & existence, (watched, write)
 
 
 @examples(60)
 @given(st.integers(0, 1 << 32))
-def test_regions_meet_if_a_write_changes_a_result_or_a_cover(seed: int) -> None:
+def test_conflict_ranges_meet_if_a_write_changes_a_result_or_a_cover(seed: int) -> None:
     check_statements(seed)
     check_covers(seed)
 
@@ -123,9 +123,9 @@ SABOTAGES: dict[str, tuple[object, str, object]] = {
         "_vacated",
         lambda own, _, __, writes: {each.table for each in writes if own._vacates(each)},
     ),
-    "conversions": (regions, "is_unconverted", lambda *_: True),
+    "conversions": (conflict_ranges, "is_unconverted", lambda *_: True),
     "keys that are blobs": (
-        predicate_regions,
+        predicate_ranges,
         "bucket_sql",
         lambda column: f"CAST({column} AS TEXT)",
     ),
@@ -147,7 +147,7 @@ def test_finds_what_is_left_out(left_out: str, monkeypatch: pytest.MonkeyPatch) 
         [each(seed) for seed in range(300) for each in (check_statements, check_covers)]
 
 
-def test_orders_at_other_tills_share_no_region() -> None:
+def test_orders_at_other_tills_share_no_conflict_range() -> None:
     database = Database(
         "CREATE TABLE till(shop INT, id INT, next_sale INT, PRIMARY KEY (shop, id))",
         "CREATE TABLE sale(shop INT, till INT, id INT, PRIMARY KEY (shop, till, id))",
@@ -159,7 +159,7 @@ def test_orders_at_other_tills_share_no_region() -> None:
         Predicate("till", ("id", "shop"), (1, 1)),
         Predicate("sale", ("shop", "till"), (1, 1)),
     ):
-        read |= predicate_regions.regions_of(layouts_of(database.schema)[each.table], each, [])
+        read |= predicate_ranges.ranges_of(layouts_of(database.schema)[each.table], each, [])
     for write in (
         "UPDATE till SET next_sale = 2 WHERE shop = 1 AND id = ?",
         "INSERT INTO sale VALUES (1, ?, 1)",

@@ -26,7 +26,7 @@ _PLAIN_INSERT = re.compile(r"INSERT INTO (?!.*(?:\(SELECT | ON CONFLICT))", re.D
 _SAFE_METHODS = ("GET", "HEAD", "OPTIONS", "TRACE")
 
 
-class OwnBlock(enum.Enum):
+class InternalAtomic(enum.Enum):
     """What an outermost block of Django's own code does. It begins with a statement, so an empty one is free."""
 
     WRITES = enum.auto()
@@ -36,14 +36,14 @@ class OwnBlock(enum.Enum):
 
     def begin_before(self, sql: str) -> str | None:
         """Return the BEGIN that is due before this statement; None if the statement needs no transaction."""
-        if self is OwnBlock.SHOWS and sql.startswith("SELECT "):
+        if self is InternalAtomic.SHOWS and sql.startswith("SELECT "):
             return None
-        if self is OwnBlock.MAY_ONLY_INSERT and _PLAIN_INSERT.match(sql):
+        if self is InternalAtomic.MAY_ONLY_INSERT and _PLAIN_INSERT.match(sql):
             return "BEGIN DEFERRED"
         return "BEGIN IMMEDIATE"
 
 
-def own_block() -> OwnBlock | None:
+def internal_atomic() -> InternalAtomic | None:
     """Return the kind of the block that is being entered; None if it is the program's."""
     opener = _opener()
     if opener is None:
@@ -55,10 +55,10 @@ def own_block() -> OwnBlock | None:
     if function in _INSERTING or (
         function == "get_or_create" and _creates_plainly(opener.f_locals["self"])
     ):
-        return OwnBlock.MAY_ONLY_INSERT
+        return InternalAtomic.MAY_ONLY_INSERT
     if getattr(opener.f_locals.get("request"), "method", None) in _SAFE_METHODS:
-        return OwnBlock.SHOWS
-    return OwnBlock.WRITES
+        return InternalAtomic.SHOWS
+    return InternalAtomic.WRITES
 
 
 def _creates_plainly(queryset: Any) -> bool:

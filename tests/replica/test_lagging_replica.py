@@ -13,7 +13,7 @@ from pyrqlite import Connection, OutcomeUnknownError, SerializationError
 from pyrqlite._replica import freshness
 from pyrqlite._transport.sans_io import Request, Response
 from pyrqlite.node import Node
-from tests.replica.sites import Site, from_file, poll_next
+from tests.replica.sites import Site, from_replica, poll_next
 from tests.support.plain_http import send_once
 from tests.support.worlds import one_world
 from tests.transactions.clients import Connect, counting, query
@@ -29,7 +29,7 @@ def copy(connect: Connect, path: str) -> Iterator[apsw.Connection]:
     """A connection that writes to the replica, in which the row has the name 'file'."""
     connection = connect(replica=path)
     connection.execute("INSERT INTO t (id, name) VALUES (1, 'node')")
-    from_file(connection, READ)
+    from_replica(connection, READ)
     opened = apsw.Connection(path)
     opened.execute("UPDATE t SET name = 'file'")
     yield opened
@@ -66,7 +66,7 @@ def test_the_clock_of_the_leader_goes_back(late: Connection, site: Site) -> None
     poll_next(late)
     assert query(late, READ) == [("node",)]
     late.execute(WRITE)
-    assert from_file(late, READ) == [("new",)]
+    assert from_replica(late, READ) == [("new",)]
 
 
 def test_a_vacuum(late: Connection) -> None:
@@ -76,7 +76,7 @@ def test_a_vacuum(late: Connection) -> None:
 
 @pytest.mark.parametrize("exactly_once", [False, True])
 @pytest.mark.parametrize("is_interrupted", [False, True])
-def test_a_lost_answer(
+def test_a_lost_response(
     late: Connection,
     connect: Connect,
     monkeypatch: pytest.MonkeyPatch,

@@ -41,7 +41,7 @@ class PendingRowid:
 
 
 @dataclass(slots=True)
-class Outcome:
+class CursorResult:
     """The result of a statement."""
 
     # Names and declared types; None if it returns no rows.
@@ -106,17 +106,17 @@ class ConnectionState:
     def _earlier_rowid(self) -> int | None:
         return self._rowid.value if isinstance(self._rowid, PendingRowid) else self._rowid
 
-    def record(self, outcome: Outcome) -> None:
+    def record(self, cursor_result: CursorResult) -> None:
         """Remember the counts of an INSERT, REPLACE, UPDATE or DELETE."""
-        self.changes = outcome.changes
-        if self.total_changes is None or outcome.total_changes is None:
+        self.changes = cursor_result.changes
+        if self.total_changes is None or cursor_result.total_changes is None:
             self.total_changes = None
         else:
-            self.total_changes += outcome.total_changes
-        if outcome.lastrowid is not None:
-            self.record_rowid(outcome.lastrowid)
-        elif outcome.pending_rowid is not None:
-            self.defer_rowid(outcome.pending_rowid)
+            self.total_changes += cursor_result.total_changes
+        if cursor_result.lastrowid is not None:
+            self.record_rowid(cursor_result.lastrowid)
+        elif cursor_result.pending_rowid is not None:
+            self.defer_rowid(cursor_result.pending_rowid)
 
     def record_rowid(self, rowid: int | None) -> None:
         """Remember the last rowid; None if it is not known."""

@@ -18,11 +18,11 @@ from time import monotonic
 from typing import TYPE_CHECKING, TypeVar
 
 from pyrqlite._fork_safety import start_thread
-from pyrqlite._replica.file_reader import (
-    FileAnswer,
-    FileQuery,
-    FileRead,
+from pyrqlite._replica.replica_reader import (
+    ReplicaQuery,
+    ReplicaRead,
     ReplicaReader,
+    ReplicaResult,
     errors_of_files,
     errors_of_queries,
 )
@@ -41,7 +41,7 @@ _STEPS_IN_THREAD = 1_000_000
 _WAIT_SECONDS = 0.1
 
 
-class FileSnapshot(ReplicaReader):
+class ReplicaSnapshot(ReplicaReader):
     """A reader that stays at one state from `take` to `release`. Once it has ended, its reads return None."""
 
     def __init__(self, shared: ReplicaReader) -> None:
@@ -54,7 +54,7 @@ class FileSnapshot(ReplicaReader):
         self._install_hooks(self._connect())
 
     @classmethod
-    def take(cls, shared: ReplicaReader, database: int, time: int) -> FileSnapshot | None:
+    def take(cls, shared: ReplicaReader, database: int, time: int) -> ReplicaSnapshot | None:
         """Return a snapshot of the file as it is now; None unless that is of `database`, and has reached `time`."""
         if has_large_wal(shared.path):
             return None
@@ -65,7 +65,7 @@ class FileSnapshot(ReplicaReader):
                 if sum(each._connection is not None for each in shared.snapshots) >= _MOST_OPEN:
                     return None
                 snapshot = shared._run(lambda _: cls(shared), opens=True)
-        if not isinstance(snapshot, FileSnapshot):
+        if not isinstance(snapshot, ReplicaSnapshot):
             return None
         snapshot._run(snapshot._begin)
         if snapshot.shows(database, time):
@@ -88,21 +88,21 @@ class FileSnapshot(ReplicaReader):
         """Return whether it still lasts, is of this database, and has reached this time."""
         return not self._is_closing and self._state.database == database and self.time >= time
 
-    def _is_paused(self, query: FileQuery) -> bool:
-        return False  # `answer` runs such a query in a thread
+    def _is_paused(self, query: ReplicaQuery) -> bool:
+        return False  # `query_all` runs such a query in a thread
 
-    def answer(self, reads: Sequence[FileRead]) -> Flow[FileAnswer | None]:
+    def query_all(self, reads: Sequence[ReplicaRead]) -> Flow[ReplicaResult | None]:
         """Return the rows of queries, however long they take; None if a node has to answer."""
         if not _are_slow(reads):
-            found = self._run(self._answer, reads)
+            found = self._run(self._query_all, reads)
             if found is not None or not _are_slow(reads):
                 return found
-        done, result = Future[None](), Future[FileAnswer | None]()
+        done, result = Future[None](), Future[ReplicaResult | None]()
         done.set_running_or_notify_cancel()  # now no runner can cancel it
 
         def work() -> None:
             try:
-                result.set_result(self._run(self._answer_without_limit, reads))
+                result.set_result(self._run(self._query_without_limit, reads))
             except BaseException as error:  # the flow raises it
                 result.set_exception(error)
             done.set_result(None)
@@ -119,23 +119,25 @@ class FileSnapshot(ReplicaReader):
         self._is_in_thread = False
         return result.result()
 
-    def _answer(self, connection: apsw.Connection, reads: Sequence[FileRead]) -> FileAnswer | None:
+    def _query_all(
+        self, connection: apsw.Connection, reads: Sequence[ReplicaRead]
+    ) -> ReplicaResult | None:
         if not connection.in_transaction:  # SQLite rolls back after some errors
             return None
         results = [self._rows(connection, query, values) for query, values in reads]
-        self._shared.answers += 1
-        return FileAnswer(self._state, results, self._steps())
+        self._shared.hits += 1
+        return ReplicaResult(self._state, results, self._steps())
 
-    def _answer_without_limit(
-        self, connection: apsw.Connection, reads: Sequence[FileRead]
-    ) -> FileAnswer | None:
+    def _query_without_limit(
+        self, connection: apsw.Connection, reads: Sequence[ReplicaRead]
+    ) -> ReplicaResult | None:
         self._until = inf
         connection.set_progress_handler(lambda: self._is_closing, _STEPS_IN_THREAD)
         try:
-            found = self._answer(connection, reads)
+            found = self._query_all(connection, reads)
         finally:
             self._limit_time(connection)
-        return found and FileAnswer(found.state, found.results, _STEPS_IN_THREAD)
+        return found and ReplicaResult(found.state, found.results, _STEPS_IN_THREAD)
 
     def _run(
         self, work: Callable[..., T | None], *arguments: object, opens: bool = False
@@ -175,7 +177,7 @@ class FileSnapshot(ReplicaReader):
         super().close()
 
 
-def _are_slow(reads: Sequence[FileRead]) -> bool:
+def _are_slow(reads: Sequence[ReplicaRead]) -> bool:
     now = monotonic()
     return any(now < query.paused_until for query, _ in reads)
 

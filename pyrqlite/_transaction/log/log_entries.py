@@ -3,14 +3,14 @@
 A newer version of a region only says that a result *may* have changed. To decide, validation runs the step again
 and compares. Without steps, every write to a nearby row would be a conflict.
 
-- `Step`: a query, or a statement that has failed.
+- `LoggedStatement`: a query, or a statement that has failed.
 - `Write`: a successful write, which the commit applies.
-- `PredicateStep`: rows fetched for the sandbox. It is in the read set, but not in `Log.steps`.
-- `SavepointStep`: SAVEPOINT, RELEASE or ROLLBACK TO.
+- `LoggedPredicate`: rows fetched for the sandbox. It is in the read set, but not in `StatementLog.entries`.
+- `LoggedSavepoint`: SAVEPOINT, RELEASE or ROLLBACK TO.
 
 Who owns what: the code in `statements/` creates a step and fills in its result. Afterwards the log marks it as
 undone or void, and the read set advances `time` and `seen_at`. The workspace sets `observed` for a local step (one
-that the sandbox has answered), and owns the rows of a `PredicateStep`.
+that the sandbox has answered), and owns the rows of a `LoggedPredicate`.
 
 rule                                                      without it
 
@@ -40,16 +40,16 @@ from dataclasses import dataclass, field
 from typing import Literal, NamedTuple
 
 from pyrqlite import _monotonic
-from pyrqlite._database.state.outcome import PendingRowid
+from pyrqlite._database.state.cursor_result import PendingRowid
+from pyrqlite._plan.conflicts.conflict_ranges import WRITES_ALL, ConflictRange
 from pyrqlite._plan.conflicts.predicate import Predicate, Row
 from pyrqlite._plan.conflicts.read_write_sets import ReadWriteSets
-from pyrqlite._plan.conflicts.regions import EVERYTHING, Region
 from pyrqlite._plan.effects.on_conflict import raised_resolutions, trigger_definitions
 from pyrqlite._plan.keys.max_key_changes import ANY_KEYS, KeyChanges
 from pyrqlite._plan.packing.packed_query import unpack_spooled
 from pyrqlite._plan.sandboxing.sandbox_plan import SandboxPlan
 from pyrqlite._protocol.error_mapping import statement_error, trigger_error
-from pyrqlite._protocol.messages import Item, Result
+from pyrqlite._protocol.messages import WireResult, WireStatement
 from pyrqlite._sql.identifiers import quote_name
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement
@@ -66,13 +66,13 @@ BEGIN_UNDONE = "SAVEPOINT _pyrqlite_undone"
 END_UNDONE = ("ROLLBACK TO _pyrqlite_undone", "RELEASE _pyrqlite_undone")
 
 
-def repeated_rows(width: int, results: Sequence[Result]) -> ResultRows:
+def repeated_rows(width: int, results: Sequence[WireResult]) -> ResultRows:
     """Unpack the rows of a query that ran again as its `ReadPlan.repetition`, which is the last of `results`."""
     return unpack_spooled(results[-1].check().values[0], [("", "")] * width, "surrogateescape")
 
 
 @dataclass(slots=True, eq=False)
-class Binding:
+class BoundPlan:
     """What the sandbox needs to run a step: a plan and its values."""
 
     plan: SandboxPlan
@@ -87,15 +87,15 @@ class Binding:
 
 
 @dataclass(slots=True, eq=False)
-class Step:
+class LoggedStatement:
     """A statement that has run. It is a read or a failed statement, unless it is a `Write`."""
 
     # The program's SQL, for error messages.
     statement: str
     rw_sets: ReadWriteSets
     # The statements that run it on the server, and the function that turns their results into rows to compare.
-    items: Sequence[Item] = ()
-    read: Callable[[Sequence[Result]], ResultRows] | None = None
+    wire_statements: Sequence[WireStatement] = ()
+    read: Callable[[Sequence[WireResult]], ResultRows] | None = None
     # The result that the program got; None if there is nothing to compare. `seal` replaces rows by their digest.
     observed: ResultRows | Digest | None = None
     # When the server last gave this result, by the clock of the version table.
@@ -104,7 +104,7 @@ class Step:
     follows_writes: bool = False
     # There were writes before it, but none to its regions.
     skips_writes: bool = False
-    binding: Binding | None = None
+    bound_plan: BoundPlan | None = None
     # The sandbox has given its result, and runs it again.
     is_local: bool = False
     is_ordered: bool = False
@@ -132,12 +132,14 @@ class Step:
             )
         return self.observed
 
-    def compare(self, results: Sequence[Result]) -> None:
-        """Raise SerializationError unless these results of `items` equal the observed result."""
+    def compare(self, results: Sequence[WireResult]) -> None:
+        """Raise SerializationError unless these results of `wire_statements` equal the observed result."""
         if self.read is None:
             return
         try:
-            is_same = len(results) == len(self.items) and self.seal().matches(self.read(results))
+            is_same = len(results) == len(self.wire_statements) and self.seal().matches(
+                self.read(results)
+            )
         except DatabaseError as error:
             if error.sqlite_errorname in (*NODE_ERRORS, "SQLITE_TOOBIG"):
                 raise  # it says nothing about the rows, and another attempt would meet it too
@@ -157,19 +159,19 @@ class Step:
 
 
 @dataclass(slots=True, eq=False)
-class PredicateStep(Step):
+class LoggedPredicate(LoggedStatement):
     """The rows that were fetched for a predicate. The commit validates them once a result depends on them."""
 
     is_local: bool = True
     predicate: Predicate = Predicate("")
     rows: Sequence[Row] = ()  # on the server, without the writes of the transaction
-    regions: Set[Region] = frozenset()
-    is_shown: bool = False
+    conflict_ranges: Set[ConflictRange] = frozenset()
+    is_observed: bool = False
 
 
 @dataclass(slots=True, eq=False)
-class Write(Step):
-    """A successful write, for one row or many. The commit applies its `items`."""
+class Write(LoggedStatement):
+    """A successful write, for one row or many. The commit applies its `wire_statements`."""
 
     # The program knows its result. In a pipeline it does not.
     has_result: bool = True
@@ -192,7 +194,7 @@ class Write(Step):
     local_key: int | None = None
     # The rowid that SQLite makes for it, if its outcome had none; and the step that has found that.
     rowid: PendingRowid | None = None
-    rowid_step: Step | None = None
+    rowid_entry: LoggedStatement | None = None
     # It may store a clock or a random number that is no constant.
     is_volatile: bool = False
     # Its target table, if clocks and random numbers cannot end up there.
@@ -203,9 +205,11 @@ class Write(Step):
     has_missed_rows: bool = False
 
     @property
-    def dry_run_items(self) -> Sequence[Item]:
-        """The statements for a dry run: `items`, or as many no-ops if the write is deferred."""
-        return ["SELECT 1"] * len(self.items) if self.is_deferred else self.items
+    def dry_run_statements(self) -> Sequence[WireStatement]:
+        """The statements for a dry run: `wire_statements`, or as many no-ops if the write is deferred."""
+        return (
+            ["SELECT 1"] * len(self.wire_statements) if self.is_deferred else self.wire_statements
+        )
 
     @property
     def changes_schema(self) -> bool:
@@ -215,15 +219,15 @@ class Write(Step):
     @property
     def has_known_tables(self) -> bool:
         """Whether the tables that it writes are known."""
-        return EVERYTHING not in self.rw_sets.written
+        return WRITES_ALL not in self.rw_sets.written
 
-    def check(self, results: Sequence[Result], *, is_doubted: bool = False) -> None:
+    def check(self, results: Sequence[WireResult], *, is_possibly_stale: bool = False) -> None:
         """Raise an error if the write has failed in a dry run, or its result differs from the observed one."""
         for result in results:
             if result.error is not None:
                 raise self.failure(result.error)
         if self.read is not None:
-            if self.is_repeatable or is_doubted:
+            if self.is_repeatable or is_possibly_stale:
                 self.compare(results)
         elif len(results) == 1 and self.rowcount not in (-1, results[0].rows_affected):
             raise self.conflict()
@@ -253,7 +257,7 @@ class Write(Step):
         return lost
 
 
-class SavepointStep(NamedTuple):
+class LoggedSavepoint(NamedTuple):
     """A savepoint statement. It has no result, but decides which writes later steps see."""
 
     verb: Literal["SAVEPOINT", "RELEASE", "ROLLBACK TO"]

@@ -44,7 +44,7 @@ def bind(names: str, values: str, body: str) -> str:
     return f"{_HEAD}{names}) AS (SELECT {values}) SELECT {body}{_TAIL})"
 
 
-def has_bindings(sql: str) -> bool:
+def has_let_expressions(sql: str) -> bool:
     """Return whether there may be something to inline."""
     return _HEAD in sql
 
@@ -70,7 +70,7 @@ def _inline_text(sql: str, place: Place) -> tuple[str, tuple[int, ...]]:
     counter = itertools.count()
     numbered = re.sub("%[%s]", lambda m: f"\0{next(counter)}\0" if m[0] == "%s" else "%%", sql)
     tokens = iter(_HEAD_OR_TOKEN.findall(numbered))
-    text = "".join(_binding(t, tokens, place) if t.startswith(_HEAD) else t for t in tokens)
+    text = "".join(_let_expression(t, tokens, place) if t.startswith(_HEAD) else t for t in tokens)
     parts = text.split("\0")
     return "%s".join(parts[::2]), tuple(map(int, parts[1::2]))
 
@@ -90,11 +90,11 @@ def _items(tokens: Iterator[str], place: Place) -> list[str]:
         elif token == "(":
             items[-1] += f"({','.join(_items(tokens, place))})"
         else:
-            items[-1] += _binding(token, tokens, place) if token.startswith(_HEAD) else token
+            items[-1] += _let_expression(token, tokens, place) if token.startswith(_HEAD) else token
     return items
 
 
-def _binding(head: str, tokens: Iterator[str], place: Place) -> str:
+def _let_expression(head: str, tokens: Iterator[str], place: Place) -> str:
     """Read the rest of a binding. Return it inlined, or else as it is."""
     names = head.removeprefix(_HEAD).partition(")")[0]
     given = [value.strip() for value in _items(tokens, place)]

@@ -47,7 +47,7 @@ TIME = (re.compile(rf'("time":\s*){NUMBER}'), r"\g<1>0")
 
 
 @dataclass(frozen=True)
-class Answer:
+class NormalizedResponse:
     """What two servers have to agree on: status, headers of the contract, body."""
 
     status: int
@@ -58,7 +58,7 @@ class Answer:
         return {"status": self.status, "headers": self.headers, "body": self.body}
 
     @classmethod
-    def from_json(cls, document: dict[str, Any]) -> Answer:
+    def from_json(cls, document: dict[str, Any]) -> NormalizedResponse:
         return cls(document["status"], document["headers"], document["body"])
 
 
@@ -72,14 +72,14 @@ class Normalizer:
     def __init__(self, url: str) -> None:
         self._own = urlsplit(url).netloc
 
-    def answer(self, step: Step, response: Response) -> Answer:
+    def normalize(self, step: Step, response: Response) -> NormalizedResponse:
         headers = []
         for name in HEADERS:
             value = response.header(name)
             if value is not None:
                 shown = "VERSION" if name == "x-rqlite-version" else self._addresses(value)
                 headers.append(f"{name}: {shown}")
-        return Answer(response.status, "\n".join(headers), self._body(step, response))
+        return NormalizedResponse(response.status, "\n".join(headers), self._body(step, response))
 
     def _body(self, step: Step, response: Response) -> Any:
         if step.compare is Compare.NOTHING:

@@ -32,7 +32,7 @@ from pyrqlite._plan.fallback import NeedsServer
 from pyrqlite._plan.plan import ReadPlan
 from pyrqlite._plan.sandboxing.supported_sql import is_supported_call, reads_clock
 from pyrqlite._protocol.messages import Rows
-from pyrqlite._replica.eligibility import CHECKED_FUNCTIONS, counts_table, text_for_file
+from pyrqlite._replica.eligibility import CHECKED_FUNCTIONS, counts_table, text_for_replica
 from pyrqlite._sql.schema import INTERNAL_PREFIX, Schema
 from pyrqlite._sql.schema_queries import SCHEMA_QUERIES, schema_from_rows
 from pyrqlite._sql.statement import Query, Statement
@@ -59,7 +59,7 @@ _KEPT_STATEMENTS = 512
 _STEPS = 2000
 
 
-class FileState(NamedTuple):
+class ReplicaState(NamedTuple):
     """Which state of which cluster a file shows."""
 
     database: int  # its random number
@@ -67,7 +67,7 @@ class FileState(NamedTuple):
     schema_version: int  # as a node counts it
 
 
-_NO_STATE = FileState(0, 0, 0)
+_NO_STATE = ReplicaState(0, 0, 0)
 # A table with one row: the position in the change log. A replica's version table has only the clock and the
 # database's number.
 POSITION = f"{INTERNAL_PREFIX}position"
@@ -77,7 +77,7 @@ _STATE = (
 
 
 @dataclass(slots=True)
-class FileQuery:
+class ReplicaQuery:
     """A query as the file runs it. It is only for the `generation` of the file that it was made in."""
 
     text: str
@@ -92,16 +92,16 @@ class FileQuery:
 
 
 # A query and its values.
-FileRead = tuple[FileQuery, Sequence[Value]]
+ReplicaRead = tuple[ReplicaQuery, Sequence[Value]]
 
 
 @dataclass(slots=True)
-class FileAnswer:
+class ReplicaResult:
     """The rows of several queries, all from one snapshot."""
 
-    state: FileState
+    state: ReplicaState
     results: list[Rows]
-    steps: int  # roughly how many instructions SQLite's virtual machine has run
+    vm_steps: int  # roughly how many instructions SQLite's virtual machine has run
 
 
 class ReplicaReader:
@@ -115,9 +115,9 @@ class ReplicaReader:
         self.is_damaged = False
         self.users = 0
         # How often it was opened or closed, and how many reads it has answered.
-        self.generation = self.answers = 0
+        self.generation = self.hits = 0
         # By their texts; None for those that it cannot answer. It changes under the lock, and is read without it.
-        self.queries: dict[str, FileQuery | None] = {}
+        self.queries: dict[str, ReplicaQuery | None] = {}
         self._plan_bytes = 0
         self._connection: apsw.Connection | None = None
         self._schema = Schema(0, False, {}, {}, {})
@@ -127,7 +127,7 @@ class ReplicaReader:
         self._retry_at = 0.0
         # The deadline of the running read, 0 before its first check; and the calls of the progress handler.
         self._until, self._ticks = 0.0, 0
-        # The readers that `file_snapshot` has made from this one, and those of them that nobody uses.
+        # The readers that `replica_snapshot` has made from this one, and those of them that nobody uses.
         self.snapshots: WeakSet[ReplicaReader] = WeakSet()
         self.idle_snapshots: list[ReplicaReader] = []
         self._inode = 0
@@ -141,7 +141,7 @@ class ReplicaReader:
 
     # Reads. Each returns None if a node has to answer.
 
-    def query_for(self, query: Query) -> FileQuery | None:
+    def query_for(self, query: Query) -> ReplicaQuery | None:
         """Return the form in which the file runs a query of the program."""
         if query.statement is not query.original or query.original.locks:
             return None  # it has values or functions that only the server understands
@@ -152,39 +152,39 @@ class ReplicaReader:
             return None
         return found
 
-    def _is_paused(self, query: FileQuery) -> bool:
+    def _is_paused(self, query: ReplicaQuery) -> bool:
         return monotonic() < query.paused_until
 
-    def read_of(self, text: str, values: Sequence[Value]) -> FileRead:
+    def read_of(self, text: str, values: Sequence[Value]) -> ReplicaRead:
         """Return a query of the driver for `read_together`."""
-        return FileQuery(
+        return ReplicaQuery(
             text, self.generation, [], can_cache=len(values) <= _MAX_COMPILED_VALUES
         ), values
 
     def read(
-        self, query: FileQuery, values: Sequence[Value], database: int, time: int
+        self, query: ReplicaQuery, values: Sequence[Value], database: int, time: int
     ) -> Rows | None:
         """Return the rows of a query, if the file is of this database and has reached this time."""
         return self._run(self._read, query, values, database, time)
 
     def read_together(
-        self, reads: Sequence[FileRead], database: int, time: int
-    ) -> FileAnswer | None:
+        self, reads: Sequence[ReplicaRead], database: int, time: int
+    ) -> ReplicaResult | None:
         """Return the rows of several queries from one snapshot, and the state of that snapshot.
 
         Return None unless the file is a copy of `database` and its clock has reached `time`.
         """
         return self._run(self._read_together, reads, database, time)
 
-    def state(self) -> FileState | None:
+    def state(self) -> ReplicaState | None:
         """Return the state that the file shows now."""
         return self._run(self._look)
 
-    def _read_state(self, connection: apsw.Connection) -> FileState:
+    def _read_state(self, connection: apsw.Connection) -> ReplicaState:
         """Return the state of the file, by one query."""
-        return FileState(*connection.execute(_STATE).get)
+        return ReplicaState(*connection.execute(_STATE).get)
 
-    def _look(self, connection: apsw.Connection) -> FileState:
+    def _look(self, connection: apsw.Connection) -> ReplicaState:
         self._state = self._read_state(connection)
         self._data_version = connection.data_version()
         return self._state
@@ -192,7 +192,7 @@ class ReplicaReader:
     def _read(
         self,
         connection: apsw.Connection,
-        query: FileQuery,
+        query: ReplicaQuery,
         values: Sequence[Value],
         database: int,
         time: int,
@@ -203,12 +203,12 @@ class ReplicaReader:
             if state.time < time or state.database != database:
                 return None
         rows = self._rows(connection, query, values)
-        self.answers += 1
+        self.hits += 1
         return rows
 
     def _read_together(
-        self, connection: apsw.Connection, reads: Sequence[FileRead], database: int, time: int
-    ) -> FileAnswer | None:
+        self, connection: apsw.Connection, reads: Sequence[ReplicaRead], database: int, time: int
+    ) -> ReplicaResult | None:
         results: list[Rows] | None
         state, results = self._state, None
         # Most reads find the file as it was, and that shows without a transaction and a query for the state.
@@ -225,13 +225,15 @@ class ReplicaReader:
             connection.execute("COMMIT")
         if results is None:
             return None
-        self.answers += 1
-        return FileAnswer(state, results, self._steps())
+        self.hits += 1
+        return ReplicaResult(state, results, self._steps())
 
     def _steps(self) -> int:
         return self._ticks * _STEPS
 
-    def _rows(self, connection: apsw.Connection, query: FileQuery, values: Sequence[Value]) -> Rows:
+    def _rows(
+        self, connection: apsw.Connection, query: ReplicaQuery, values: Sequence[Value]
+    ) -> Rows:
         if query.generation != self.generation:
             raise NeedsServer("another thread has opened the file again, perhaps with a new schema")
         if query.counts_table:
@@ -258,7 +260,7 @@ class ReplicaReader:
         self._ticks += 1
         return self._is_late()
 
-    def _find_query(self, connection: apsw.Connection, statement: Statement) -> FileQuery | None:
+    def _find_query(self, connection: apsw.Connection, statement: Statement) -> ReplicaQuery | None:
         self._check_schema(connection)  # a table that was missing may be there now
         if statement.text not in self.queries:
             size = statement.estimated_bytes + 4000  # with its plan
@@ -266,8 +268,8 @@ class ReplicaReader:
                 self.queries, self._plan_bytes = {}, 0
             self._plan_bytes += size
             self.queries[statement.text] = None  # unless the next line succeeds
-            self.queries[statement.text] = FileQuery(
-                text_for_file(statement, self._schema),
+            self.queries[statement.text] = ReplicaQuery(
+                text_for_replica(statement, self._schema),
                 self.generation,
                 _columns_of(connection, statement),
                 ReadPlan(statement, self._schema),

@@ -20,14 +20,20 @@ from typing import Any, NamedTuple
 
 from pyrqlite._plan.binding.column_values import Operand
 from pyrqlite._plan.binding.where_terms import (
-    Cell,
+    ResolvedColumn,
     ScopeEntry,
     Term,
     compare_unconverted,
     operands_of,
 )
+from pyrqlite._plan.conflicts.conflict_ranges import (
+    BUCKET_MASK,
+    ConflictRange,
+    Partition,
+    bucket_sql,
+    has_buckets,
+)
 from pyrqlite._plan.conflicts.predicate import Layout, Predicate, Row, picker_of
-from pyrqlite._plan.conflicts.regions import BUCKET_MASK, Partition, Region, bucket_sql, has_buckets
 from pyrqlite._sql.identifiers import fold, quote_name
 from pyrqlite._sql.operator_chains import join_terms
 from pyrqlite._sql.schema import Table
@@ -39,31 +45,31 @@ MOST_KEYS = 100
 # Fetched predicates
 
 
-def regions_of(layout: Layout, predicate: Predicate, rows: Sequence[Row]) -> set[Region]:
+def ranges_of(layout: Layout, predicate: Predicate, rows: Sequence[Row]) -> set[ConflictRange]:
     """Return the read set of a predicate with these rows."""
     shape, key = layout.shape(predicate.columns), layout.by_key
     if key is not None and shape.entrances and len(rows) <= MOST_KEYS:
         found: set[Any] = {*shape.unspecified}
         for partition, pick in shape.entrances:
-            found.add(partition.region_of(pick(predicate.values)))
+            found.add(partition.range_of(pick(predicate.values)))
         if not shape.has_primary_key:
-            found.update(map(key.region_of, map(layout.primary_key, rows)))
+            found.update(map(key.range_of, map(layout.primary_key, rows)))
         if None not in found:
             return found
-    return {Region.whole_table(layout.name)}
+    return {ConflictRange.whole_table(layout.name)}
 
 
-def predicate_of_keys(table: Table, keys: range) -> tuple[Predicate, set[Region]]:
+def predicate_of_keys(table: Table, keys: range) -> tuple[Predicate, set[ConflictRange]]:
     """Return the rows with these rowids, and the regions that change if one appears."""
     assert table.rowid_column is not None
     name = fold(table.name)
     key = Partition.by_key(name)
     condition = f"WHERE {quote_name(table.rowid_column.name)} BETWEEN ?1 AND ?2"
-    regions = {key.region(each & BUCKET_MASK) for each in keys[: BUCKET_MASK + 1]}
-    return Predicate(name, (), (keys[0], keys[-1]), condition), regions | {key.unspecified}
+    conflict_ranges = {key.conflict_range(each & BUCKET_MASK) for each in keys[: BUCKET_MASK + 1]}
+    return Predicate(name, (), (keys[0], keys[-1]), condition), conflict_ranges | {key.unspecified}
 
 
-def existence_of(layout: Layout, predicate: Predicate | None) -> set[Region]:
+def existence_of(layout: Layout, predicate: Predicate | None) -> set[ConflictRange]:
     """Return the regions that change if the row with a unique value is deleted or gets another.
 
     `predicate` has that value, if it is known.
@@ -71,8 +77,8 @@ def existence_of(layout: Layout, predicate: Predicate | None) -> set[Region]:
     if predicate and layout.by_key and (pick := layout.shape(predicate.columns).as_primary_key):
         number = layout.by_key.bucket_of(pick(predicate.values))
         if number is not None:
-            return {layout.any_deleted, layout.by_existence.region(number)}
-    return {layout.any_deleted, Region.vacated_keys(layout.name)}
+            return {layout.any_deleted, layout.by_existence.conflict_range(number)}
+    return {layout.any_deleted, ConflictRange.vacated_keys(layout.name)}
 
 
 # The predicates of a statement that the server runs. Each table has those of its finest partition.
@@ -111,7 +117,7 @@ class _KeyColumns(NamedTuple):
     """Columns of the key query that give a region."""
 
     partition: Partition
-    cells: Sequence[Cell]
+    column_refs: Sequence[ResolvedColumn]
 
 
 def key_query(
@@ -133,13 +139,15 @@ def key_query(
         columns += join[1]
         earlier.append(entry)
     conditions = (
-        f"{_sql_of(Cell(first, first_layout.table, column))} IN ({','.join('?' * len(operands))})"
+        f"{_sql_of(ResolvedColumn(first, first_layout.table, column))} IN ({','.join('?' * len(operands))})"
         for column, operands in zip(match.partition.columns, match.operands, strict=True)
     )
     shown = (
-        _sql_of(cell) if cell.column is cell.table.rowid_column else bucket_sql(_sql_of(cell))
+        _sql_of(column_ref)
+        if column_ref.column is column_ref.table.rowid_column
+        else bucket_sql(_sql_of(column_ref))
         for each in columns
-        for cell in each.cells
+        for column_ref in each.column_refs
     )
     text = (
         f"SELECT {', '.join(shown)} FROM {' '.join(clauses)} "
@@ -163,7 +171,7 @@ def _join(
             is_alike = layout.table.collation(term.column) == other.table.collation(other.column)
             if not (term.is_on_left or is_alike):
                 continue  # the left side's collation fits no index, so the key query would scan
-            sides = [_sql_of(Cell(entry, layout.table, term.column)), _sql_of(other)]
+            sides = [_sql_of(ResolvedColumn(entry, layout.table, term.column)), _sql_of(other)]
             partners[term.name] = other
             conditions[term.name] = " = ".join(sides if term.is_on_left else sides[::-1])
     if (partition := next(layout.partitions(partners), None)) is None:
@@ -174,7 +182,7 @@ def _join(
     return clause, [joined, *_missing_key(entry, layout, partition)]
 
 
-def _shares_buckets(term: Term, partner: Cell) -> bool:
+def _shares_buckets(term: Term, partner: ResolvedColumn) -> bool:
     """Return whether two columns are equal only if their values share a bucket."""
     return compare_unconverted(term.column, partner.column) and has_buckets(
         partner.table, partner.column
@@ -185,12 +193,12 @@ def _missing_key(entry: ScopeEntry, layout: Layout, found_by: Partition) -> list
     """Return the primary key columns that the key query must add; none if the rows are looked up by that key."""
     if (key := layout.by_key) is None or found_by is key:
         return []
-    return [_KeyColumns(key, [Cell(entry, layout.table, each) for each in key.columns])]
+    return [_KeyColumns(key, [ResolvedColumn(entry, layout.table, each) for each in key.columns])]
 
 
 def _sql_of_entry(entry: ScopeEntry, layout: Layout) -> str:
     return f"{quote_name(layout.table.name)} {quote_name(entry.alias)}"
 
 
-def _sql_of(cell: Cell) -> str:
-    return f"{quote_name(cell.entry.alias)}.{quote_name(cell.column.name)}"
+def _sql_of(column_ref: ResolvedColumn) -> str:
+    return f"{quote_name(column_ref.entry.alias)}.{quote_name(column_ref.column.name)}"

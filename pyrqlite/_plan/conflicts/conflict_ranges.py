@@ -35,7 +35,7 @@ _NUMBERS = [*map(str, range(BUCKET_MASK + 1))]
 _NUMBER = re.compile(r"\s*+[-+]?[\d.]*+(?:[eE][-+]?\d*+)?\s*+(?:\0|\Z)")
 
 
-class Region(str):
+class ConflictRange(str):
     """A part of the database. Its text is its key in the version table, which all clients share.
 
     Only this module knows the form of that text. Names of tables and columns are folded. The type is for
@@ -45,45 +45,45 @@ class Region(str):
     __slots__ = ()
 
     @staticmethod
-    def whole_table(table: str) -> Region:
+    def whole_table(table: str) -> ConflictRange:
         """Return the region that every write to the table changes."""
-        return Region(f"{table}*")
+        return ConflictRange(f"{table}*")
 
     @staticmethod
-    def unspecified_rows(table: str) -> Region:
+    def unspecified_rows(table: str) -> ConflictRange:
         """Return the region that a write changes if it cannot tell its rows."""
-        return Region(f"{table}!")
+        return ConflictRange(f"{table}!")
 
     @staticmethod
-    def vacated_keys(table: str) -> Region:
+    def vacated_keys(table: str) -> ConflictRange:
         """Return the region that a write by key changes if it deletes a row, or sets a unique column."""
-        return Region(f"{table}-any")
+        return ConflictRange(f"{table}-any")
 
     @staticmethod
-    def sequence(table: str) -> Region:
+    def sequence(table: str) -> ConflictRange:
         """Return the region that a reservation of keys changes."""
-        return Region(f"{table}#")
+        return ConflictRange(f"{table}#")
 
 
-def is_unspecified_rows(region: str) -> bool:
+def is_unspecified_rows(conflict_range: str) -> bool:
     """Return whether a region stands for unspecified rows of a partition.
 
     All who read a bucket of that partition read it too, so a lock on it would make them all wait.
     """
-    return region.endswith("!")
+    return conflict_range.endswith("!")
 
 
-def is_bucket(region: str) -> bool:
+def is_bucket(conflict_range: str) -> bool:
     """Return whether a region is one bucket of a partition."""
-    return region[-1:].isdigit()
+    return conflict_range[-1:].isdigit()
 
 
-def is_of_table(region: str, table: str) -> bool:
+def is_of_table(conflict_range: str, table: str) -> bool:
     """Return whether a region is the whole of this table, or a bucket of its key or of a lookup."""
-    return region.startswith((f"{table}*", f"{table}:", f"{table}."))
+    return conflict_range.startswith((f"{table}*", f"{table}:", f"{table}."))
 
 
-def is_table_region_sql(name: str) -> str:
+def is_table_range_sql(name: str) -> str:
     """Return an SQL condition: the expression `name` ends like a region of a table."""
     return f"(rtrim({name}, '0123456789') GLOB '?*[-*!#:]' OR {name} GLOB '*-any')"
 
@@ -115,8 +115,8 @@ def is_row_name(name: str) -> bool:
 
 def enclosing_names(row: str) -> tuple[str, str]:
     """Return the `key_prefix` and the region in a `row_name`."""
-    region = row.partition(" [")[0]
-    return region.rstrip("0123456789"), region
+    conflict_range = row.partition(" [")[0]
+    return conflict_range.rstrip("0123456789"), conflict_range
 
 
 def key_prefix(table: str) -> str:
@@ -124,10 +124,10 @@ def key_prefix(table: str) -> str:
     return f"{table}:"
 
 
-def partition_range(region: Region) -> tuple[str, str]:
+def partition_range(conflict_range: ConflictRange) -> tuple[str, str]:
     """Return two texts between which all regions of its partition sort; its own twice if it is no bucket."""
-    prefix = region.rstrip("0123456789")
-    return prefix, prefix if prefix == region else f"{prefix}9999"
+    prefix = conflict_range.rstrip("0123456789")
+    return prefix, prefix if prefix == conflict_range else f"{prefix}9999"
 
 
 class Partition:
@@ -139,7 +139,7 @@ class Partition:
         self.prefix = prefix  # the text of its regions, before the number of the bucket
         self.columns, self.names = columns, _names(columns)  # whose values give the bucket
         # The region that a write changes if it cannot tell the bucket. Each reader of a bucket reads it too.
-        self.unspecified = Region(f"{prefix.removesuffix(':')}!")
+        self.unspecified = ConflictRange(f"{prefix.removesuffix(':')}!")
         self._has_text = any(column.affinity == "TEXT" for column in columns)
 
     @staticmethod
@@ -157,7 +157,7 @@ class Partition:
         """Divide by the primary key. A region changes only when one of its rows is deleted."""
         return Partition(f"{table}-")
 
-    def region(self, bucket: int) -> Region:
+    def conflict_range(self, bucket: int) -> ConflictRange:
         """Return the region of a bucket."""
         return self.prefix + _NUMBERS[bucket]  # type: ignore[return-value]
 
@@ -171,41 +171,43 @@ class Partition:
             joint = joint * _SPREAD + value
         return joint & BUCKET_MASK
 
-    def region_of(self, values: Sequence[Value]) -> Region | None:
+    def range_of(self, values: Sequence[Value]) -> ConflictRange | None:
         """Return the region of the rows with these values in its columns; None if their bucket is unknown."""
         number = self.bucket_of(values)
         return None if number is None else self.prefix + _NUMBERS[number]  # type: ignore[return-value]
 
 
-def short_write_set(regions: frozenset[Region]) -> frozenset[Region]:
+def short_write_set(conflict_ranges: frozenset[ConflictRange]) -> frozenset[ConflictRange]:
     """Return a write set with `unspecified` in place of most buckets of a partition."""
-    for prefix, buckets in _crowded(regions):
-        regions = regions.difference(buckets) | {Partition(prefix).unspecified}
-    return regions
+    for prefix, buckets in _crowded(conflict_ranges):
+        conflict_ranges = conflict_ranges.difference(buckets) | {Partition(prefix).unspecified}
+    return conflict_ranges
 
 
-def short_read_set(regions: set[Region]) -> set[Region]:
+def short_read_set(conflict_ranges: set[ConflictRange]) -> set[ConflictRange]:
     """Return a read set with `vacated_keys` in place of most buckets of a partition by existence."""
-    for prefix, buckets in _crowded(regions):
+    for prefix, buckets in _crowded(conflict_ranges):
         if prefix.endswith("-"):
-            regions = regions.difference(buckets) | {Region.vacated_keys(prefix[:-1])}
-    return regions
+            conflict_ranges = conflict_ranges.difference(buckets) | {
+                ConflictRange.vacated_keys(prefix[:-1])
+            }
+    return conflict_ranges
 
 
-def _crowded(regions: Iterable[Region]) -> list[tuple[str, list[Region]]]:
+def _crowded(conflict_ranges: Iterable[ConflictRange]) -> list[tuple[str, list[ConflictRange]]]:
     """Return the prefix and the regions of each partition that has more than MOST_BUCKETS among these."""
-    partitions: dict[str, list[Region]] = {}
-    for region in regions:
-        partitions.setdefault(partition_range(region)[0], []).append(region)
+    partitions: dict[str, list[ConflictRange]] = {}
+    for conflict_range in conflict_ranges:
+        partitions.setdefault(partition_range(conflict_range)[0], []).append(conflict_range)
     return [each for each in partitions.items() if len(each[1]) > MOST_BUCKETS]
 
 
 # Every read depends on it. A write that may change any table has it in its write set.
-EVERYTHING = Region("*")
+WRITES_ALL = ConflictRange("*")
 # Every write changes it, so its version is the clock. A read that may depend on any table has it in its read set.
-ANYTHING = Region("")
+READS_ALL = ConflictRange("")
 # DDL changes it.
-SCHEMA = Region("schema")
+SCHEMA = ConflictRange("schema")
 
 
 def bucket(value: Value) -> int | None:
