@@ -35,9 +35,9 @@ from django_rqlite.introspection import DatabaseIntrospection
 from django_rqlite.memory_databases import keep_in_memory
 from django_rqlite.migrate_command import lock_running_command
 from django_rqlite.operations import DatabaseOperations
+from django_rqlite.probes import UsableFunctions
 from django_rqlite.schema import DatabaseSchemaEditor
 from django_rqlite.settings import connection_parameters, transaction_mode, with_secrets
-from django_rqlite.trials import UsableFunctions
 from django_rqlite.validation import DatabaseValidation
 from pyrqlite import hooks
 from pyrqlite.errors import hides_locals
@@ -136,7 +136,7 @@ def _with_question_marks(query: str, params: Parameters) -> str:
 
 
 @dataclass(frozen=True)
-class Server:
+class ServerInfo:
     """The version of a server's SQLite, its usable functions in lower case, and if it enforces foreign keys."""
 
     version: tuple[int, ...]
@@ -144,12 +144,12 @@ class Server:
     foreign_keys: bool
 
 
-_servers: WeakKeyDictionary[object, Server] = WeakKeyDictionary()
+_servers: WeakKeyDictionary[object, ServerInfo] = WeakKeyDictionary()
 
 
 def server_of(
     connection: pyrqlite.Connection, connect: Callable[[], pyrqlite.Connection]
-) -> Server:
+) -> ServerInfo:
     """Return what the cluster can do. The first call of a process asks it, and needs autocommit mode."""
     database = hooks.database_key(connection)
     if database not in _servers:
@@ -159,13 +159,13 @@ def server_of(
 
 def _load_server(
     connection: pyrqlite.Connection, connect: Callable[[], pyrqlite.Connection]
-) -> Server:
+) -> ServerInfo:
     version, functions = connection.execute(
         "SELECT sqlite_version(), (SELECT json_group_array(DISTINCT lower(name)) FROM pragma_function_list)"
     ).fetchone()
     (foreign_keys,) = connection.execute("PRAGMA foreign_keys").fetchone()
     names = UsableFunctions(json.loads(functions), connect)
-    return Server(tuple(map(int, version.split("."))), names, bool(foreign_keys))
+    return ServerInfo(tuple(map(int, version.split("."))), names, bool(foreign_keys))
 
 
 def _needs_ping(connection: pyrqlite.Connection) -> bool:
@@ -276,7 +276,7 @@ class DatabaseWrapper(SQLiteWrapper):
         return ErrorWrapper(self)
 
     @property
-    def server(self) -> Server:
+    def server(self) -> ServerInfo:
         """What the server can do; it opens the connection if necessary."""
         self._connect_for_query()
         return self._server

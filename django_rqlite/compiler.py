@@ -89,7 +89,7 @@ class SQLCompiler(compiler.SQLCompiler):
                 "in a schema, only db_default can have it"
             )
         if name == "REVERSE" and place is not Place.QUERY:
-            return reverse_without_loop(_longest_text(node) + _SPARE_CHARACTERS)
+            return reverse_without_loop(_max_text_length(node) + _SPARE_CHARACTERS)
         if name == "MOD" and place is not Place.QUERY and _takes_integers(node):
             return REMAINDER_OF_INTEGERS
         template = template_of(name, self.connection.server.functions, loops=place is Place.QUERY)
@@ -202,7 +202,7 @@ def _takes_integers(node: Any) -> bool:
     return all(isinstance(_field_of(each), IntegerField) for each in node.get_source_expressions())
 
 
-def _longest_text(node: Any) -> int:
+def _max_text_length(node: Any) -> int:
     """Return the length of all texts in an expression together. Raises NotSupportedError if one has no limit."""
     if isinstance(node, Value):
         return len(str(node.value))
@@ -210,7 +210,7 @@ def _longest_text(node: Any) -> int:
     declared = getattr(field, "max_length", None) or 0
     sources = [each for each in node.get_source_expressions() if isinstance(each, BaseExpression)]
     if sources:
-        return max(declared, sum(map(_longest_text, sources)))
+        return max(declared, sum(map(_max_text_length, sources)))
     unlimited = ("CharField", "TextField", "JSONField")
     if not declared and (field is None or field.get_internal_type() in unlimited):
         raise NotSupportedError(

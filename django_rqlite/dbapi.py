@@ -1,6 +1,6 @@
 """The database module that Django's backend expects: the names of PEP 249, and a version of SQLite.
 
-The version is the oldest one that the backend supports. `Server.version` has that of the server.
+The version is the oldest one that the backend supports. `ServerInfo.version` has that of the server.
 """
 
 from __future__ import annotations

@@ -18,7 +18,7 @@ from django_rqlite.let_expressions import bind
 _LIST = "json_group_array(%(distinct)s%(expressions)s)"
 
 
-class Template(NamedTuple):
+class FunctionTemplate(NamedTuple):
     """SQL with a place for the arguments, and the functions of the server that it needs, in lower case.
 
     A loop is a subquery that cannot be inlined. So a schema takes the next template of the function.
@@ -29,9 +29,11 @@ class Template(NamedTuple):
     has_loop: bool = False
 
 
-def _with_names(arguments: str, body: str, *needs: str) -> Template:
+def _with_names(arguments: str, body: str, *needs: str) -> FunctionTemplate:
     """Return the template of an expression. Its arguments are named, for example `a,b`."""
-    return Template(bind(arguments, "%(expressions)s", body.replace("%", "%%")), frozenset(needs))
+    return FunctionTemplate(
+        bind(arguments, "%(expressions)s", body.replace("%", "%%")), frozenset(needs)
+    )
 
 
 def _refusal(message: str) -> str:
@@ -44,8 +46,8 @@ def _repeated(count: str, text: str) -> str:
     return f"replace(hex(zeroblob({count})),'00',{text})"
 
 
-def _plain(needs: str) -> Template:
-    return Template(f"{needs}(%(expressions)s)", frozenset({needs}))
+def _plain(needs: str) -> FunctionTemplate:
+    return FunctionTemplate(f"{needs}(%(expressions)s)", frozenset({needs}))
 
 
 def _upper_half(value: str) -> str:
@@ -73,7 +75,7 @@ def _root(value: str) -> str:
     )
 
 
-def _root_without_loop() -> Template:
+def _root_without_loop() -> FunctionTemplate:
     """Return the template of Newton's method in five steps, from half of the decimal exponent."""
     estimate = "('3.1e'||(substr(printf('%%.0e',a),3)>>1))"
     for _ in range(5):
@@ -107,7 +109,7 @@ _REMAINDER = (
 )
 
 
-def _remainder_without_loop() -> Template:
+def _remainder_without_loop() -> FunctionTemplate:
     """Return the template that subtracts quotient times divisor, as four exact products of their halves."""
     quotient, upper = "CAST((a+0.0)/b AS INTEGER)", _upper_half("b")
     rest = "a" + "".join(
@@ -126,7 +128,7 @@ def _remainder_without_loop() -> Template:
     )
 
 
-def _rounded(compared: str, step: str) -> Template:
+def _rounded(compared: str, step: str) -> FunctionTemplate:
     """Return the template of floor or ceiling. As SQLite's own, it keeps the type of its argument."""
     return _with_names(
         "a",
@@ -144,28 +146,32 @@ def reverse_without_loop(longest: int) -> str:
     return _with_names("a", f"CASE WHEN length(a)>{longest} THEN {refusal} ELSE {parts[0]} END").sql
 
 
-def _variance(divisor: str, root: bool) -> tuple[Template, ...]:
+def _variance(divisor: str, root: bool) -> tuple[FunctionTemplate, ...]:
     """Return the templates of a variance, or with `root` of a standard deviation. They ignore NULL."""
     square = f"sum((value-_mean)*(value-_mean))/nullif({divisor},0)"
     given = f"WITH _given(a) AS (SELECT {_LIST})"
     source = "(SELECT a,(SELECT avg(value) FROM json_each(a)) AS _mean FROM _given),json_each(a)"
     if not root:
-        return (Template(f"({given} SELECT {square} FROM {source})"),)
+        return (FunctionTemplate(f"({given} SELECT {square} FROM {source})"),)
     return (
-        Template(f"({given} SELECT sqrt({square}) FROM {source})", frozenset({"sqrt"})),
-        Template(f"({given} SELECT {_root('s')} FROM (SELECT {square} AS s FROM {source}))"),
+        FunctionTemplate(f"({given} SELECT sqrt({square}) FROM {source})", frozenset({"sqrt"})),
+        FunctionTemplate(
+            f"({given} SELECT {_root('s')} FROM (SELECT {square} AS s FROM {source}))"
+        ),
     )
 
 
-def _bitwise(of_bit: str) -> tuple[Template, ...]:
+def _bitwise(of_bit: str) -> tuple[FunctionTemplate, ...]:
     """Return the template of an aggregate that combines each of the 64 bits by itself, in one pass."""
     bits = "|".join(f"({of_bit.format(f'value>>{place}&1')}<<{place})" for place in range(64))
     return (
-        Template(f"(WITH _given(a) AS (SELECT {_LIST}) SELECT {bits} FROM _given,json_each(a))"),
+        FunctionTemplate(
+            f"(WITH _given(a) AS (SELECT {_LIST}) SELECT {bits} FROM _given,json_each(a))"
+        ),
     )
 
 
-def _hash(name: str) -> tuple[Template, ...]:
+def _hash(name: str) -> tuple[FunctionTemplate, ...]:
     """Return the templates for sqlean's function, which gives a blob, and for one that may give a text."""
     either = f"lower(CASE typeof({name}(a)) WHEN 'blob' THEN hex({name}(a)) ELSE {name}(a) END)"
     return (
@@ -174,27 +180,27 @@ def _hash(name: str) -> tuple[Template, ...]:
     )
 
 
-def _uuid(first: str, version: int) -> tuple[Template, ...]:
+def _uuid(first: str, version: int) -> tuple[FunctionTemplate, ...]:
     """Return the template of a UUID (RFC 9562) that begins with these 12 digits."""
     variant = "substr('89ab',1+(random()&3),1)"
     rest = f"substr(hex(randomblob(2)),2)||{variant}||substr(hex(randomblob(8)),2)"
-    return (Template(f"lower({first}||'{version}'||{rest})"),)
+    return (FunctionTemplate(f"lower({first}||'{version}'||{rest})"),)
 
 
 _MILLISECONDS = "CAST(round(julianday('now')*86400000) AS INTEGER)-210866760000000"  # since 1970
 _PADDING = "CASE WHEN c IS NULL THEN NULL WHEN b<0 THEN substr(a,1,max(length(a)+b,0)) "
 
-TEMPLATES: dict[str, tuple[Template, ...]] = {
+TEMPLATES: dict[str, tuple[FunctionTemplate, ...]] = {
     "BITXOR": (_with_names("a,b", "(a|b)-(a&b)"),),
     "CEILING": (_rounded(">", "+"),),
     "FLOOR": (_rounded("<", "-"),),
-    "DEGREES": (Template(f"((%(expressions)s)*{180 / math.pi!r})"),),
-    "RADIANS": (Template(f"((%(expressions)s)*{math.pi / 180!r})"),),
-    "PI": (Template(f"({math.pi!r})"),),
-    "MOD": (Template(_REMAINDER, has_loop=True), _remainder_without_loop()),
+    "DEGREES": (FunctionTemplate(f"((%(expressions)s)*{180 / math.pi!r})"),),
+    "RADIANS": (FunctionTemplate(f"((%(expressions)s)*{math.pi / 180!r})"),),
+    "PI": (FunctionTemplate(f"({math.pi!r})"),),
+    "MOD": (FunctionTemplate(_REMAINDER, has_loop=True), _remainder_without_loop()),
     "SQRT": (
         _plain("sqrt"),
-        Template(
+        FunctionTemplate(
             f"(WITH _given(a) AS (SELECT %(expressions)s) SELECT {_root('a')} FROM _given)",
             has_loop=True,
         ),
@@ -210,7 +216,7 @@ TEMPLATES: dict[str, tuple[Template, ...]] = {
     "RPAD": (_with_names("a,b,c", f"{_PADDING}ELSE substr(a||{_repeated('b', 'c')},1,b) END"),),
     "REPEAT": (_with_names("a,b", f"CASE WHEN b IS NOT NULL THEN {_repeated('b', 'a')} END"),),
     "REVERSE": (
-        Template(
+        FunctionTemplate(
             "(WITH RECURSIVE _given(a) AS (SELECT %(expressions)s),"
             "_reversed(i,s) AS (SELECT length(a),'' FROM _given UNION ALL "
             "SELECT i-1,s||substr(a,i,1) FROM _reversed,_given WHERE i>0) SELECT s FROM _reversed WHERE i=0)",
@@ -221,15 +227,15 @@ TEMPLATES: dict[str, tuple[Template, ...]] = {
     "VAR_SAMP": _variance("(count(value)-1)", root=False),
     "STDDEV_POP": _variance("count(value)", root=True),
     "STDDEV_SAMP": _variance("(count(value)-1)", root=True),
-    "ANY_VALUE": (Template("min(%(expressions)s)"),),
+    "ANY_VALUE": (FunctionTemplate("min(%(expressions)s)"),),
     "BIT_AND": _bitwise("min({})"),
     "BIT_OR": _bitwise("max({})"),
     "BIT_XOR": _bitwise("(sum({})&1)"),
     "UUIDV4": _uuid("hex(randomblob(6))", 4),
     "UUIDV7": _uuid(f"printf('%%%%012x',{_MILLISECONDS})", 7),
     # 53 random bits, as Python's random() makes them.
-    "RAND": (Template("(((random()>>11)&9007199254740991)/9007199254740992.0)"),),
-    "COT": (Template("(1.0/tan(%(expressions)s))", frozenset({"tan"})),),
+    "RAND": (FunctionTemplate("(((random()>>11)&9007199254740991)/9007199254740992.0)"),),
+    "COT": (FunctionTemplate("(1.0/tan(%(expressions)s))", frozenset({"tan"})),),
     "SIGN": (_plain("sign"), _with_names("a", "(a+0>0)-(a+0<0)")),
     "POWER": (_plain("power"), _plain("pow")),
     **{
@@ -269,7 +275,7 @@ def missing_extensions(functions: Container[str]) -> dict[str, list[str]]:
     return missing
 
 
-def _has_all(functions: Container[str], template: Template) -> bool:
+def _has_all(functions: Container[str], template: FunctionTemplate) -> bool:
     return all(need in functions for need in template.needs)
 
 

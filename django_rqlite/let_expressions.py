@@ -19,8 +19,8 @@ from typing import Any
 from django.db.utils import NotSupportedError
 
 _HEAD, _TAIL = "(WITH _bound(", " FROM _bound"
-_MOST_GROWTH = 1000  # characters; a query with a subquery is parsed faster than a long one
-_LONGEST = 500_000  # characters; every client parses the schema, and every write compiles it
+_MAX_GROWTH = 1000  # characters; a query with a subquery is parsed faster than a long one
+_MAX_SQL_LENGTH = 500_000  # characters; every client parses the schema, and every write compiles it
 
 # A text, a quoted name or a comment; else a word, or one character.
 TOKEN = re.compile(
@@ -117,9 +117,9 @@ def _let_expression(head: str, tokens: Iterator[str], place: Place) -> str:
     length = sum(map(len, parts))
     if any(map(_RANDOM.fullmatch, repeated)):
         problem = "it would draw a random value several times: use a default in Python"
-    elif length > _LONGEST:
+    elif length > _MAX_SQL_LENGTH:
         problem = "it would be too long: compute its inner parts in generated fields of their own"
-    elif place is Place.QUERY and (length > len(kept) + _MOST_GROWTH or "SELECT" in repeated):
+    elif place is Place.QUERY and (length > len(kept) + _MAX_GROWTH or "SELECT" in repeated):
         return kept
     else:
         return f"({''.join(parts)})"

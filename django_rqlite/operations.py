@@ -99,11 +99,11 @@ class DatabaseOperations(SQLiteOperations):
         columns = sum(len(getattr(field, "fields", None) or [field]) for field in fields)
         if not columns:
             return len(objs)
-        most = self.connection.features.max_query_params // columns
+        maximum = self.connection.features.max_query_params // columns
         if columns == 1:  # the keys of existing rows
-            return most
+            return maximum
         row = len("%s, ") * columns + len("(), ")
-        return min(most, _TEXT_LENGTH // row)
+        return min(maximum, _TEXT_LENGTH // row)
 
     def force_group_by(self) -> list[str]:
         return []

@@ -134,7 +134,7 @@ class _Attributes:
 
     def _restored(self, value: Any, saved: Any) -> Any:
         if isinstance(value, SimpleLazyObject):
-            return SimpleLazyObject(lambda: self._evaluate_again(value))
+            return SimpleLazyObject(lambda: self._reevaluate(value))
         if isinstance(value, Model):
             return _reloaded(saved)
         # In place, since others refer to these: META is the environment of WSGI.
@@ -145,7 +145,7 @@ class _Attributes:
             value[:] = saved
         return value
 
-    def _evaluate_again(self, lazy: SimpleLazyObject) -> Any:
+    def _reevaluate(self, lazy: SimpleLazyObject) -> Any:
         value = lazy._setupfunc()
         # A middleware may keep its object where the request does not show it.
         if any(_evaluated(value) is each for each in self._used):
@@ -190,11 +190,11 @@ def _recorded_body(request: HttpRequest) -> Any:
     if stream is None or getattr(stream, "closed", False):
         return None
     can_seek = hasattr(stream, "seekable") and stream.seekable()
-    request._stream = _OpenStream(stream) if can_seek else _RecordedStream(stream)
+    request._stream = _NonClosingStream(stream) if can_seek else _RecordedStream(stream)
     return request._stream
 
 
-class _OpenStream:
+class _NonClosingStream:
     """A stream that can seek. It stays open when Django has read the body; the server closes it."""
 
     def __init__(self, stream: Any) -> None:

@@ -44,7 +44,7 @@ class Transition:
 
 
 @dataclass(frozen=True)
-class Rule:
+class DstRule:
     """The offsets after the last transition, in seconds.
 
     `daylight` is valid from `start` to `end` of each year, else `standard`. All but `standard` are None if the
@@ -78,7 +78,7 @@ class Zone:
 
     moments: tuple[int, ...]
     offsets: tuple[int, ...]
-    rule: Rule
+    rule: DstRule
 
     def offset_sql(self, value: str) -> str:
         """Return the SQL for the offset at `value`, a text in UTC. `value` occurs in it many times."""
@@ -115,7 +115,7 @@ def zone(key: str) -> Zone:
     """Return the zone with this name. Raises ZoneInfoNotFoundError if there is none."""
     zoneinfo.ZoneInfo(key)  # it checks the name, which becomes a path below
     moments, offsets, footer = _parse(_read(key))
-    rule = _rule(footer) if footer else Rule(offsets[-1])
+    rule = _rule(footer) if footer else DstRule(offsets[-1])
     return _shortened(moments, offsets, rule)
 
 
@@ -135,13 +135,13 @@ def wall_offset_sql(found: Zone, value: str) -> str:
     return _tree(value, moments, [*map(str, found.offsets), _wall_rule_sql(found.rule, value)])
 
 
-def _wall_rule_sql(rule: Rule, value: str) -> str:
+def _wall_rule_sql(rule: DstRule, value: str) -> str:
     if rule.start is None or rule.end is None or rule.daylight is None:
         return rule.sql(value)
     ahead = max(rule.standard, rule.daylight)
     start = Transition(rule.start.day, rule.start.modifiers, rule.start.seconds + ahead)
     end = Transition(rule.end.day, rule.end.modifiers, rule.end.seconds + ahead)
-    return Rule(rule.standard, rule.daylight, start, end).sql(value)
+    return DstRule(rule.standard, rule.daylight, start, end).sql(value)
 
 
 def _read(key: str) -> bytes:
@@ -179,15 +179,15 @@ def _parse(data: bytes) -> tuple[list[int], list[int], str]:
     return moments, [first, *(kinds[index][0] for index in indexes)], footer
 
 
-def _rule(text: str) -> Rule:
+def _rule(text: str) -> DstRule:
     match = _RULE.fullmatch(text)
     if match is None:
         raise ValueError(f"{text!r} is not a rule of a time zone: install tzdata again")
     standard = -_seconds(match[1])
     if match[3] is None:
-        return Rule(standard)
+        return DstRule(standard)
     daylight = -_seconds(match[2]) if match[2] else standard + 3600
-    return Rule(
+    return DstRule(
         standard, daylight, _transition(match[3], standard), _transition(match[4], daylight)
     )
 
@@ -216,7 +216,7 @@ def _transition(text: str, offset: int) -> Transition:
     return Transition("01-01", (f"{int(day)} days",), seconds)
 
 
-def _shortened(moments: list[int], offsets: list[int], rule: Rule) -> Zone:
+def _shortened(moments: list[int], offsets: list[int], rule: DstRule) -> Zone:
     """Return the zone without transitions that change nothing, and without the last ones that follow the rule."""
     # The last transition tells when the rule begins, even if it changes no offset.
     kept = [
@@ -236,7 +236,7 @@ def _shortened(moments: list[int], offsets: list[int], rule: Rule) -> Zone:
 
 
 def _is_of_rule(
-    rule: Rule, expected: list[int], moments: Sequence[int], offsets: Sequence[int]
+    rule: DstRule, expected: list[int], moments: Sequence[int], offsets: Sequence[int]
 ) -> bool:
     """Return whether the second of two transitions, and the offset between them, follow the rule."""
     between = expected[
@@ -248,14 +248,14 @@ def _is_of_rule(
     ]
 
 
-def _moments_of(rule: Rule, last: int) -> list[int]:
+def _moments_of(rule: DstRule, last: int) -> list[int]:
     if rule.start is None or rule.end is None:
         return []
     years = range(_FIRST_YEAR, _year(last) + 2)
     return [_moment(transition, year) for year in years for transition in (rule.start, rule.end)]
 
 
-def _offset_at(rule: Rule, moment: int) -> int:
+def _offset_at(rule: DstRule, moment: int) -> int:
     if rule.start is None or rule.end is None or rule.daylight is None:
         return rule.standard
     year = _year(moment)

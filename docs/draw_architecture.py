@@ -9,7 +9,7 @@ import re
 from collections import defaultdict
 from pathlib import Path
 
-from tests.support.layers import CORE, DRIVER, LEAVES, imports_of, layer_of
+from tests.support.layers import CORE, DRIVER, OPTIONAL_FEATURES, imports_of, layer_of
 
 PAGE = Path(__file__).with_name("architecture.md")
 PICTURE = re.compile(r"```mermaid\n.*?```", re.DOTALL)
@@ -37,10 +37,10 @@ def draw() -> str:
         if (source := layer_of(each.source)) != (target := layer_of(each.target)):
             imported[source].add(target)
     lazy = [
-        f"    {layer} -.-> {leaf}"
+        f"    {layer} -.-> {feature}"
         for layer in CORE
-        for leaf in LEAVES
-        if leaf in imported[layer]
+        for feature in OPTIONAL_FEATURES
+        if feature in imported[layer]
     ]
     return "\n".join(
         [
@@ -49,9 +49,9 @@ def draw() -> str:
             "    subgraph core",
             *_arrows(CORE, imported),
             "    end",
-            "    subgraph leaves",
-            *(f"        {leaf}" for leaf in LEAVES),
-            *_arrows(LEAVES, imported),
+            "    subgraph optional",
+            *(f"        {feature}" for feature in OPTIONAL_FEATURES),
+            *_arrows(OPTIONAL_FEATURES, imported),
             "    end",
             *lazy,
             "```",

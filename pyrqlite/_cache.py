@@ -26,21 +26,21 @@ _SWEEP_BYTES = 2_000_000
 _ENTRY_BYTES = 2000
 
 
-class Shared:
+class SharedObject:
     """A large object that several entries may refer to. The budget counts it once."""
 
     estimated_bytes: int
 
 
 @dataclass(slots=True)
-class _Entry:
+class _CacheEntry:
     value: Any
     size: int  # bytes, without `shared`
-    shared: list[Shared]
+    shared: list[SharedObject]
     last_use: int
 
 
-_Entries = dict[tuple[Any, ...], _Entry]
+_Entries = dict[tuple[Any, ...], _CacheEntry]
 # The references are weak, and only a front refers to its entries, so a schema's cache dies with the schema.
 _fronts: set[weakref.ref[Any]] = set()
 _clock = count()
@@ -65,26 +65,27 @@ def sized_cache(function: F) -> F:
 
 def _add(entries: _Entries, key: tuple[Any, ...], value: Any) -> Any:
     global _new_bytes
-    shared: list[Shared] = []
+    shared: list[SharedObject] = []
     size = _ENTRY_BYTES + _estimate((*key, value), shared)
     _new_bytes += size + sum(each.estimated_bytes for each in shared)
     if size < MAX_BYTES // 2:  # a larger entry would displace most others
-        entries[key] = _Entry(value, size, shared, next(_clock))
+        entries[key] = _CacheEntry(value, size, shared, next(_clock))
     if _new_bytes > _SWEEP_BYTES:
         _new_bytes = 0
         _sweep()
     return value
 
 
-def _estimate(values: Any, shared: list[Shared]) -> int:
-    """Return the approximate bytes of nested values, and append the `Shared` objects among them to `shared`."""
+def _estimate(values: Any, shared: list[SharedObject]) -> int:
+    """Return the approximate bytes of nested values, and append the `SharedObject` objects among
+    them to `shared`."""
     size = 64 * len(values)
     for value in values:
         if isinstance(value, str):
             size += value.__sizeof__()
         elif isinstance(value, (tuple, list, frozenset)):
             size += _estimate(value, shared)
-        elif isinstance(value, Shared):
+        elif isinstance(value, SharedObject):
             shared.append(value)
             size += (
                 value.estimated_bytes // 8

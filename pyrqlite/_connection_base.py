@@ -109,7 +109,7 @@ def resolve_interrupted_writes(session: EngineSession, flow: Flow[T]) -> Flow[T]
 if TYPE_CHECKING:
     from typing import Self, Unpack
 
-_MOST_HELD_RECORDS = 1000
+_MAX_HELD_RECORDS = 1000
 
 
 def open_replica(options: Options, capabilities: Capabilities) -> EngineReplica:
@@ -166,7 +166,7 @@ class BaseConnection(Generic[R]):
         self._defaults = call_options(self.options)
         # The mode while there is no session.
         self._saved_mode = Mode.of(self.options.isolation_level, self.options.autocommit)
-        self._held_records: deque[LogRecord] = deque(maxlen=_MOST_HELD_RECORDS)
+        self._held_records: deque[LogRecord] = deque(maxlen=_MAX_HELD_RECORDS)
         self._session_or_none = self._new_session()
         self._has_replica = self._session_or_none.database.replica is not None
         with_lock(self, BaseConnection._leave_writes_to_parent)

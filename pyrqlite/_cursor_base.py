@@ -23,7 +23,7 @@ from pyrqlite._engine.execute import execute, execute_many
 from pyrqlite._engine.script import execute_script
 from pyrqlite._engine.stream import BATCH_ROWS, Batches, open_stream, read_ahead
 from pyrqlite._plan.determinism.freeze import unknown_state
-from pyrqlite._plan.packing.packed_query import SpooledRows, check_texts
+from pyrqlite._plan.packing.packed_query import SpooledRows, check_strings
 from pyrqlite._plan.packing.row_window import RowWindow
 from pyrqlite._sql.parameters import Parameters
 from pyrqlite._sql.template import Template, bind_template
@@ -64,7 +64,7 @@ class BaseCursor(Generic[R]):
         # With the interface of `sqlite3`: the connection after `execute`, if `_rowid` may not tell its rowid.
         self._state: ConnectionState | None = None
         # The statement ran with a `text_factory`, so its texts may not be UTF-8.
-        self._has_raw_texts = False
+        self._has_raw_strings = False
         self._columns: list[tuple[str, str]] | None = None
         self._description: Description | None = None
         self._names: tuple[str, ...] | None = None
@@ -127,8 +127,8 @@ class BaseCursor(Generic[R]):
         if not self._compatibility.connection_lastrowid:
             self._rowid = None
         if (session := self._connection._session_or_none) is not None:
-            self._has_raw_texts = self._connection.text_factory is not str
-            session.has_text_factory = self._has_raw_texts
+            self._has_raw_strings = self._connection.text_factory is not str
+            session.has_text_factory = self._has_raw_strings
         self._columns = self._description = self._names = None
         if self._batches is not None:
             self._batches.close()
@@ -255,8 +255,8 @@ class BaseCursor(Generic[R]):
             return None
         row = rows[self._position]
         self._position += 1
-        if self._has_raw_texts or self._connection.text_factory is not str:
-            [row] = self._with_texts([row])
+        if self._has_raw_strings or self._connection.text_factory is not str:
+            [row] = self._with_strings([row])
         return row if self.row_factory is None else self.row_factory(self, row)
 
     def fetchmany(self, size: int | None = None) -> list[R]:
@@ -296,7 +296,7 @@ class BaseCursor(Generic[R]):
 
         if self._batches is not None:
             self._buffer(self._batches, math.inf)
-        rows = self._with_texts(list(self._result()[self._position :]))
+        rows = self._with_strings(list(self._result()[self._position :]))
         return arrow_stream(self._declared_types(), rows).__arrow_c_stream__(requested_schema)
 
     def scroll(self, value: int, mode: str = "relative") -> None:
@@ -404,12 +404,12 @@ class BaseCursor(Generic[R]):
         """Return the converter of each column, or None."""
         return [converter_for(*column, self._detect_types) for column in self._columns or ()]
 
-    def _with_texts(self, rows: list[Any]) -> list[Any]:
+    def _with_strings(self, rows: list[Any]) -> list[Any]:
         """Return rows with the values that `text_factory` makes. It does not get what a converter has made."""
         decode = self._connection.text_factory
         if decode is str:
-            if self._has_raw_texts:
-                check_texts(rows, self.column_names)
+            if self._has_raw_strings:
+                check_strings(rows, self.column_names)
             return rows
         converters = self._converters()
         return [
@@ -423,8 +423,8 @@ class BaseCursor(Generic[R]):
         ]
 
     def _make_rows(self, rows: list[Any]) -> list[R]:
-        if self._has_raw_texts or self._connection.text_factory is not str:
-            rows = self._with_texts(rows)
+        if self._has_raw_strings or self._connection.text_factory is not str:
+            rows = self._with_strings(rows)
         factory = self.row_factory
         return rows if factory is None else _with_factory(factory, self, rows)
 

@@ -85,14 +85,14 @@ class _Barrier:
         return True
 
 
-class _Thread(threading.local):
+class _ForkThreadState(threading.local):
     """The barrier of a thread, and those that it holds for its fork."""
 
     barrier: _Barrier | None = None
     held: list[Any] | None = None
 
 
-_thread = _Thread()
+_thread = _ForkThreadState()
 _barriers: set[weakref.ref[_Barrier]] = set()
 _forking = threading.RLock()
 

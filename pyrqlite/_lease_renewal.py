@@ -15,7 +15,7 @@ from time import monotonic
 from pyrqlite import _monotonic
 from pyrqlite._cluster.leader_probe import LEADER_READ
 from pyrqlite._cluster.retry_policies import fail_if_unreachable
-from pyrqlite._database.leases import BEAT_SECONDS
+from pyrqlite._database.leases import HEARTBEAT_SECONDS
 from pyrqlite._database.state.database import Database
 from pyrqlite._database.state.lock_queue import Ticket
 from pyrqlite._database.state.session import ConnectionState, Replica, Session
@@ -70,21 +70,21 @@ def _renew_leases(database: Database[Replica], options: Options) -> None:
     queue = database.locks
     session = EngineSession(database, database.cluster, options, ConnectionState(), Mode())
     known: set[Ticket] = set()
-    had_forgotten, pause = False, BEAT_SECONDS
-    while not (_monotonic.wait(queue.closed, pause) or queue.retire_renewal(_IDLE_SECONDS)):
+    had_forgotten, delay = False, HEARTBEAT_SECONDS
+    while not (_monotonic.wait(queue.closed, delay) or queue.retire_renewal(_IDLE_SECONDS)):
         began, before, known = monotonic(), known, {*queue.tickets()}
         try:
             if before & known or (had_forgotten and queue.has_forgotten):
-                flow = on_one_cluster(session, beat(session, before & known))
+                flow = on_one_cluster(session, send_heartbeat(session, before & known))
                 with fail_if_unreachable():
                     run(flow, database.cluster.open_transport().send)
         except Exception as error:  # nobody would start another thread
             logger.debug("the locks were not kept in this round: %s", error)
         had_forgotten = queue.has_forgotten
-        pause = max(began + BEAT_SECONDS - monotonic(), 0.0)
+        delay = max(began + HEARTBEAT_SECONDS - monotonic(), 0.0)
 
 
-def beat(session: Session, known: Set[Ticket]) -> Flow[None]:
+def send_heartbeat(session: Session, known: Set[Ticket]) -> Flow[None]:
     """Send a heartbeat for the `known` tickets that hold a lock, and delete the released ones on the server.
 
     The last released tickets of the process are deleted each time, since a restore may have brought some back.
@@ -99,7 +99,7 @@ def beat(session: Session, known: Set[Ticket]) -> Flow[None]:
         return
     if (
         yield from _send(
-            session, [lock_tickets.beat(kept), queue.forget(), lock_tickets.SET_LOCK_COUNTER]
+            session, [lock_tickets.heartbeat(kept), queue.forget(), lock_tickets.SET_LOCK_COUNTER]
         )
     ):
         queue.record_response()
@@ -110,7 +110,8 @@ def beat(session: Session, known: Set[Ticket]) -> Flow[None]:
 def _send(session: Session, wire_statements: Sequence[WireStatement]) -> Flow[bool]:
     """Send statements, and return whether they arrived.
 
-    They go to the leader, and after BEAT_SECONDS to all other nodes, which forward them. The usual failover would
+    They go to the leader, and after HEARTBEAT_SECONDS to all other nodes, which forward them. The
+    usual failover would
     not do: it takes longer to detect a frozen leader than waiters need to evict a ticket at the new one. And a
     leader that is only slow must not count as failed for the other requests of the process.
 
@@ -123,15 +124,15 @@ def _send(session: Session, wire_statements: Sequence[WireStatement]) -> Flow[bo
     # Requests that wait for a slow leader must not use up the sockets of the program.
     request = request._replace(has_own_socket=True)
     first = nodes.choose(kind) if nodes.proxy is None else nodes.proxy.node
-    results = yield SendAll([Send(first, request)], BEAT_SECONDS, _has_arrived)
+    results = yield SendAll([Send(first, request)], HEARTBEAT_SECONDS, _has_arrived)
     if _has_arrived(results):
         return True
     # Behind a load balancer, the read may reach another node than the statements did.
     if not results and nodes.proxy is None and (yield from _still_leads(first)):
-        yield Sleep(BEAT_SECONDS)
+        yield Sleep(HEARTBEAT_SECONDS)
         return False
     sends = [Send(each, request) for each in nodes.known if each != first]
-    return bool(sends) and _has_arrived((yield SendAll(sends, BEAT_SECONDS, _has_arrived)))
+    return bool(sends) and _has_arrived((yield SendAll(sends, HEARTBEAT_SECONDS, _has_arrived)))
 
 
 def _still_leads(node: Node) -> Flow[bool]:

@@ -30,7 +30,7 @@ _in_handler: ContextVar[bool] = ContextVar("in_handler", default=False)
 left_records: deque[logging.LogRecord] = deque(maxlen=20)
 # How the last messages began. A program may store them from a queue of its own, outside of any handler.
 _beginnings: dict[bytes, None] = {}
-_MOST_BEGINNINGS, _BEGINNING = 128, 32
+_MAX_BEGINNINGS, _BEGINNING = 128, 32
 
 
 def is_in_handler() -> bool:
@@ -105,7 +105,7 @@ def _pass_on(held: deque[logging.LogRecord]) -> None:
         for records in (left_records, held):
             while record := _take(records):
                 _beginnings[record.getMessage().encode(errors="replace")[:_BEGINNING]] = None
-                for old in [*_beginnings][:-_MOST_BEGINNINGS]:
+                for old in [*_beginnings][:-_MAX_BEGINNINGS]:
                     _beginnings.pop(old, None)
                 try:
                     logger.callHandlers(record)

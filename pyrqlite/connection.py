@@ -326,7 +326,7 @@ class Connection(BaseConnection[R]):
 
         At its end it raises the errors of `commit`.
         """
-        return _Transaction(self)
+        return _TransactionBlock(self)
 
     def close(self) -> None:
         """Close the connection. A second call does nothing.
@@ -369,7 +369,7 @@ class Connection(BaseConnection[R]):
 calls.add(Connection._run.__code__)
 
 
-class _Transaction(AbstractContextManager[None]):
+class _TransactionBlock(AbstractContextManager[None]):
     """A transaction block. It is a class, since an interrupt in the code of contextlib could hide the commit."""
 
     _savepoint: str | None

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Self
 
 from pyrqlite import cursor, row
-from pyrqlite._plan.packing.packed_query import check_texts
+from pyrqlite._plan.packing.packed_query import check_strings
 from pyrqlite._sql.pragma import pragma_name
 from pyrqlite._sql.statement import StatementKind, parse, split
 from pyrqlite.errors import NotSupportedError, ProgrammingError, warn
@@ -128,9 +128,9 @@ class Cursor(cursor.Cursor):
             self._rowid = lastrowid
         self._names = tuple(name for name, _ in cursor_result.columns or ())  # with their [type]
 
-    def _with_texts(self, rows: list[Any]) -> list[Any]:
-        if self._has_raw_texts:  # version 2 did not look at `text_factory`
-            check_texts(rows, self.column_names)
+    def _with_strings(self, rows: list[Any]) -> list[Any]:
+        if self._has_raw_strings:  # version 2 did not look at `text_factory`
+            check_strings(rows, self.column_names)
         return rows
 
     def _convert(self, cursor_result: CursorResult) -> Sequence[tuple[Any, ...]]:

@@ -71,7 +71,7 @@ class LocalNode:
         self.number = number
         self.url = f"http://127.0.0.1:{port}"
         self.raft_address = f"127.0.0.1:{port + 1}"
-        self._program = program
+        self._executable = program
         self._data = directory / f"node-{number}"
         self._address = f"127.0.0.1:{port}"
         self._flags = flags
@@ -102,7 +102,7 @@ class LocalNode:
         self._data.parent.mkdir(parents=True, exist_ok=True)
         with self.log_file.open("ab") as log:
             self._process = subprocess.Popen(
-                [self._program, *arguments, *self._flags, self._data],
+                [self._executable, *arguments, *self._flags, self._data],
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,

@@ -97,7 +97,7 @@ class Row(tuple[Any, ...]):
         return f"<Row {', '.join(f'{name}={value!r}' for name, value in pairs)}>"
 
 
-class _Names:
+class _ColumnNames:
     """A cursor as far as a row asks for one."""
 
     def __init__(self, names: tuple[str, ...]) -> None:
@@ -105,7 +105,7 @@ class _Names:
 
 
 def _restored(kind: type[Row], names: tuple[str, ...], values: tuple[Any, ...]) -> Row:
-    return kind(_Names(names), values)
+    return kind(_ColumnNames(names), values)
 
 
 def dict_row(cursor: HasNames, values: tuple[Any, ...], /) -> dict[str, Any]:

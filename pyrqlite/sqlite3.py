@@ -62,7 +62,7 @@ def connect(
     `Connection`, or of the standard one. `check_same_thread` and `cached_statements` have no effect. `options` are
     those of `pyrqlite.connect`.
     """
-    connection: Connection = _proxy_classes.with_stand_in(factory, _proxy_connection.OnCluster)(
+    connection: Connection = _proxy_classes.with_stand_in(factory, _proxy_connection.ClusterMixin)(
         database,
         timeout=timeout,
         detect_types=detect_types,

@@ -43,7 +43,7 @@ T = TypeVar("T")
 
 Value = None | int | float | str | bytes
 # Types whose values need no adapter; registering one takes a type out of here.
-AS_THEY_ARE: set[type] = {int, str, float, bytes, type(None)}
+NATIVE_TYPES: set[type] = {int, str, float, bytes, type(None)}
 
 PARSE_DECLTYPES = sqlite3.PARSE_DECLTYPES
 PARSE_COLNAMES = sqlite3.PARSE_COLNAMES
@@ -114,7 +114,7 @@ converters: dict[str, Converter] = {}
 def register_adapter(type_: type[T], adapter: Callable[[T], Any], /) -> None:
     """Let `adapter` turn parameters of exactly this type into a type that SQLite has."""
     adapters[type_] = adapter
-    AS_THEY_ARE.discard(type_)
+    NATIVE_TYPES.discard(type_)
 
 
 def register_converter(typename: str, converter: Converter, /) -> None:

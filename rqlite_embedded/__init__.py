@@ -25,7 +25,7 @@ __all__ = [
     "open_database",
 ]
 
-_HOMES = {
+_MODULES = {
     "DatabaseInUse": "database",
     "EmbeddedServer": "server",
     "ExtensionError": "libraries",
@@ -38,6 +38,6 @@ _HOMES = {
 
 def __getattr__(name: str) -> Any:
     # pytest loads the plugin in every run: that must not load the server.
-    if name not in _HOMES:
+    if name not in _MODULES:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    return getattr(import_module(f".{_HOMES[name]}", __name__), name)
+    return getattr(import_module(f".{_MODULES[name]}", __name__), name)

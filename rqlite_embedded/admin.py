@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING, Any
 
 from . import backups
 from . import status as state
-from .body import Statement
-from .exchange import JSON, TEXT, PendingResponse, Request, Response, error
-from .execution import Call, CallError, run_executes
+from .body import RequestStatement
+from .exchange import JSON, TEXT, PendingResponse, ServerRequest, ServerResponse, error
+from .execution import BatchError, StatementBatch, run_executes
 from .results import encode_response, finish
 from .statements import NOT_UTF8, ResponseBuilder, submit
 from .writer import Job
@@ -19,28 +19,30 @@ from .writer import Job
 if TYPE_CHECKING:
     from .service import Service
 
-_LARGEST_TEXT = 1 << 28
+_MAX_TEXT = 1 << 28
 _encode = partial(json.dumps, ensure_ascii=False, separators=(",", ":"))
 
 
-def readyz(service: Service, request: Request) -> Response:
+def readyz(service: Service, request: ServerRequest) -> ServerResponse:
     """GET /readyz."""
     if "noleader" in request.params:
-        return Response(200, TEXT, b"[+]node ok")
+        return ServerResponse(200, TEXT, b"[+]node ok")
     sync = b"[+]sync ok\n" if "sync" in request.params else b""
-    return Response(200, TEXT, b"[+]node ok\n[+]leader ok\n[+]store ok\n%b[+]db ok" % sync)
+    return ServerResponse(200, TEXT, b"[+]node ok\n[+]leader ok\n[+]store ok\n%b[+]db ok" % sync)
 
 
-def status(service: Service, request: Request) -> Response:
+def status(service: Service, request: ServerRequest) -> ServerResponse:
     """GET /status."""
     key = request.params.get("key")
     document = state.report(service)
     if key:
-        return Response(200, JSON, finish(_encode(state.select(document, key), sort_keys=True)))
+        return ServerResponse(
+            200, JSON, finish(_encode(state.select(document, key), sort_keys=True))
+        )
     return _json(request, document)
 
 
-def nodes(service: Service, request: Request) -> Response:
+def nodes(service: Service, request: ServerRequest) -> ServerResponse:
     """GET /nodes, in both forms."""
     node = _describe(service)
     if request.params.get("ver") == "2":
@@ -48,7 +50,7 @@ def nodes(service: Service, request: Request) -> Response:
     return _json(request, {service.node.node_id: node})
 
 
-def leader(service: Service, request: Request) -> Response:
+def leader(service: Service, request: ServerRequest) -> ServerResponse:
     """GET and POST /leader: this node leads, and there is none to hand over to."""
     if request.method == "GET":
         return _json(request, _describe(service))
@@ -63,7 +65,7 @@ def leader(service: Service, request: Request) -> Response:
             return error(500, "stepdown: node not found in cluster")
     if "wait" in request.params:
         return error(500, "stepdown: cannot find peer")
-    return Response(200, JSON, b"", service.node.served_by)
+    return ServerResponse(200, JSON, b"", service.node.served_by)
 
 
 def _wanted_leader(body: bytes) -> str:
@@ -78,39 +80,39 @@ def _wanted_leader(body: bytes) -> str:
     return node_id
 
 
-def remove(service: Service, request: Request) -> Response:
+def remove(service: Service, request: ServerRequest) -> ServerResponse:
     """DELETE /remove: no other node is known, and unknown ones are removed in silence."""
     try:
         wanted = json.loads(request.body)
     except ValueError:
-        return Response(400)
+        return ServerResponse(400)
     if isinstance(wanted, dict) and list(wanted) == ["id"] and isinstance(wanted["id"], str | None):
-        return Response(200, "", b"", service.node.served_by)
-    return Response(400)
+        return ServerResponse(200, "", b"", service.node.served_by)
+    return ServerResponse(400)
 
 
-def snapshot(service: Service, request: Request) -> Response:
+def snapshot(service: Service, request: ServerRequest) -> ServerResponse:
     """POST /snapshot: a checkpoint of the write-ahead log."""
-    call = Call([], time_limit=service.time_limit, is_gone=request.is_gone)
+    call = StatementBatch([], time_limit=service.time_limit, is_gone=request.is_gone)
     try:
-        return Response(200 if service.database.checkpoint(call) else 204)
-    except CallError as exc:
+        return ServerResponse(200 if service.database.checkpoint(call) else 204)
+    except BatchError as exc:
         return error(503, str(exc))
 
 
-def reap(service: Service, request: Request) -> Response:
+def reap(service: Service, request: ServerRequest) -> ServerResponse:
     """POST /reap: there are no snapshots that could pile up."""
-    return Response(200, JSON, b'{"snapshots_reaped":0,"wals_checkpointed":0}\n')
+    return ServerResponse(200, JSON, b'{"snapshots_reaped":0,"wals_checkpointed":0}\n')
 
 
-def variables(service: Service, request: Request) -> Response:
+def variables(service: Service, request: ServerRequest) -> ServerResponse:
     """GET /debug/vars."""
     wanted = request.params.get("key")
     maps = {"http": service.counters.snapshot(), "store": {"index": service.database.index}}
     return _json(request, {name: value for name, value in maps.items() if wanted in ("", name)})
 
 
-def backup(service: Service, request: Request) -> Response:
+def backup(service: Service, request: ServerRequest) -> ServerResponse:
     """GET /db/backup."""
     params = request.params
     form = params.get("fmt").lower()
@@ -119,25 +121,27 @@ def backup(service: Service, request: Request) -> Response:
         return error(500, "invalid backup format")
     data = backups.make(service.database, form, vacuum="vacuum" in params, tables=params.tables())
     kind = "application/sql" if form == "sql" else "application/octet-stream"
-    return Response(200, kind, pieces=backups.compress(data) if "compress" in params else data)
+    return ServerResponse(
+        200, kind, chunks=backups.compress(data) if "compress" in params else data
+    )
 
 
-def load(service: Service, request: Request) -> PendingResponse:
+def load(service: Service, request: ServerRequest) -> PendingResponse:
     """POST /db/load: a whole database, or SQL text."""
     if backups.looks_like_sqlite(request.peek(backups.HEADER_SIZE)):
         body = finish(encode_response(), pretty=request.params.pretty)
-        return _replace(service, request, Response(200, TEXT, body, service.node.served_by))
+        return _replace(service, request, ServerResponse(200, TEXT, body, service.node.served_by))
     # The answer is no more associative, and has no more of an index, than a script's is.
     builder = ResponseBuilder(service, request, script=True)
-    text = request.peek(_LARGEST_TEXT + 1)
-    if len(text) > _LARGEST_TEXT:
+    text = request.peek(_MAX_TEXT + 1)
+    if len(text) > _MAX_TEXT:
         return error(413, "the SQL text is too large: load a database file")
     try:
         sql = text.decode()
     except UnicodeDecodeError:
         return builder.failed(NOT_UTF8)
-    call = Call(
-        [Statement(sql)],
+    call = StatementBatch(
+        [RequestStatement(sql)],
         timed=request.params.timings,
         returning=False,
         roll_back_on_error=True,
@@ -147,19 +151,19 @@ def load(service: Service, request: Request) -> PendingResponse:
     return submit(service, builder, Job(call, run_executes, shareable=False))
 
 
-def boot(service: Service, request: Request) -> Response:
+def boot(service: Service, request: ServerRequest) -> ServerResponse:
     """POST /boot: a whole database."""
     head = request.peek(backups.HEADER_SIZE)
     if len(head) < backups.HEADER_SIZE:
         return error(503, "EOF")
     if not backups.looks_like_sqlite(head):
         return error(400, "invalid SQLite data")
-    return _replace(service, request, Response())
+    return _replace(service, request, ServerResponse())
 
 
-def _replace(service: Service, request: Request, success: Response) -> Response:
+def _replace(service: Service, request: ServerRequest, success: ServerResponse) -> ServerResponse:
     try:
-        backups.replace(service.database, request.pieces(), service.time_limit)
+        backups.replace(service.database, request.chunks(), service.time_limit)
     except backups.InvalidDatabase as exc:
         return error(503 if request.path == "/boot" else 500, str(exc))
     return success
@@ -172,5 +176,5 @@ def _describe(service: Service) -> dict[str, Any]:
         return service.node.describe(perf_counter() - start)
 
 
-def _json(request: Request, document: Any) -> Response:
-    return Response(200, JSON, finish(_encode(document), pretty=request.params.pretty))
+def _json(request: ServerRequest, document: Any) -> ServerResponse:
+    return ServerResponse(200, JSON, finish(_encode(document), pretty=request.params.pretty))

@@ -14,7 +14,7 @@ class CredentialsError(ValueError):
     """The credential file is not a JSON list of users."""
 
 
-class Credentials:
+class CredentialStore:
     """Who may do what. ``users`` holds (name, password, permissions)."""
 
     def __init__(self, users: list[tuple[str, str, frozenset[str]]]) -> None:
@@ -23,7 +23,7 @@ class Credentials:
         self._public = self._permissions.get(_EVERYBODY, frozenset())
 
     @classmethod
-    def load(cls, path: str) -> Credentials:
+    def load(cls, path: str) -> CredentialStore:
         """Read a file: a list of ``{"username":..., "password":..., "perms":[...]}``."""
         with open(path, encoding="utf-8") as file:
             try:

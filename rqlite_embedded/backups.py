@@ -12,15 +12,15 @@ from typing import Any, BinaryIO
 
 import apsw
 
-from .database import Database
-from .results import Pieces
-from .session import Session
+from .database import EmbeddedDatabase
+from .results import Chunks
+from .session import SqliteSession
 
 HEADER_SIZE = 32
 _MAGIC = b"SQLite format"
 _WAL, _DELETE = b"\x02\x02", b"\x01\x01"
 _MODE_OFFSET = 18
-_PIECE = 1 << 16
+_CHUNK_SIZE = 1 << 16
 _HEX_TEXT = "iif({0} GLOB '*[^ -~]*', 'CAST(X''' || hex({0}) || ''' AS TEXT)', quote({0}))"
 
 
@@ -33,15 +33,15 @@ def looks_like_sqlite(data: bytes) -> bool:
     return len(data) > len(_MAGIC) and data.startswith(_MAGIC)
 
 
-def compress(pieces: Pieces) -> Pieces:
-    """``pieces`` in gzip's format."""
+def compress(chunks: Chunks) -> Chunks:
+    """``chunks`` in gzip's format."""
     packer = zlib.compressobj(1, wbits=31)
-    with closing(pieces):
-        yield from filter(None, map(packer.compress, pieces))
+    with closing(chunks):
+        yield from filter(None, map(packer.compress, chunks))
     yield packer.flush()
 
 
-def make(database: Database, form: str, *, vacuum: bool, tables: list[str]) -> Pieces:
+def make(database: EmbeddedDatabase, form: str, *, vacuum: bool, tables: list[str]) -> Chunks:
     """A consistent copy: ``form`` is binary (in WAL mode), delete (not in WAL mode) or sql."""
     with database.reader() as session:
         if form == "sql":
@@ -55,21 +55,21 @@ def make(database: Database, form: str, *, vacuum: bool, tables: list[str]) -> P
                 _copy_out(session, path)
             with open(path, "r+b") as file:
                 _set_mode(file, _DELETE if vacuum or form == "delete" else _WAL)
-                yield from iter(lambda: file.read(_PIECE), b"")
+                yield from iter(lambda: file.read(_CHUNK_SIZE), b"")
 
 
 def _gathered(lines: Iterable[str]) -> Iterator[bytes]:
     """Lines as pieces of some size."""
-    piece = bytearray()
+    chunk = bytearray()
     for line in lines:
-        piece += line.encode("utf-8")
-        if len(piece) >= _PIECE:
-            yield bytes(piece)
-            piece.clear()
-    yield bytes(piece)
+        chunk += line.encode("utf-8")
+        if len(chunk) >= _CHUNK_SIZE:
+            yield bytes(chunk)
+            chunk.clear()
+    yield bytes(chunk)
 
 
-def replace(database: Database, data: Iterable[bytes], time_limit: float) -> None:
+def replace(database: EmbeddedDatabase, data: Iterable[bytes], time_limit: float) -> None:
     """Put the database in ``data`` in the place of the present one. Raises InvalidDatabase."""
     with tempfile.TemporaryDirectory(prefix="rqlite-") as folder:
         path = os.path.join(folder, "loaded.sqlite")
@@ -94,7 +94,7 @@ def replace(database: Database, data: Iterable[bytes], time_limit: float) -> Non
     database.next_index()
 
 
-def dump(session: Session, tables: list[str]) -> Iterator[str]:
+def dump(session: SqliteSession, tables: list[str]) -> Iterator[str]:
     """The database as SQL text, in parts; ``tables`` limits the tables, not indexes, triggers and views."""
     connection = session.connection
     yield "PRAGMA foreign_keys=OFF;\nBEGIN TRANSACTION;\n"
@@ -123,14 +123,14 @@ def _inserts(connection: apsw.Connection, table: str) -> Iterator[str]:
     for row in _literals(connection, name):
         line = f"INSERT INTO {name} VALUES("
         for value in row:
-            if type(value) is str and len(value) < _PIECE:
+            if type(value) is str and len(value) < _CHUNK_SIZE:
                 line += value + ","
                 continue
             # To copy a long value at a stretch would stop all other threads.
             is_blob = type(value) is bytes
             yield line + "X'" if is_blob else line
-            for start in range(0, len(value), _PIECE):
-                part = value[start : start + _PIECE]
+            for start in range(0, len(value), _CHUNK_SIZE):
+                part = value[start : start + _CHUNK_SIZE]
                 yield part.hex().upper() if is_blob else part
             line = "'," if is_blob else ","
         yield line[:-1] + ");\n"
@@ -153,7 +153,7 @@ def _quote(name: str) -> str:
     return '"' + name.replace('"', '""') + '"'
 
 
-def _vacuum(database: Database, path: str) -> None:
+def _vacuum(database: EmbeddedDatabase, path: str) -> None:
     # Clients' sessions may not write files.
     with closing(apsw.Connection(database.path, flags=apsw.SQLITE_OPEN_READONLY)) as connection:
         connection.set_busy_timeout(5_000)
@@ -161,7 +161,7 @@ def _vacuum(database: Database, path: str) -> None:
         connection.execute("VACUUM INTO ?", (path,))
 
 
-def _copy_out(session: Session, path: str) -> None:
+def _copy_out(session: SqliteSession, path: str) -> None:
     with closing(apsw.Connection(path)) as target:
         target.execute("PRAGMA journal_mode=OFF; PRAGMA synchronous=OFF").fetchall()
         with target.backup("main", session.connection, "main") as copy:
@@ -175,7 +175,7 @@ def _set_mode(file: BinaryIO, mode: bytes) -> None:
     file.seek(0)
 
 
-def _copy(source: apsw.Connection, session: Session) -> None:
+def _copy(source: apsw.Connection, session: SqliteSession) -> None:
     target = session.connection
     size = target.pragma("page_size")
     if source.pragma("page_size") != size:

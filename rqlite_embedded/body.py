@@ -24,7 +24,7 @@ _FORM = re.compile(r"\[(?:v(?:,v)*+)?\]|\{(?:v:v(?:,v:v)*+)?\}")
 _SURROGATE = re.compile("[\ud800-\udfff]")
 _PARSING = threading.Lock()  # two long bodies at once take twice the memory, and no less time
 _BYTES = frozenset(range(256))
-_SMALLEST, _LARGEST = -(2**63), 2**63 - 1
+_MIN_INTEGER, _MAX_INTEGER = -(2**63), 2**63 - 1
 
 
 class BodyError(Exception):
@@ -39,16 +39,16 @@ class NoStatements(BodyError):
     """The body is an empty list."""
 
 
-class Statement(NamedTuple):
+class RequestStatement(NamedTuple):
     """One SQL text and its arguments; ``names`` runs beside ``args``, empty for positional ones.
 
-    ``complaint`` is what is wrong with a name: the statement fails with it when it is run.
+    ``binding_error`` is what is wrong with a name: the statement fails with it when it is run.
     """
 
     sql: str
     args: tuple[Value, ...] = ()
     names: tuple[str, ...] = ()
-    complaint: str = ""
+    binding_error: str = ""
 
 
 def _refuse_constant(text: str) -> NoReturn:
@@ -58,14 +58,14 @@ def _refuse_constant(text: str) -> NoReturn:
 _DECODER = json.JSONDecoder(parse_constant=_refuse_constant)
 
 
-def parse_body(body: bytes, max_statements: float) -> list[Statement]:
+def parse_body(body: bytes, max_statements: float) -> list[RequestStatement]:
     """Return the statements in ``body``; what follows the closing bracket is ignored.
 
     Raises BodyError.
     """
     text = replace_invalid_utf8(body).lstrip(" \t\n\r")
     has_surrogates = "\\ud" in text or "\\uD" in text
-    statements: list[Statement] = []
+    statements: list[RequestStatement] = []
     try:
         with _PARSING if len(text) > _LONG and max_statements != inf else nullcontext():
             for item in _items(text, max_statements):
@@ -132,24 +132,24 @@ def _long_value(text: str, start: int, left: Iterator[float]) -> tuple[Any, int]
     return values if mark[1] == "]" else dict(pairs), mark.end()
 
 
-def _statement(item: Any) -> Statement:
+def _statement(item: Any) -> RequestStatement:
     if type(item) is str:
-        return Statement(item)
+        return RequestStatement(item)
     if type(item) is not list or not item or type(item[0]) is not str:
         raise BodyError("invalid request")
     if dict not in map(type, item):
-        return Statement(item[0], tuple([_argument(value) for value in item[1:]]))
+        return RequestStatement(item[0], tuple([_argument(value) for value in item[1:]]))
     args: list[Value] = []
     names: list[str] = []
-    complaint = ""
+    binding_error = ""
     for value in item[1:]:
         pairs = value if type(value) is dict else {"": value}
         for name, argument in pairs.items():
             args.append(_argument(argument))
             names.append(name)
-            if name and not name[0].isalpha() and not complaint:
-                complaint = f"name {quote(name)} does not begin with a letter"
-    return Statement(item[0], tuple(args), tuple(names), complaint)
+            if name and not name[0].isalpha() and not binding_error:
+                binding_error = f"name {quote(name)} does not begin with a letter"
+    return RequestStatement(item[0], tuple(args), tuple(names), binding_error)
 
 
 def _argument(value: Any) -> Value:
@@ -157,7 +157,7 @@ def _argument(value: Any) -> Value:
     if kind is str:
         return value if "'" not in value else _text_or_blob(value)
     if kind is int:
-        return value if _SMALLEST <= value <= _LARGEST else _float(value)
+        return value if _MIN_INTEGER <= value <= _MAX_INTEGER else _float(value)
     if kind is float:
         return _float(value)
     if value is None:

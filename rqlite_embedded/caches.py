@@ -11,7 +11,7 @@ from collections.abc import Hashable, Sequence
 
 import apsw
 
-from .plans import Plan
+from .plans import StatementInfo
 
 MAX_STATEMENTS = 64  # per connection
 _MAX_SQL_LENGTH = 8192  # characters; longer strings are rarely sent twice
@@ -28,11 +28,11 @@ class PlanCache:
     """Plans by their SQL. A plan is valid for any schema, but does not prove that the SQL compiles there."""
 
     def __init__(self) -> None:
-        self._plans: dict[Hashable, Plan] = {}
+        self._plans: dict[Hashable, StatementInfo] = {}
         self._bytes = 0
         self.get = self._plans.get
 
-    def put(self, key: Hashable, sql: str, plan: Plan) -> None:
+    def put(self, key: Hashable, sql: str, plan: StatementInfo) -> None:
         """Store the plan of ``sql``, unless the string is too long."""
         if len(sql) > _MAX_SQL_LENGTH or key in self._plans:
             return

@@ -17,11 +17,11 @@ import apsw
 from filelock import lock_descriptor
 
 from .caches import MAX_STATEMENTS, PLANS
-from .execution import Call
+from .execution import StatementBatch
 from .functions import hide_functions
 from .libraries import Libraries, remove_folder
 from .plans import is_explain
-from .session import PrepareError, Session
+from .session import PrepareError, SqliteSession
 from .writer import Writer
 
 Fsync = Literal["full", "normal", "off"]
@@ -32,7 +32,7 @@ _IDLE_READERS = 16
 _INDEX_STEP = 10_000
 _FIRST_INDEX = 2
 _INDEX_SIZE = 32  # bytes in the lock file; the address follows
-_PATIENCE = 30.0  # seconds for another process to open the database
+_OPEN_TIMEOUT = 30.0  # seconds for another process to open the database
 
 
 class DatabaseInUse(RuntimeError):
@@ -50,7 +50,7 @@ class DatabaseInUse(RuntimeError):
         self.url, self.password = url, password
 
 
-class Database:
+class EmbeddedDatabase:
     """Opens ``path``, an SQLite file, or a temporary one when it is None."""
 
     def __init__(
@@ -79,8 +79,8 @@ class Database:
         self._state = StateFile(self.path + "-lock", is_durable=is_durable)
         self.next_index = self._state.next_index
         self._lock = threading.Lock()
-        self._idle: list[Session] = []
-        self._sessions: set[Session] = set()
+        self._idle: list[SqliteSession] = []
+        self._sessions: set[SqliteSession] = set()
         self._epoch = 0
         self._checkpointed = 0
         self._schema_token = object()  # replaced after DDL
@@ -107,7 +107,7 @@ class Database:
         self._state.abandon()
 
     @contextmanager
-    def reader(self) -> Iterator[Session]:
+    def reader(self) -> Iterator[SqliteSession]:
         """A read-only session for this thread alone."""
         with self._lock:
             session = self._idle.pop() if self._idle else None
@@ -127,7 +127,7 @@ class Database:
         finally:
             self._put_back(session)
 
-    def _put_back(self, session: Session) -> None:
+    def _put_back(self, session: SqliteSession) -> None:
         # A BEGIN that its client never ends would show old data to all who come after.
         session.roll_back()
         session.trim_cache()
@@ -192,7 +192,7 @@ class Database:
         """Readers look at the schema again before they prepare anything."""
         self._schema_token = object()
 
-    def checkpoint(self, call: Call) -> bool:
+    def checkpoint(self, call: StatementBatch) -> bool:
         """Move the write-ahead log into the database file; whether anything came since the last.
 
         Raises CallError if the writer stays busy.
@@ -201,13 +201,13 @@ class Database:
         before, self._checkpointed = self._checkpointed, self.index
         return before != self._checkpointed
 
-    def close(self, patience: float = -1) -> None:
-        """Finish the write that runs, for at most ``patience`` seconds, and close everything."""
+    def close(self, timeout: float = -1) -> None:
+        """Finish the write that runs, for at most ``timeout`` seconds, and close everything."""
         if self._closed:
             return
         self._closed = True
         self._close_readers()
-        if self.writer.close(patience):
+        if self.writer.close(timeout):
             self._state.close()
             self._remove_files()
 
@@ -216,14 +216,14 @@ class Database:
         with self.reader():
             pass
 
-    def _open_writer(self) -> Session:
+    def _open_writer(self) -> SqliteSession:
         connection = apsw.Connection(self.path, statementcachesize=MAX_STATEMENTS)
         connection.set_busy_timeout(5_000)
         connection.execute(f"PRAGMA synchronous={self.fsync}")
         connection.execute("PRAGMA journal_mode=WAL").fetchall()
         return self._session(connection)
 
-    def _open_reader(self) -> Session:
+    def _open_reader(self) -> SqliteSession:
         connection = apsw.Connection(
             self.path, apsw.SQLITE_OPEN_READONLY, statementcachesize=MAX_STATEMENTS
         )
@@ -232,13 +232,13 @@ class Database:
         connection.execute("PRAGMA synchronous=OFF")  # what clients expect to see
         return self._session(connection)
 
-    def _session(self, connection: apsw.Connection) -> Session:
+    def _session(self, connection: apsw.Connection) -> SqliteSession:
         _configure(connection, self.fk, self.extensions)
         self.libraries.load(connection)
         if self._size_limit != inf:
             # A value is copied several times on its way.
             connection.limit(apsw.SQLITE_LIMIT_LENGTH, int(self._size_limit / 4))
-        session = Session(connection, self._size_limit)
+        session = SqliteSession(connection, self._size_limit)
         self._sessions.add(session)
         return session
 
@@ -254,7 +254,7 @@ class StateFile:
         self._lock = threading.Lock()
         # It will hold a password.
         self._file = os.open(path, os.O_RDWR | os.O_CREAT | getattr(os, "O_BINARY", 0), 0o600)
-        end = monotonic() + _PATIENCE
+        end = monotonic() + _OPEN_TIMEOUT
         while not lock_descriptor(self._file, blocking=False):
             os.lseek(self._file, _INDEX_SIZE, os.SEEK_SET)
             url, _, password = os.read(self._file, 1000).decode().partition(" ")

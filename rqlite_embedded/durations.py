@@ -15,7 +15,7 @@ _UNITS = {
     "h": 3_600_000_000_000,
 }
 _TERM = re.compile(r"([0-9]*)(?:\.([0-9]*))?(ns|us|µs|μs|ms|s|m|h)")
-_LARGEST = 2**63 - 1
+_MAX_NANOSECONDS = 2**63 - 1
 
 
 def parse_duration(text: str) -> float:
@@ -36,7 +36,7 @@ def parse_duration(text: str) -> float:
         if term[2]:
             total += int(term[2]) * unit // 10 ** len(term[2])
         position = term.end()
-        if total > _LARGEST + (sign < 0):
+        if total > _MAX_NANOSECONDS + (sign < 0):
             raise ValueError(text)
     return sign * total / 1e9
 

@@ -7,15 +7,15 @@ from dataclasses import dataclass, field
 from typing import BinaryIO
 
 from .params import Params
-from .results import Pieces
+from .results import Chunks
 
 JSON = "application/json; charset=utf-8"
 TEXT = "text/plain; charset=utf-8"
-_PIECE = 1 << 16
+_CHUNK_SIZE = 1 << 16
 
 
 @dataclass
-class Request:
+class ServerRequest:
     """A request whose query string is valid. Names in ``headers`` are in lower case.
 
     ``upload`` holds the body where it is large, and what ``body`` holds comes before it.
@@ -38,12 +38,12 @@ class Request:
             self.body += self.upload.read(max(0, count - len(self.body)))
         return self.body[:count]
 
-    def pieces(self) -> Iterator[bytes]:
+    def chunks(self) -> Iterator[bytes]:
         """Yield the body, once."""
         if self.body:
             yield self.body
         if self.upload is not None:
-            yield from iter(lambda: self.upload.read(_PIECE), b"")  # type: ignore[union-attr]
+            yield from iter(lambda: self.upload.read(_CHUNK_SIZE), b"")  # type: ignore[union-attr]
 
     def close(self) -> None:
         """Remove the file of a large body."""
@@ -57,28 +57,30 @@ class Request:
 
 
 @dataclass
-class Response:
+class ServerResponse:
     """A response without the headers that all responses share.
 
-    ``pieces`` are a large body, in the place of ``body``.
+    ``chunks`` are a large body, in the place of ``body``.
     """
 
     status: int = 200
     content_type: str = ""
     body: bytes = b""
     headers: dict[str, str] = field(default_factory=dict)
-    pieces: Pieces | None = None
+    chunks: Chunks | None = None
 
 
 # a function waits for a write that is submitted
-PendingResponse = Response | Callable[[], Response]
+PendingResponse = ServerResponse | Callable[[], ServerResponse]
 
 
-def complete(pending_response: PendingResponse) -> Response:
+def complete(pending_response: PendingResponse) -> ServerResponse:
     """Return the response, after waiting for it if necessary."""
     return pending_response() if callable(pending_response) else pending_response
 
 
-def error(status: int, message: str) -> Response:
+def error(status: int, message: str) -> ServerResponse:
     """Return an error as plain text."""
-    return Response(status, TEXT, f"{message}\n".encode(), {"X-Content-Type-Options": "nosniff"})
+    return ServerResponse(
+        status, TEXT, f"{message}\n".encode(), {"X-Content-Type-Options": "nosniff"}
+    )

@@ -8,27 +8,27 @@ from math import inf
 from time import perf_counter
 from typing import Literal, NamedTuple
 
-from .body import Statement
+from .body import RequestStatement
 from .plans import is_disallowed
-from .results import Failure, Result, Rows, Shape
-from .session import PrepareError, ReadOnlyError, Session, StatementError, TimedOut
+from .results import ErrorResult, QueryResult, Result, ResultFormat
+from .session import PrepareError, ReadOnlyError, SqliteSession, StatementError, TimedOut
 
 _NOT_A_QUERY = "attempt to change database via query operation"
 
 
-class CallError(Exception):
+class BatchError(Exception):
     """The whole call failed; the text is the response's top-level error."""
 
 
 @dataclass
-class Call:
+class StatementBatch:
     """A list of statements and how to run it. ``db_timeout`` is in seconds, 0 for none."""
 
-    statements: list[Statement]
+    statements: list[RequestStatement]
     transaction: bool = False
     timed: bool = False
     qualify: bool = False
-    shape: Shape = field(default_factory=Shape)
+    shape: ResultFormat = field(default_factory=ResultFormat)
     returning: bool = True
     db_timeout: float = 0.0
     roll_back_on_error: bool = False
@@ -37,13 +37,13 @@ class Call:
     is_direct: bool = False
 
     def check(self) -> None:
-        """Raises CallError for statements that no call may contain."""
+        """Raises BatchError for statements that no call may contain."""
         for statement in self.statements:
             if is_disallowed(statement.sql):
-                raise CallError("disallowed pragma")
+                raise BatchError("disallowed pragma")
 
-    def start_clock(self, session: Session) -> None:
-        """Let the time run from now on. Raises CallError if it is over at once."""
+    def start_clock(self, session: SqliteSession) -> None:
+        """Let the time run from now on. Raises BatchError if it is over at once."""
         seconds = self.db_timeout or inf
         session.shape = self.shape
         exact = seconds != inf or (self.is_direct and self.is_gone is not None)
@@ -51,10 +51,10 @@ class Call:
         try:
             session.check_limit()
         except TimedOut:
-            raise CallError("context deadline exceeded") from None
+            raise BatchError("context deadline exceeded") from None
 
 
-class Bracket(NamedTuple):
+class TransactionSql(NamedTuple):
     """The statements that begin, keep and undo the transaction around a list."""
 
     begin: str
@@ -62,15 +62,15 @@ class Bracket(NamedTuple):
     undo: tuple[str, ...]
 
 
-ALONE = Bracket("BEGIN", "COMMIT", ("ROLLBACK",))
-NESTED = Bracket("SAVEPOINT _call", "RELEASE _call", ("ROLLBACK TO _call", "RELEASE _call"))
+ALONE = TransactionSql("BEGIN", "COMMIT", ("ROLLBACK",))
+NESTED = TransactionSql("SAVEPOINT _call", "RELEASE _call", ("ROLLBACK TO _call", "RELEASE _call"))
 
 _Mode = Literal["query", "execute", "either"]
-Runner = Callable[[Session, Call, Bracket], "list[Result]"]
+Runner = Callable[[SqliteSession, StatementBatch, TransactionSql], "list[Result]"]
 
 
-def run_queries(session: Session, call: Call) -> list[Result]:
-    """Run a list of reads: no error stops it. Raises CallError."""
+def run_queries(session: SqliteSession, call: StatementBatch) -> list[Result]:
+    """Run a list of reads: no error stops it. Raises BatchError."""
     call.start_clock(session)
     if call.transaction:
         _control(session, ALONE.begin)
@@ -79,26 +79,32 @@ def run_queries(session: Session, call: Call) -> list[Result]:
         try:
             session.check_limit()
         except TimedOut:
-            raise CallError("sql: transaction has already been committed or rolled back") from None
+            raise BatchError("sql: transaction has already been committed or rolled back") from None
         _control(session, ALONE.commit)
     return results
 
 
-def run_executes(session: Session, call: Call, bracket: Bracket) -> list[Result]:
-    """Run a list of writes: in a transaction any error ends and undoes it. Raises CallError."""
+def run_executes(
+    session: SqliteSession, call: StatementBatch, bracket: TransactionSql
+) -> list[Result]:
+    """Run a list of writes: in a transaction any error ends and undoes it. Raises BatchError."""
     return _run_list(session, call, bracket, "execute")
 
 
-def run_mixed(session: Session, call: Call, bracket: Bracket) -> list[Result]:
+def run_mixed(
+    session: SqliteSession, call: StatementBatch, bracket: TransactionSql
+) -> list[Result]:
     """Run a list of reads and writes.
 
     In a transaction an error of running ends and undoes it, one of preparation does not.
-    Raises CallError.
+    Raises BatchError.
     """
     return _run_list(session, call, bracket, "either")
 
 
-def _run_list(session: Session, call: Call, bracket: Bracket, mode: _Mode) -> list[Result]:
+def _run_list(
+    session: SqliteSession, call: StatementBatch, bracket: TransactionSql, mode: _Mode
+) -> list[Result]:
     call.start_clock(session)
     if call.transaction:
         _control(session, bracket.begin)
@@ -111,7 +117,7 @@ def _run_list(session: Session, call: Call, bracket: Bracket, mode: _Mode) -> li
         try:
             results.append(_run(session, statement, call, mode))
         except PrepareError as exc:
-            results.append(Failure(str(exc)))
+            results.append(ErrorResult(str(exc)))
             continue
         if _has_failed(results[-1]) and (call.transaction or call.roll_back_on_error):
             session.limit()  # nothing may interrupt this
@@ -123,7 +129,9 @@ def _run_list(session: Session, call: Call, bracket: Bracket, mode: _Mode) -> li
     return results
 
 
-def _run(session: Session, statement: Statement, call: Call, mode: _Mode) -> Result:
+def _run(
+    session: SqliteSession, statement: RequestStatement, call: StatementBatch, mode: _Mode
+) -> Result:
     start, reads = perf_counter(), mode == "query"
     try:
         reads = session.reads(statement.sql) if mode == "either" else reads
@@ -133,24 +141,24 @@ def _run(session: Session, statement: Statement, call: Call, mode: _Mode) -> Res
             else session.execute(statement, returning=call.returning)
         )
     except TimedOut:
-        return Rows(error="query timeout") if reads else Failure("execute timeout")
+        return QueryResult(error="query timeout") if reads else ErrorResult("execute timeout")
     except StatementError as exc:
         if mode == "either" and isinstance(exc, PrepareError):
             raise
         text = _NOT_A_QUERY if mode == "query" and isinstance(exc, ReadOnlyError) else str(exc)
-        return Rows(error=text) if reads else Failure(text)
+        return QueryResult(error=text) if reads else ErrorResult(text)
     if call.timed:
         result.time = perf_counter() - start
     return result
 
 
 def _has_failed(result: Result) -> bool:
-    return type(result) is Failure or (type(result) is Rows and bool(result.error))
+    return type(result) is ErrorResult or (type(result) is QueryResult and bool(result.error))
 
 
-def _control(session: Session, sql: str) -> None:
+def _control(session: SqliteSession, sql: str) -> None:
     try:
         session.control(sql)
     except StatementError as exc:
         session.roll_back()
-        raise CallError(str(exc)) from None
+        raise BatchError(str(exc)) from None

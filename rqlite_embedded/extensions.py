@@ -15,9 +15,9 @@ import apsw
 import regex
 
 _HASHES = ("md5", "sha1", "sha224", "sha256", "sha384", "sha512")
-_PATIENCE = 5.0  # seconds; some patterns take for ever
-_LARGEST = 50_000  # items of a compiled pattern, some 250 bytes each
-_LONGEST = 500  # characters; preparing a search takes cubic time, and stops all threads
+_REGEXP_TIMEOUT = 5.0  # seconds; some patterns take for ever
+_MAX_PATTERN_ITEMS = 50_000  # items of a compiled pattern, some 250 bytes each
+_MAX_PATTERN_LENGTH = 500  # characters; preparing a search takes cubic time, and stops all threads
 _TOKEN = re.compile(
     r"\\.|\[\^?\]?(?:\\.|[^]\\])*+\]?|\{(?=[0-9,])([0-9]*+),?[0-9]*+\}|.", re.DOTALL
 )
@@ -40,7 +40,7 @@ def _regexp(connection: apsw.Connection, *arguments: Any) -> bool | None:
     compiled = _compile(str(pattern))
     for share in (64, 16, 4, 1):  # a search cannot be interrupted, only begun again
         with suppress(TimeoutError):
-            return compiled.search(str(value), timeout=_PATIENCE / share) is not None
+            return compiled.search(str(value), timeout=_REGEXP_TIMEOUT / share) is not None
         if connection.is_interrupted:
             raise apsw.InterruptError("interrupted")
     raise apsw.SQLError("the regular expression takes too long")
@@ -49,7 +49,7 @@ def _regexp(connection: apsw.Connection, *arguments: Any) -> bool | None:
 @lru_cache(maxsize=8)
 def _compile(pattern: str) -> Any:
     try:
-        if len(pattern) > _LONGEST or _size(pattern) > _LARGEST:
+        if len(pattern) > _MAX_PATTERN_LENGTH or _size(pattern) > _MAX_PATTERN_ITEMS:
             raise ValueError("too large")
         return regex.compile(pattern, cache_pattern=False)
     except (regex.error, ValueError, RecursionError) as error:

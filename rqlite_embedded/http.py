@@ -21,8 +21,8 @@ from typing import TYPE_CHECKING
 
 import httptools
 
-from .exchange import Request, Response, complete, error
-from .results import Pieces
+from .exchange import ServerRequest, ServerResponse, complete, error
+from .results import Chunks
 from .service import Service
 from .workers import Task, Workers
 
@@ -35,13 +35,13 @@ MAX_UPLOAD = 1 << 32
 _IN_MEMORY = 1 << 18  # of one body; the rest waits in a temporary file
 _MAX_CONNECTIONS = 500
 # Seconds for a request to arrive or a response to be taken, and one more for so many bytes.
-_PATIENCE = 30.0
-_SLOWEST = 10_000
+_IO_TIMEOUT = 30.0
+_MIN_BYTES_PER_SECOND = 10_000
 _LINGER = 1.0
 _GRACE = 1.0
 _HALF_CLOSED = 0.2
 _CHECK = 0.1  # seconds between two looks at the time limits
-_PIECE = 1 << 16
+_CHUNK_SIZE = 1 << 16
 _SLICE = 1 << 11  # parsed at once: a piece can hold thousands of requests
 _REASONS = {status.value: status.phrase for status in HTTPStatus}
 _HANG_UP = getattr(select, "POLLRDHUP", 0)
@@ -59,7 +59,7 @@ class HttpServer:
         self.interrupting = False
         # Large requests take several times their size while they are worked on.
         self.large = threading.BoundedSemaphore(2)
-        self._connections: set[Connection] = set()
+        self._connections: set[ClientConnection] = set()
         self._common = "".join(f"{name}: {value}\r\n" for name, value in service.headers.items())
         self._second = 0
         self._headers = ""
@@ -104,7 +104,7 @@ class HttpServer:
         for connection in self._connections:
             connection.leave_to_parent()
 
-    def forget(self, connection: Connection) -> None:
+    def forget(self, connection: ClientConnection) -> None:
         """Drop a connection that has ended."""
         self._connections.discard(connection)
 
@@ -149,7 +149,7 @@ class HttpServer:
         if len(self._connections) >= _MAX_CONNECTIONS and not self._make_room():
             client.close()
             return
-        connection = Connection(self, client, self._tls)
+        connection = ClientConnection(self, client, self._tls)
         self._connections.add(connection)
         self.workers.add(client, connection.run())
 
@@ -173,7 +173,9 @@ class Message:
         self.method = ""
         self.target = b""
         self.headers: dict[str, str] = {}
-        self.pending_response: Request | Response | None = None  # None until the head is complete
+        self.pending_response: ServerRequest | ServerResponse | None = (
+            None  # None until the head is complete
+        )
         self.body = bytearray()
         self.size = self.content_length = 0
         self.head_size = 0  # or, after a part of the body, the size of the trailers
@@ -182,13 +184,13 @@ class Message:
         self.old = False
 
 
-class Connection:
+class ClientConnection:
     """One client. Its requests are served one after the other."""
 
     def __init__(self, server: HttpServer, client: socket.socket, tls: SSLContext | None) -> None:
         self.busy = False
         self.since = monotonic()
-        self.deadline = self.since + _PATIENCE if tls else inf
+        self.deadline = self.since + _IO_TIMEOUT if tls else inf
         self.ended = threading.Event()
         self._server = server
         self._socket = client
@@ -239,7 +241,7 @@ class Connection:
                     yield from self._linger()
                     return
                 if self._complete or self._unparsed:  # all other clients come first
-                    self.deadline = monotonic() + _PATIENCE
+                    self.deadline = monotonic() + _IO_TIMEOUT
                     yield self._socket, EVENT_WRITE
                 elif not self._server.stopping:
                     yield self._socket, EVENT_READ
@@ -248,7 +250,9 @@ class Connection:
         except Exception:
             logger.exception("response broken off")
         finally:
-            if self._message is not None and isinstance(self._message.pending_response, Request):
+            if self._message is not None and isinstance(
+                self._message.pending_response, ServerRequest
+            ):
                 self._message.pending_response.close()
             self._server.forget(self)
             self._socket.close()
@@ -258,7 +262,7 @@ class Connection:
     def _receive(self) -> bool:
         """Parse what has arrived, until a request is complete; return whether the connection stays open."""
         # A piece is larger than a record of TLS, so no input stays where a poll does not see it.
-        data = b"" if self._server.stopping else self._unparsed or self._socket.recv(_PIECE)
+        data = b"" if self._server.stopping else self._unparsed or self._socket.recv(_CHUNK_SIZE)
         self._unparsed = data
         while self._unparsed and not self._complete:
             message = self._message
@@ -266,7 +270,9 @@ class Connection:
             self._feed(self._unparsed[:size])
             self._unparsed = self._unparsed[size:]
         if data:
-            self.deadline = min(self.deadline, monotonic() + _PATIENCE) + len(data) / _SLOWEST
+            self.deadline = (
+                min(self.deadline, monotonic() + _IO_TIMEOUT) + len(data) / _MIN_BYTES_PER_SECOND
+            )
         elif self._server.stopping:
             self._send_response(Message(), error(503, "leader not found"))
         return bool(data)
@@ -303,9 +309,9 @@ class Connection:
     def _refuse(self, status: int, reason: str) -> None:
         """Answer what cannot be read to its end, and nothing after it."""
         message = self._message or Message()
-        if isinstance(message.pending_response, Request):
+        if isinstance(message.pending_response, ServerRequest):
             message.pending_response.close()
-        if not isinstance(message.pending_response, Response):
+        if not isinstance(message.pending_response, ServerResponse):
             message.pending_response = error(status, reason)
         message.keep_alive = False
         self._complete.append(message)
@@ -330,7 +336,7 @@ class Connection:
         """Decide what becomes of the request."""
         message, service = self._message, self._server.service
         assert message is not None
-        message.head_size = -_PIECE  # the piece that is being parsed does not count
+        message.head_size = -_CHUNK_SIZE  # the piece that is being parsed does not count
         message.method = self._parser.get_method().decode("latin-1")
         target = message.target.decode("latin-1")
         if "://" in target.partition("?")[0]:  # as clients of a proxy write it
@@ -340,7 +346,7 @@ class Connection:
             message.method, target, message.headers
         )
         message.pending_response = pending_response
-        if isinstance(pending_response, Request):
+        if isinstance(pending_response, ServerRequest):
             pending_response.is_gone = self.is_gone
             message.limit = (
                 MAX_UPLOAD if service.takes_files(pending_response) else self._server.max_body
@@ -357,12 +363,12 @@ class Connection:
         assert message is not None
         pending_response = message.pending_response
         message.size += len(data)
-        message.head_size = -_PIECE
-        if isinstance(pending_response, Response) or message.size > message.limit:
+        message.head_size = -_CHUNK_SIZE
+        if isinstance(pending_response, ServerResponse) or message.size > message.limit:
             return
         if message.size <= _IN_MEMORY:
             message.body += data
-        elif isinstance(pending_response, Request):
+        elif isinstance(pending_response, ServerRequest):
             if pending_response.upload is None:
                 pending_response.upload = TemporaryFile()  # noqa: SIM115 - Request.close
             pending_response.upload.write(data)
@@ -384,7 +390,7 @@ class Connection:
         """Serve one request; return whether another one may follow."""
         pending_response = message.pending_response
         assert pending_response is not None
-        if isinstance(pending_response, Request):
+        if isinstance(pending_response, ServerRequest):
             # Only now: a client that does not read its refusals must not keep its place.
             self.since, self.busy, self.deadline = monotonic(), True, inf
             yield  # a step is faster if it is done for all clients in a row
@@ -396,7 +402,7 @@ class Connection:
         self.since, self.busy = monotonic(), False
         return keep_alive
 
-    def _send_response(self, message: Message, response: Response) -> bool:
+    def _send_response(self, message: Message, response: ServerResponse) -> bool:
         keep_alive = message.keep_alive and not self._server.stopping
         version = "1.0" if message.old else "1.1"
         lines = [
@@ -406,8 +412,8 @@ class Connection:
         if response.content_type:
             lines.append(f"Content-Type: {response.content_type}\r\n")
         lines += [f"{name}: {value}\r\n" for name, value in response.headers.items()]
-        if response.pieces is not None:
-            return self._stream(response.pieces, lines, old=message.old) and keep_alive
+        if response.chunks is not None:
+            return self._stream(response.chunks, lines, old=message.old) and keep_alive
         if keep_alive is message.old:
             lines.append(f"Connection: {'keep-alive' if keep_alive else 'close'}\r\n")
         if response.status != 204:
@@ -417,7 +423,9 @@ class Connection:
         self._send(head if message.method == "HEAD" else head + response.body)
         return keep_alive
 
-    def _work(self, request: Request, message: Message) -> Generator[None, None, Response]:
+    def _work(
+        self, request: ServerRequest, message: Message
+    ) -> Generator[None, None, ServerResponse]:
         request.body = bytes(message.body)
         service = self._server.service
         try:
@@ -438,19 +446,19 @@ class Connection:
         finally:
             request.close()
 
-    def _stream(self, pieces: Pieces, lines: list[str], *, old: bool) -> bool:
+    def _stream(self, chunks: Chunks, lines: list[str], *, old: bool) -> bool:
         """Send a large body in chunks; return whether it was sent to its end."""
         lines.append("Connection: close\r\n\r\n" if old else "Transfer-Encoding: chunked\r\n\r\n")
         self._send("".join(lines).encode("latin-1"))
-        with closing(pieces):
-            for piece in filter(None, pieces):
-                self._send(piece if old else b"%x\r\n%b\r\n" % (len(piece), piece))
+        with closing(chunks):
+            for chunk in filter(None, chunks):
+                self._send(chunk if old else b"%x\r\n%b\r\n" % (len(chunk), chunk))
         if not old:
             self._send(b"0\r\n\r\n")
         return not old
 
     def _send(self, data: bytes) -> None:
-        self.deadline = monotonic() + _PATIENCE + len(data) / _SLOWEST
+        self.deadline = monotonic() + _IO_TIMEOUT + len(data) / _MIN_BYTES_PER_SECOND
         self._socket.sendall(data)
         self.deadline = inf
 
@@ -460,7 +468,7 @@ class Connection:
         socket.socket.shutdown(self._socket, socket.SHUT_WR)
         while not self._server.stopping:
             yield self._socket, EVENT_READ
-            if not socket.socket.recv(self._socket, _PIECE):
+            if not socket.socket.recv(self._socket, _CHUNK_SIZE):
                 return
 
 

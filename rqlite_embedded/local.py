@@ -12,12 +12,12 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import Any, BinaryIO, NoReturn
 
-from .auth import Credentials
-from .database import Database, DatabaseInUse, Fsync, StateFile
+from .auth import CredentialStore
+from .database import DatabaseInUse, EmbeddedDatabase, Fsync, StateFile
 from .http import MAX_UPLOAD, HttpServer
-from .results import Pieces
+from .results import Chunks
 from .service import Service
-from .status import Node
+from .status import NodeIdentity
 
 _MEMORY = ":memory:"
 _FILE = "file:"
@@ -40,7 +40,7 @@ class Handler:
     def share(self) -> None:
         """Serve the other processes that open the file, until this one closes it or ends."""
         own, password = self._service, secrets.token_urlsafe()
-        users = Credentials([("process", password, frozenset(("all",)))])
+        users = CredentialStore([("process", password, frozenset(("all",)))])
         service = Service(own.database, own.node, credentials=users)
         service.queue = own.queue
         self._server = HttpServer(service, max_body=MAX_UPLOAD)
@@ -73,8 +73,8 @@ class Handler:
         ``target`` is path and query string, as in the first line of an HTTP request.
         Raises RuntimeError once the handler is closed.
         """
-        status, response_headers, pieces = self.stream(method, target, headers, body)
-        return status, response_headers, b"".join(pieces)
+        status, response_headers, chunks = self.stream(method, target, headers, body)
+        return status, response_headers, b"".join(chunks)
 
     def stream(
         self,
@@ -84,7 +84,7 @@ class Handler:
         body: bytes,
         upload: BinaryIO | None = None,
         is_gone: Callable[[], bool] | None = None,
-    ) -> tuple[int, dict[str, str], Pieces]:
+    ) -> tuple[int, dict[str, str], Chunks]:
         """As ``handle``, with bodies that need not fit into memory.
 
         ``upload`` is a file that is read behind ``body``; the answer's body comes in pieces,
@@ -148,8 +148,8 @@ def open_database(
     }
     if file is not None and any(handler.has_open(file) for handler in _inherited):
         _open_in_new_process(os.path.realpath(file), settings)
-    database = Database(file, **settings)
-    handler = Handler(Service(database, Node(api_addr="localhost")))
+    database = EmbeddedDatabase(file, **settings)
+    handler = Handler(Service(database, NodeIdentity(api_addr="localhost")))
     if file is not None:
         try:
             handler.share()

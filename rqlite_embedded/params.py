@@ -7,7 +7,7 @@ from functools import lru_cache
 from urllib.parse import unquote_to_bytes
 
 from .durations import parse_duration
-from .results import Shape
+from .results import ResultFormat
 from .values import replace_invalid_utf8
 
 _BAD_ESCAPE = re.compile(rb"%(?![0-9A-Fa-f]{2})")
@@ -31,7 +31,7 @@ class Params:
         self.pretty = "pretty" in values
         self.timings = "timings" in values
         self.transaction = "transaction" in values
-        self.shape = Shape("associative" in values, "blob_array" in values)
+        self.shape = ResultFormat("associative" in values, "blob_array" in values)
         self.raft_index = "raft_index" in values
         level = values.get("level", "").lower()
         self.level = level if level in _LEVELS else "weak"

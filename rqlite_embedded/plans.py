@@ -8,12 +8,12 @@ from typing import NamedTuple
 
 import apsw
 
-from .body import Statement
+from .body import RequestStatement
 from .values import Value
 
 _BLANKS = " \t\n\v\f\r\x85\xa0"
 _KEYWORD = re.compile(r"(?:\s|;|--[^\n]*(?:\n|$)|/\*.*?(?:\*/|$))*([A-Za-z]*)", re.DOTALL)
-_LONGEST_START = 10_000  # a regular expression stops all threads
+_MAX_PREFIX_LENGTH = 10_000  # a regular expression stops all threads
 _DATA_KEYWORDS = frozenset(("SELECT", "VALUES", "INSERT", "REPLACE", "UPDATE", "DELETE", "WITH"))
 _DISALLOWED_PRAGMA = re.compile(
     r"\s*PRAGMA\s+(?:(?:\w+\.)?(?:journal_mode|synchronous|query_only)\s*="
@@ -22,7 +22,7 @@ _DISALLOWED_PRAGMA = re.compile(
 )
 
 
-class Plan(NamedTuple):
+class StatementInfo(NamedTuple):
     """The first statement of a text. ``tail`` is the text after it; a comment alone is empty."""
 
     sql: str
@@ -35,16 +35,16 @@ class Plan(NamedTuple):
     returning: bool
 
 
-def describe(text: str, cursor: apsw.Cursor) -> Plan:
+def describe(text: str, cursor: apsw.Cursor) -> StatementInfo:
     """The plan of the first statement in ``text``, which ``cursor`` has prepared."""
     sql = cursor.sql
     if not cursor.has_vdbe or sql is None:
-        return Plan(text, "", 0, (), True, True, False, False)
+        return StatementInfo(text, "", 0, (), True, True, False, False)
     tail = text[len(sql) :].strip(_BLANKS)
     readonly = cursor.is_readonly
     keyword = _keyword(sql)
     handles_data = keyword in _DATA_KEYWORDS
-    return Plan(
+    return StatementInfo(
         sql,
         tail,
         cursor.bindings_count,
@@ -58,11 +58,11 @@ def describe(text: str, cursor: apsw.Cursor) -> Plan:
 
 def _keyword(sql: str) -> str:
     """The first word of a statement, in capitals."""
-    match = _KEYWORD.match(sql, 0, _LONGEST_START)
+    match = _KEYWORD.match(sql, 0, _MAX_PREFIX_LENGTH)
     return "" if match is None else match[1].upper()
 
 
-def bind(plan: Plan, statement: Statement, offset: int) -> Sequence[Value]:
+def bind(plan: StatementInfo, statement: RequestStatement, offset: int) -> Sequence[Value]:
     """The values of the plan's parameters, from the arguments at ``offset`` and all named ones."""
     count = plan.parameters
     args = statement.args
@@ -109,4 +109,4 @@ def is_explain(sql: str) -> bool:
 
 def is_disallowed(sql: str) -> bool:
     """Whether the text is a PRAGMA that would undermine the server."""
-    return _DISALLOWED_PRAGMA.match(sql, 0, _LONGEST_START) is not None
+    return _DISALLOWED_PRAGMA.match(sql, 0, _MAX_PREFIX_LENGTH) is not None

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from threading import Condition, Thread
 
-from .body import Statement
+from .body import RequestStatement
 
 _MAX_SIZE = 1 << 23  # bytes; one more entry may exceed it
 
@@ -24,10 +24,10 @@ class Settings:
 
 
 @dataclass
-class Entry:
+class QueueEntry:
     """What one request left in the queue."""
 
-    statements: list[Statement]
+    statements: list[RequestStatement]
     size: int  # bytes in memory, about
     sequence_number: int = 0
     written: bool = False
@@ -36,18 +36,18 @@ class Entry:
 class WriteQueue:
     """Hands batches to ``write`` from a thread of its own. Thread safe."""
 
-    def __init__(self, settings: Settings, write: Callable[[list[Statement]], None]) -> None:
+    def __init__(self, settings: Settings, write: Callable[[list[RequestStatement]], None]) -> None:
         self.settings = settings
         self.written_number = 0
         self._write = write
-        self._entries: deque[Entry] = deque()
+        self._entries: deque[QueueEntry] = deque()
         self._changed = Condition()
         self._last_number = time.time_ns()
         self._size = 0  # of all entries that are not written
         self._closed = False
         self._thread: Thread | None = None
 
-    def put(self, entry: Entry) -> int:
+    def put(self, entry: QueueEntry) -> int:
         """Add an entry, waiting while the queue is full; returns its sequence number."""
         with self._changed:
             if self._thread is None:
@@ -63,18 +63,18 @@ class WriteQueue:
             self._changed.notify_all()
             return self._last_number
 
-    def wait(self, entry: Entry, timeout: float) -> bool:
+    def wait(self, entry: QueueEntry, timeout: float) -> bool:
         """Return whether the entry was written within ``timeout`` seconds."""
         with self._changed:
             return self._changed.wait_for(lambda: entry.written, timeout)
 
-    def close(self, patience: float) -> None:
-        """Write what is left and stop; wait for at most ``patience`` seconds (-1: no limit)."""
+    def close(self, timeout: float) -> None:
+        """Write what is left and stop; wait for at most ``timeout`` seconds (-1: no limit)."""
         with self._changed:
             self._closed = True
             self._changed.notify_all()
         if self._thread is not None:
-            self._thread.join(None if patience < 0 else patience)
+            self._thread.join(None if timeout < 0 else timeout)
 
     def _serve(self) -> None:
         while batch := self._next_batch():
@@ -90,7 +90,7 @@ class WriteQueue:
                     self._size -= entry.size
                 self._changed.notify_all()
 
-    def _next_batch(self) -> list[Entry]:
+    def _next_batch(self) -> list[QueueEntry]:
         size = self.settings.batch_size
         with self._changed:
             self._changed.wait_for(lambda: self._closed or bool(self._entries))

@@ -13,14 +13,14 @@ from typing import IO, Any
 
 from .values import Row, Value, format_float
 
-Pieces = Generator[bytes, None, None]  # a large body; read it to its end, or close it
+Chunks = Generator[bytes, None, None]  # a large body; read it to its end, or close it
 
 encode_string: Callable[[str], str] = json.encoder.encode_basestring
 _encode: Callable[[Any], str] = json.JSONEncoder(
     ensure_ascii=False, check_circular=False, separators=(",", ":")
 ).encode
 _FEW_ROWS = 8
-_PIECE = 1 << 16
+_CHUNK_SIZE = 1 << 16
 _SLICE = 3 << 12  # of a long value; base64 needs a multiple of 3
 _NATIVE = frozenset((int, str, bool, type(None)))
 _HTML = {"<": "\\u003c", ">": "\\u003e", "&": "\\u0026", "\u2028": "\\u2028", "\u2029": "\\u2029"}
@@ -36,7 +36,7 @@ codecs.register_error("rqlite_embedded.mark", _mark_as_invalid)
 
 
 @dataclass
-class Shape:
+class ResultFormat:
     """The forms of results that a client may ask for."""
 
     associative: bool = False
@@ -46,7 +46,7 @@ class Shape:
 class StoredRows:
     """The JSON of many or long rows, in a temporary file. Results of one request share that of the ``first``."""
 
-    def __init__(self, columns: list[str], shape: Shape, first: StoredRows | None) -> None:
+    def __init__(self, columns: list[str], shape: ResultFormat, first: StoredRows | None) -> None:
         self.infinity = ""  # a number that JSON cannot show
         self._first = first
         self._file: IO[bytes] = first._file if first else TemporaryFile()  # noqa: SIM115 - __del__
@@ -66,21 +66,23 @@ class StoredRows:
                 self._file.write(finish(separator + _encode_rows(rows, self._columns, self._shape)))
             else:
                 self._file.write(separator.encode())
-                for piece in _encode_long_row(rows[0], self._columns, self._shape):
+                for chunk in _encode_long_row(rows[0], self._columns, self._shape):
                     check_interrupt()
-                    self._file.write(finish(piece))
+                    self._file.write(finish(chunk))
         except OverflowError as exc:
             self.infinity = str(exc)
         self._end = self._file.tell()
 
-    def pieces(self) -> Iterator[bytes]:
+    def chunks(self) -> Iterator[bytes]:
         """Read the text."""
         self._file.seek(self._start)
-        yield from iter(lambda: self._file.read(min(_PIECE, self._end - self._file.tell())), b"")
+        yield from iter(
+            lambda: self._file.read(min(_CHUNK_SIZE, self._end - self._file.tell())), b""
+        )
 
 
 @dataclass
-class Rows:
+class QueryResult:
     """What a query gave. ``types`` are lower-case declared types, or inferred ones."""
 
     columns: list[str] = field(default_factory=list)
@@ -91,7 +93,7 @@ class Rows:
 
 
 @dataclass
-class Change:
+class ExecuteResult:
     """What a write gave."""
 
     last_insert_id: int = 0
@@ -100,16 +102,16 @@ class Change:
 
 
 @dataclass
-class Failure:
+class ErrorResult:
     """A statement that failed before it gave anything."""
 
     error: str
 
 
-Result = Rows | Change | Failure
+Result = QueryResult | ExecuteResult | ErrorResult
 
 
-def encode_results(results: Sequence[Result], shape: Shape) -> str:
+def encode_results(results: Sequence[Result], shape: ResultFormat) -> str:
     """The JSON list of ``results``, with a NUL in place of stored rows.
 
     Raises OverflowError for an infinite number.
@@ -146,21 +148,23 @@ def finish(text: str, *, pretty: bool = False) -> bytes:
     return (_indent(text) if pretty else text).encode("utf-8", "rqlite_embedded.mark")
 
 
-def finish_stored(text: str, results: Iterable[Result]) -> Pieces:
+def finish_stored(text: str, results: Iterable[Result]) -> Chunks:
     """JSON text with NULs as it goes out, with the stored rows in their place."""
     first, *others = text.split("\0")
     yield finish(first)
-    stored = [r.values for r in results if type(r) is Rows and isinstance(r.values, StoredRows)]
+    stored = [
+        r.values for r in results if type(r) is QueryResult and isinstance(r.values, StoredRows)
+    ]
     for rows, part in zip(stored, others, strict=True):
-        yield from rows.pieces()
+        yield from rows.chunks()
         yield finish(part)
 
 
-def _members(result: Result, shape: Shape) -> Iterator[str]:
-    if isinstance(result, Failure):
+def _members(result: Result, shape: ResultFormat) -> Iterator[str]:
+    if isinstance(result, ErrorResult):
         yield '"error":' + encode_string(result.error)
         return
-    if isinstance(result, Rows):
+    if isinstance(result, QueryResult):
         yield from _rows_members(result, shape)
     else:
         if result.last_insert_id:
@@ -169,11 +173,11 @@ def _members(result: Result, shape: Shape) -> Iterator[str]:
             yield f'"rows_affected":{result.rows_affected}'
     if result.time:
         yield '"time":' + format_float(result.time)
-    if shape.associative and isinstance(result, Change):
+    if shape.associative and isinstance(result, ExecuteResult):
         yield '"rows":null'
 
 
-def _rows_members(result: Rows, shape: Shape) -> Iterator[str]:
+def _rows_members(result: QueryResult, shape: ResultFormat) -> Iterator[str]:
     if result.columns and shape.associative:
         types = dict(zip(result.columns, result.types, strict=True))
         yield '"types":' + _encode(dict(sorted(types.items())))
@@ -190,7 +194,7 @@ def _rows_members(result: Rows, shape: Shape) -> Iterator[str]:
         yield '"error":' + encode_string(result.error)
 
 
-def _row_keys(columns: list[str], shape: Shape) -> list[tuple[str, int]]:
+def _row_keys(columns: list[str], shape: ResultFormat) -> list[tuple[str, int]]:
     """Return the text before each value, and its place in the row."""
     if not shape.associative:
         return [("", i) for i in range(len(columns))]
@@ -199,7 +203,7 @@ def _row_keys(columns: list[str], shape: Shape) -> list[tuple[str, int]]:
     return [(encode_string(name) + ":", places[name]) for name in sorted(places)]
 
 
-def _encode_rows(rows: list[Row], columns: list[str], shape: Shape) -> str:
+def _encode_rows(rows: list[Row], columns: list[str], shape: ResultFormat) -> str:
     form = _ENCODERS[shape.blob_array]
     if shape.associative:
         keys = _row_keys(columns, shape)
@@ -212,7 +216,7 @@ def _encode_rows(rows: list[Row], columns: list[str], shape: Shape) -> str:
     return "[" + "],[".join(lines) + "]" if lines else ""
 
 
-def _encode_long_row(row: Row, columns: list[str], shape: Shape) -> Iterator[str]:
+def _encode_long_row(row: Row, columns: list[str], shape: ResultFormat) -> Iterator[str]:
     yield "{" if shape.associative else "["
     for number, (key, i) in enumerate(_row_keys(columns, shape)):
         yield "," + key if number else key

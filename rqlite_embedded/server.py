@@ -6,20 +6,20 @@ import os
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from .auth import Credentials
-from .database import Database, Fsync
+from .auth import CredentialStore
+from .database import EmbeddedDatabase, Fsync
 from .http import HttpServer
 from .local import locate
 from .queued import Settings
 from .service import Service
-from .status import Node
+from .status import NodeIdentity
 
 if TYPE_CHECKING:
     from ssl import SSLContext
 
-_LARGEST_RESULT = 1 << 28
+_MAX_RESULT = 1 << 28
 _MAX_STATEMENTS = 500_000
-_PATIENCE = 1.0  # seconds for a statement that cannot be interrupted
+_SHUTDOWN_TIMEOUT = 1.0  # seconds for a statement that cannot be interrupted
 
 
 @dataclass
@@ -92,16 +92,18 @@ class EmbeddedServer:
     def start(self) -> EmbeddedServer:
         """Serve; return when requests are answered. Raises DatabaseInUse, ExtensionError, OSError."""
         options = self.options
-        credentials = Credentials.load(options.auth) if options.auth else None
+        credentials = CredentialStore.load(options.auth) if options.auth else None
         tls = options.tls.context() if options.tls else None
-        node = Node(node_id=options.node_id, raft_addr=options.raft_addr, tls=tls is not None)
-        database = Database(
+        node = NodeIdentity(
+            node_id=options.node_id, raft_addr=options.raft_addr, tls=tls is not None
+        )
+        database = EmbeddedDatabase(
             locate(self._path, directory=True),
             fk=options.fk,
             fsync=options.fsync,
             extensions=options.extensions,
             extensions_path=options.extensions_path,
-            size_limit=_LARGEST_RESULT,
+            size_limit=_MAX_RESULT,
         )
         service = Service(
             database,
@@ -128,7 +130,7 @@ class EmbeddedServer:
         if self._running is not None and self._pid == os.getpid():
             (server, service), self._running = self._running, None
             server.stop()
-            service.close(_PATIENCE)
+            service.close(_SHUTDOWN_TIMEOUT)
 
     def __enter__(self) -> EmbeddedServer:
         return self.start()

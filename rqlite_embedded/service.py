@@ -11,15 +11,15 @@ from math import inf
 from typing import BinaryIO
 
 from . import admin, statements
-from .auth import Credentials
-from .body import BodyError, Statement
-from .database import Database
-from .exchange import JSON, PendingResponse, Request, Response, complete, error
-from .execution import Call, CallError, run_executes
+from .auth import CredentialStore
+from .body import BodyError, RequestStatement
+from .database import EmbeddedDatabase
+from .exchange import JSON, PendingResponse, ServerRequest, ServerResponse, complete, error
+from .execution import BatchError, StatementBatch, run_executes
 from .params import ParameterError, parse_params, unescape
 from .queued import Settings, WriteQueue
-from .results import Pieces
-from .status import Counters, Node
+from .results import Chunks
+from .status import Counters, NodeIdentity
 from .writer import Job
 
 
@@ -28,10 +28,10 @@ class Service:
 
     def __init__(
         self,
-        database: Database,
-        node: Node,
+        database: EmbeddedDatabase,
+        node: NodeIdentity,
         *,
-        credentials: Credentials | None = None,
+        credentials: CredentialStore | None = None,
         queue: Settings | None = None,
         allow_origin: str = "",
         time_limit: float = inf,
@@ -56,16 +56,16 @@ class Service:
         body: bytes,
         upload: BinaryIO | None,
         is_gone: Callable[[], bool] | None = None,
-    ) -> tuple[int, dict[str, str], Pieces]:
+    ) -> tuple[int, dict[str, str], Chunks]:
         """Answer one request in the calling thread; ``upload`` is read after ``body``."""
         lowered = {name.lower(): value for name, value in headers.items()}
         pending_response = self.admit(method, target, lowered)
-        if isinstance(pending_response, Request):
+        if isinstance(pending_response, ServerRequest):
             pending_response.body, pending_response.upload = body, upload
             pending_response.is_gone, pending_response.is_direct = is_gone, True
             if upload is not None and not self.takes_files(pending_response):
                 pending_response.body, pending_response.upload = (
-                    b"".join(pending_response.pieces()),
+                    b"".join(pending_response.chunks()),
                     None,
                 )
             pending_response = complete(self.respond(pending_response))
@@ -75,10 +75,10 @@ class Service:
         return (
             pending_response.status,
             sent,
-            pending_response.pieces or (piece for piece in [pending_response.body]),
+            pending_response.chunks or (chunk for chunk in [pending_response.body]),
         )
 
-    def refuse_site(self, headers: Mapping[str, str]) -> Response | None:
+    def refuse_site(self, headers: Mapping[str, str]) -> ServerResponse | None:
         """Return a refusal if a web page of another site may have sent these headers.
 
         A browser lets any page send requests to this machine, and names the page in ``Origin`` or
@@ -100,13 +100,15 @@ class Service:
             return None
         return error(403, f"{name} is not the name of this server: see -http-adv-addr")
 
-    def admit(self, method: str, target: str, headers: Mapping[str, str]) -> Request | Response:
+    def admit(
+        self, method: str, target: str, headers: Mapping[str, str]
+    ) -> ServerRequest | ServerResponse:
         """Return the request that a head begins, without its body yet, or the refusal.
 
         Names in ``headers`` are in lower case.
         """
         if method == "OPTIONS":
-            return Response()
+            return ServerResponse()
         raw_path, _, query = target.partition("?")
         try:
             params = parse_params(query)
@@ -115,14 +117,14 @@ class Service:
             return error(400, str(exc))
         route = _find_route(path)
         if route is None:
-            return Response(404)
+            return ServerResponse(404)
         if not self.allows(headers, *route.permissions):
-            return Response(401, route.content_type)
+            return ServerResponse(401, route.content_type)
         if route.methods is not None and method not in route.methods:
-            return Response(405, route.content_type)
-        return Request(method, path, params, headers)
+            return ServerResponse(405, route.content_type)
+        return ServerRequest(method, path, params, headers)
 
-    def respond(self, request: Request) -> PendingResponse:
+    def respond(self, request: ServerRequest) -> PendingResponse:
         """Do what an admitted request asks for, in the calling thread."""
         route = _find_route(request.path)
         assert route is not None
@@ -132,7 +134,7 @@ class Service:
             return error(400, str(exc))
 
     @staticmethod
-    def takes_files(request: Request) -> bool:
+    def takes_files(request: ServerRequest) -> bool:
         """Return whether the body may be a whole database."""
         return request.path in ("/db/load", "/boot")
 
@@ -142,10 +144,10 @@ class Service:
             return True
         return self.credentials.allow(headers.get("authorization", ""), *permissions)
 
-    def close(self, patience: float = -1) -> None:
-        """Write what is queued, then close the database; wait ``patience`` seconds for each."""
-        self.queue.close(patience)
-        self.database.close(patience)
+    def close(self, timeout: float = -1) -> None:
+        """Write what is queued, then close the database; wait ``timeout`` seconds for each."""
+        self.queue.close(timeout)
+        self.database.close(timeout)
 
     def _common_headers(self) -> dict[str, str]:
         headers = {
@@ -161,15 +163,17 @@ class Service:
             headers["Www-Authenticate"] = 'Basic realm="rqlite"'
         return headers
 
-    def _write_queued(self, statements: list[Statement]) -> None:
-        call = Call(statements, self.queue.settings.transaction, time_limit=self.time_limit)
+    def _write_queued(self, statements: list[RequestStatement]) -> None:
+        call = StatementBatch(
+            statements, self.queue.settings.transaction, time_limit=self.time_limit
+        )
         try:
             call.check()
-        except CallError:
+        except BatchError:
             self.counters.add("queued_executions_failed")
             return
         job = self.database.writer.submit(Job(call, run_executes, shareable=False))
-        self.database.writer.wait(job, patient=True)
+        self.database.writer.wait(job, ignore_time_limit=True)
         self.counters.add("queued_executions_failed" if job.error else "queued_executions_ok")
 
 
@@ -182,7 +186,7 @@ def _name(address: str) -> str:
 class Route:
     """One endpoint. The content type is the one of its refusals, too; no methods means all."""
 
-    handler: Callable[[Service, Request], PendingResponse]
+    handler: Callable[[Service, ServerRequest], PendingResponse]
     permissions: tuple[str, ...] = ()
     methods: frozenset[str] | None = frozenset(("GET",))
     content_type: str = ""

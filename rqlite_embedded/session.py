@@ -17,11 +17,11 @@ from typing import Any
 import apsw
 
 from .authorizer import ALWAYS_ALLOWED, UNSAFE_FUNCTION, is_allowed
-from .body import Statement
+from .body import RequestStatement
 from .caches import PLANS, StatementBudget
 from .functions import error_text
-from .plans import Plan, bind, describe, wrap_as_blobs
-from .results import Change, Rows, Shape, StoredRows
+from .plans import StatementInfo, bind, describe, wrap_as_blobs
+from .results import ExecuteResult, QueryResult, ResultFormat, StoredRows
 from .values import Row, Value, ValueConversionError, convert_rows
 
 _STEPS_PER_CHECK = 2_000  # between two looks at the clock; a step of SQLite takes some 20 ns
@@ -56,7 +56,7 @@ class TimedOut(Exception):
     """The client's time limit has passed; what ran was interrupted."""
 
 
-class Session:
+class SqliteSession:
     """A connection that runs statements. Not thread safe: its owner sees to that.
 
     ``size_limit`` limits a request's results, in bytes. If there is a limit, large results are in files.
@@ -86,7 +86,7 @@ class Session:
         self._deadline = inf
         self._is_gone: Callable[[], bool] | None = None
         self.is_limited = False  # whether the client has set a time limit
-        self.shape = Shape()  # of the results that are stored
+        self.shape = ResultFormat()  # of the results that are stored
         connection.exec_trace = self._trace
         connection.authorizer = self._authorize
 
@@ -180,7 +180,7 @@ class Session:
 
     # Statements
 
-    def plan(self, sql: str) -> Plan:
+    def plan(self, sql: str) -> StatementInfo:
         """Prepare the first statement of ``sql`` without running it. Raises StatementError, TimedOut."""
         text = sql.partition("\0")[0]
         cursor = self._prepare(text)
@@ -209,29 +209,31 @@ class Session:
         seen = PLANS.get(sql)
         return (seen if seen and seen.data_only else self.plan(sql)).readonly
 
-    def _plan_to_run(self, sql: str, arguments: int, runs_all: bool) -> Plan:
+    def _plan_to_run(self, sql: str, arguments: int, runs_all: bool) -> StatementInfo:
         """Like ``plan``, but skip preparing a known statement that will run: running it raises the same error."""
         seen = PLANS.get(sql)
         runs = seen and seen.parameters <= arguments and (runs_all or not seen.tail)
         return seen if seen and runs else self.plan(sql)
 
-    def query(self, statement: Statement, *, qualify: bool = False) -> Rows:
+    def query(self, statement: RequestStatement, *, qualify: bool = False) -> QueryResult:
         """Run the last statement of the text and give its rows. Raises StatementError, TimedOut."""
         for plan, offset in self._parts(statement, runs_all=False):
             _demand_arguments(plan, statement, offset, len(statement.args) - offset)
             if not plan.tail and not plan.empty:
                 return self._rows(plan, bind(plan, statement, offset), qualify)
-        return Rows()
+        return QueryResult()
 
-    def execute(self, statement: Statement, *, returning: bool = True) -> Change | Rows:
+    def execute(
+        self, statement: RequestStatement, *, returning: bool = True
+    ) -> ExecuteResult | QueryResult:
         """Run the statements of the text and give the counts, or rows, of the last one.
 
         Raises StatementError, TimedOut.
         """
-        change = Change()
+        change = ExecuteResult()
         for plan, offset in self._parts(statement, runs_all=True):
             if plan.empty:
-                change = Change()
+                change = ExecuteResult()
             elif returning and plan.returning and not plan.tail:
                 _demand_arguments(plan, statement, offset, len(statement.args) - offset)
                 return self._rows(plan, bind(plan, statement, offset), False)
@@ -245,10 +247,12 @@ class Session:
                     break
         return change
 
-    def _parts(self, statement: Statement, *, runs_all: bool) -> Iterator[tuple[Plan, int]]:
+    def _parts(
+        self, statement: RequestStatement, *, runs_all: bool
+    ) -> Iterator[tuple[StatementInfo, int]]:
         """The statements of a text, each prepared after the one before it has been dealt with."""
-        if statement.complaint:
-            raise StatementError(statement.complaint)
+        if statement.binding_error:
+            raise StatementError(statement.binding_error)
         self.check_limit()
         self._first = True
         plan, offset = self._plan_to_run(statement.sql, len(statement.args), runs_all), 0
@@ -263,14 +267,14 @@ class Session:
                 raise StatementError(str(exc)) from None
             yield plan, offset
 
-    def _step_once(self, plan: Plan, values: Sequence[Value]) -> Change:
+    def _step_once(self, plan: StatementInfo, values: Sequence[Value]) -> ExecuteResult:
         cursor = self._start(plan, values)
         connection = self.connection
-        change = Change(connection.last_insert_rowid(), connection.changes())
+        change = ExecuteResult(connection.last_insert_rowid(), connection.changes())
         cursor.close(True)
         return change
 
-    def _run_script(self, sql: str) -> Change:
+    def _run_script(self, sql: str) -> ExecuteResult:
         """Run many statements at a stretch: cutting each from what follows would take for ever."""
         cursor = self.connection.cursor()
         self._first = False
@@ -288,10 +292,10 @@ class Session:
             self._scripting = False
             cursor.close(True)
         if self._empty:
-            return Change()
-        return Change(self.connection.last_insert_rowid(), self.connection.changes())
+            return ExecuteResult()
+        return ExecuteResult(self.connection.last_insert_rowid(), self.connection.changes())
 
-    def _rows(self, plan: Plan, values: Sequence[Value], qualify: bool) -> Rows:
+    def _rows(self, plan: StatementInfo, values: Sequence[Value], qualify: bool) -> QueryResult:
         self._qualify, self._readonly = qualify, plan.readonly
         cursor = self._start(plan, values)
         if self._has_recompiled and plan.data_only:
@@ -300,23 +304,23 @@ class Session:
         description = self._description
         if not description:
             cursor.close(True)
-            return Rows()
+            return QueryResult()
         names = [f"{c[3]}.{c[0]}" if qualify and c[3] else c[0] for c in description]
-        result = Rows(names, [(column[1] or "").lower() for column in description])
+        result = QueryResult(names, [(column[1] or "").lower() for column in description])
         size_before = self._result_size
         try:
             self._fetch(cursor, result)
         except UnicodeDecodeError as exc:
             if not plan.readonly:
                 raise StatementError(f"text is not UTF-8: {exc}") from None
-            result = Rows(names, [(column[1] or "").lower() for column in description])
+            result = QueryResult(names, [(column[1] or "").lower() for column in description])
             self._result_size = size_before
-            self._fetch(self._invalid_texts(plan, values), result)
+            self._fetch(self._invalid_strings(plan, values), result)
         finally:
             cursor.close(True)
         return result
 
-    def _describe_again(self, plan: Plan, running: apsw.Cursor) -> None:
+    def _describe_again(self, plan: StatementInfo, running: apsw.Cursor) -> None:
         try:
             cursor = self._prepare(plan.sql)
         except BaseException:
@@ -325,7 +329,7 @@ class Session:
         self._description = cursor.description_full if self._qualify else cursor.get_description()
         cursor.close(True)
 
-    def _fetch(self, cursor: Iterable[Row], result: Rows) -> None:
+    def _fetch(self, cursor: Iterable[Row], result: QueryResult) -> None:
         """Read all rows into ``result``. Raises StatementError, UnicodeDecodeError."""
         try:
             if self._size_limit == inf:
@@ -335,7 +339,7 @@ class Session:
         except (ValueConversionError, apsw.Error) as exc:
             raise self._failure(exc) from None
 
-    def _fetch_some(self, cursor: Iterable[Row], result: Rows) -> None:
+    def _fetch_some(self, cursor: Iterable[Row], result: QueryResult) -> None:
         rows: list[Row] = []
         stored: StoredRows | None = None
         size = 0  # of what is in memory
@@ -370,7 +374,7 @@ class Session:
             store(rows)
         result.values = stored or convert_rows(rows, result.types)
 
-    def _start(self, plan: Plan, values: Sequence[Value]) -> apsw.Cursor:
+    def _start(self, plan: StatementInfo, values: Sequence[Value]) -> apsw.Cursor:
         cursor = self.connection.cursor()
         self._started = False
         caches = plan.data_only and self._budget.admits(plan.sql, values)
@@ -384,7 +388,7 @@ class Session:
             raise self._failure(exc) from None
         return cursor
 
-    def _is_compile_error(self, plan: Plan, error: Exception) -> bool:
+    def _is_compile_error(self, plan: StatementInfo, error: Exception) -> bool:
         """Whether a cached statement failed because it no longer compiles, for example after a rollback of DDL."""
         try:
             self._prepare(plan.sql).close(True)
@@ -432,7 +436,7 @@ class Session:
             return PrepareError(error_text(error))
         return StatementError(error_text(error))
 
-    def _invalid_texts(self, plan: Plan, values: Sequence[Value]) -> Iterator[Row]:
+    def _invalid_strings(self, plan: StatementInfo, values: Sequence[Value]) -> Iterator[Row]:
         """The rows of a query with texts that are not UTF-8, which only arrive as BLOBs."""
         width = len(self._description)
         wrapped = plan._replace(sql=wrap_as_blobs(plan.sql, width))
@@ -443,7 +447,9 @@ class Session:
             )
 
 
-def _demand_arguments(plan: Plan, statement: Statement, offset: int, reported: int) -> None:
+def _demand_arguments(
+    plan: StatementInfo, statement: RequestStatement, offset: int, reported: int
+) -> None:
     if len(statement.args) - offset < plan.parameters:
         raise StatementError(
             f"not enough args to execute query: want {plan.parameters} got {reported}"

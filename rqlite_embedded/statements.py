@@ -5,14 +5,14 @@ from __future__ import annotations
 from time import perf_counter
 from typing import TYPE_CHECKING
 
-from .body import BodyError, NoStatements, Statement, TooLarge, parse_body
-from .exchange import JSON, TEXT, PendingResponse, Request, Response, error
-from .execution import Call, CallError, Runner, run_executes, run_mixed, run_queries
+from .body import BodyError, NoStatements, RequestStatement, TooLarge, parse_body
+from .exchange import JSON, TEXT, PendingResponse, ServerRequest, ServerResponse, error
+from .execution import BatchError, Runner, StatementBatch, run_executes, run_mixed, run_queries
 from .plans import is_plain
-from .queued import Entry
+from .queued import QueueEntry
 from .results import (
     Result,
-    Shape,
+    ResultFormat,
     encode_response,
     encode_results,
     encode_string,
@@ -29,7 +29,7 @@ _NOT_JSON = "json: error calling MarshalJSON for type *http.DBResults"
 NOT_UTF8 = "string field contains invalid UTF-8"
 
 
-def execute(service: Service, request: Request) -> PendingResponse:
+def execute(service: Service, request: ServerRequest) -> PendingResponse:
     """POST /db/execute: writes, at once or through the queue."""
     if "queue" in request.params:
         service.counters.add("queued_executions")
@@ -44,14 +44,14 @@ def execute(service: Service, request: Request) -> PendingResponse:
     return _write(service, request, statements, run_executes)
 
 
-def query(service: Service, request: Request) -> Response:
+def query(service: Service, request: ServerRequest) -> ServerResponse:
     """GET and POST /db/query: reads."""
     service.counters.add("queries")
     statements = _statements(service, request)
     return _read(service, request, statements, logged=_is_strong(service, request))
 
 
-def request(service: Service, request: Request) -> PendingResponse:
+def request(service: Service, request: ServerRequest) -> PendingResponse:
     """POST /db/request: reads and writes in one list."""
     service.counters.add("requests")
     statements = parse_body(request.body, service.max_statements)
@@ -63,19 +63,19 @@ def request(service: Service, request: Request) -> PendingResponse:
     return _write(service, request, statements, run_mixed)
 
 
-def analyze(service: Service, request: Request) -> Response:
+def analyze(service: Service, request: ServerRequest) -> ServerResponse:
     """GET and POST /db/sql: nothing is ever rewritten here, so this only checks the syntax."""
     start = perf_counter()
     if request.method == "POST":
         statements = parse_body(request.body, service.max_statements)
     elif "q" in request.params:
-        statements = [Statement(request.params.get("q"))]
+        statements = [RequestStatement(request.params.get("q"))]
     else:
         return error(400, "query not specified")
     entries = ",".join([_analysis(service, statement.sql) for statement in statements])
     time = perf_counter() - start if request.params.timings else 0.0
     text = encode_response(f"[{entries}]", time=time)
-    return Response(200, JSON, finish(text, pretty=request.params.pretty))
+    return ServerResponse(200, JSON, finish(text, pretty=request.params.pretty))
 
 
 def _analysis(service: Service, sql: str) -> str:
@@ -84,15 +84,15 @@ def _analysis(service: Service, sql: str) -> str:
     return f'{{"original":{encode_string(sql)}{rest if sql else ""}}}'
 
 
-def _statements(service: Service, request: Request) -> list[Statement]:
+def _statements(service: Service, request: ServerRequest) -> list[RequestStatement]:
     if request.method == "GET":
-        return [Statement(request.params.get("q"))]
+        return [RequestStatement(request.params.get("q"))]
     if request.is_text:
-        return [Statement(replace_invalid_utf8(request.body))]
+        return [RequestStatement(replace_invalid_utf8(request.body))]
     return parse_body(request.body, service.max_statements)
 
 
-def _is_strong(service: Service, request: Request) -> bool:
+def _is_strong(service: Service, request: ServerRequest) -> bool:
     level = request.params.level
     if level == "strong" or (level == "linearizable" and not service.linearizable):
         # The server sends the first linearizable read of a term through its log, too.
@@ -101,9 +101,11 @@ def _is_strong(service: Service, request: Request) -> bool:
     return False
 
 
-def _call(service: Service, request: Request, statements: list[Statement]) -> Call:
+def _call(
+    service: Service, request: ServerRequest, statements: list[RequestStatement]
+) -> StatementBatch:
     params = request.params
-    return Call(
+    return StatementBatch(
         statements,
         transaction=params.transaction,
         timed=params.timings,
@@ -118,8 +120,8 @@ def _call(service: Service, request: Request, statements: list[Statement]) -> Ca
 
 
 def _read(
-    service: Service, request: Request, statements: list[Statement], *, logged: bool
-) -> Response:
+    service: Service, request: ServerRequest, statements: list[RequestStatement], *, logged: bool
+) -> ServerResponse:
     call = _call(service, request, statements)
     builder = ResponseBuilder(service, request)
     database = service.database
@@ -127,13 +129,13 @@ def _read(
         call.check()
         with database.reader() as session:
             results = run_queries(session, call)
-    except CallError as exc:
+    except BatchError as exc:
         return builder.failed(str(exc))
     return builder.succeeded(results, database.next_index() if logged else 0)
 
 
 def _write(
-    service: Service, request: Request, statements: list[Statement], run: Runner
+    service: Service, request: ServerRequest, statements: list[RequestStatement], run: Runner
 ) -> PendingResponse:
     call = _call(service, request, statements)
     builder = ResponseBuilder(service, request)
@@ -145,18 +147,18 @@ def submit(service: Service, builder: ResponseBuilder, job: Job) -> PendingRespo
     """Give a job to the writer; ``builder`` makes its response."""
     try:
         job.call.check()
-    except CallError as exc:
+    except BatchError as exc:
         return builder.failed(str(exc))
     service.database.writer.submit(job)
 
-    def wait() -> Response:
+    def wait() -> ServerResponse:
         service.database.writer.wait(job)
         return builder.failed(job.error) if job.error else builder.succeeded(job.results, job.index)
 
     return wait
 
 
-def _enqueue(service: Service, request: Request) -> Response:
+def _enqueue(service: Service, request: ServerRequest) -> ServerResponse:
     wait = "wait" in request.params
     try:
         statements = parse_body(request.body, service.max_statements)
@@ -164,7 +166,9 @@ def _enqueue(service: Service, request: Request) -> Response:
         if isinstance(exc, TooLarge) or (isinstance(exc, NoStatements) and not wait):
             raise
         statements = []  # other bodies are accepted and dropped
-    entry = Entry(statements, len(request.body) + sum(200 + 40 * len(s.args) for s in statements))
+    entry = QueueEntry(
+        statements, len(request.body) + sum(200 + 40 * len(s.args) for s in statements)
+    )
     builder = ResponseBuilder(service, request)
     service.queue.put(entry)
     if wait and not service.queue.wait(entry, request.params.duration("timeout", 30.0)):
@@ -175,15 +179,15 @@ def _enqueue(service: Service, request: Request) -> Response:
 class ResponseBuilder:
     """Makes the response to one request from what its statements gave."""
 
-    def __init__(self, service: Service, request: Request, *, script: bool = False) -> None:
+    def __init__(self, service: Service, request: ServerRequest, *, script: bool = False) -> None:
         self._params = params = request.params
-        self._shape = Shape() if script else params.shape
+        self._shape = ResultFormat() if script else params.shape
         self._content_type = TEXT if script else JSON
         self._indexed = params.raft_index and not script
         self._served_by = service.node.served_by
         self._start = perf_counter()
 
-    def succeeded(self, results: list[Result], raft_index: int) -> Response:
+    def succeeded(self, results: list[Result], raft_index: int) -> ServerResponse:
         """Results, statement by statement."""
         try:
             encoded = encode_results(results, self._shape)
@@ -195,21 +199,21 @@ class ResponseBuilder:
         text = encode_response(encoded, time=self._time(), raft_index=index)
         response = self._respond(text, self._served_by)
         if "\0" in text:
-            response.pieces = finish_stored(text, results)
+            response.chunks = finish_stored(text, results)
         return response
 
-    def failed(self, message: str) -> Response:
+    def failed(self, message: str) -> ServerResponse:
         """A call that failed as a whole."""
         return self._respond(encode_response(error=message, time=self._time()), {})
 
-    def queued(self, sequence_number: int) -> Response:
+    def queued(self, sequence_number: int) -> ServerResponse:
         """Statements that have been accepted for later."""
         text = encode_response(time=self._time(), sequence_number=sequence_number)
         return self._respond(text, {})
 
-    def _respond(self, text: str, headers: dict[str, str]) -> Response:
+    def _respond(self, text: str, headers: dict[str, str]) -> ServerResponse:
         body = finish(text, pretty=self._params.pretty)
-        return Response(200, self._content_type, body, headers)
+        return ServerResponse(200, self._content_type, body, headers)
 
     def _time(self) -> float:
         return perf_counter() - self._start if self._params.timings else 0.0

@@ -16,14 +16,14 @@ from .durations import format_duration
 
 if TYPE_CHECKING:
     from .service import Service
-    from .session import Session
+    from .session import SqliteSession
 
 API_VERSION = "v10.2.7"
 _PRAGMAS = ("busy_timeout", "foreign_keys", "journal_mode", "synchronous", "wal_autocheckpoint")
 
 
 @dataclass
-class Node:
+class NodeIdentity:
     """The one node: its name and its addresses, each ``host:port``."""
 
     node_id: str = "1"
@@ -181,7 +181,7 @@ def _sqlite(service: Service) -> dict[str, Any]:
     }
 
 
-def _pragmas(session: Session) -> dict[str, str]:
+def _pragmas(session: SqliteSession) -> dict[str, str]:
     return {name: str(session.connection.pragma(name)) for name in _PRAGMAS}
 
 

@@ -20,13 +20,13 @@ from typing import TypeVar
 
 import apsw
 
-from .execution import ALONE, NESTED, Bracket, Call, CallError, Runner
+from .execution import ALONE, NESTED, BatchError, Runner, StatementBatch, TransactionSql
 from .results import Result
-from .session import Session, StatementError
+from .session import SqliteSession, StatementError
 
 OPEN_TRANSACTION = "the request left a transaction open: it was rolled back"
 BUSY = "another write has kept the database busy for too long: nothing was written"
-_MOST_TOGETHER = 128
+_MAX_GROUP_SIZE = 128
 _CHECK = 0.5  # seconds between two looks at a client that waits
 _T = TypeVar("_T")
 
@@ -36,7 +36,7 @@ logger = logging.getLogger(__name__)
 class Job:
     """One call on its way through the writer."""
 
-    def __init__(self, call: Call, run: Runner, *, shareable: bool) -> None:
+    def __init__(self, call: StatementBatch, run: Runner, *, shareable: bool) -> None:
         self.call = call
         self.shareable = shareable
         self.running = False
@@ -58,12 +58,12 @@ class Job:
         """Return whether the job had not begun, and never will."""
         return self._free.acquire(blocking=False)
 
-    def run(self, session: Session, bracket: Bracket) -> None:
+    def run(self, session: SqliteSession, bracket: TransactionSql) -> None:
         """Fill in the outcome."""
         self.results, self.error = [], ""
         try:
             self.results = self._run(session, self.call, bracket)
-        except CallError as exc:
+        except BatchError as exc:
             self.error = str(exc)
 
 
@@ -72,7 +72,7 @@ class Writer:
 
     def __init__(
         self,
-        open_session: Callable[[], Session],
+        open_session: Callable[[], SqliteSession],
         next_index: Callable[[], int],
         schema_changed: Callable[[], None],
     ) -> None:
@@ -90,10 +90,10 @@ class Writer:
         self._waiting.append(job)
         return job
 
-    def wait(self, job: Job, *, patient: bool = False) -> None:
+    def wait(self, job: Job, *, ignore_time_limit: bool = False) -> None:
         """Run ``job`` in this thread, unless another one takes it along; return when it is done.
 
-        Unless ``patient``, a job that cannot begin within its time limit fails: SQLite cannot always be
+        Unless ``ignore_time_limit``, a job that cannot begin within its time limit fails: SQLite cannot always be
         interrupted. If its client is gone, it does not begin.
         """
         start = monotonic()
@@ -110,7 +110,7 @@ class Writer:
             try:
                 job.wakeup.get(timeout=_CHECK)
             except Empty:
-                if not patient and _gives_up(job.call, start) and job.give_up():
+                if not ignore_time_limit and _should_give_up(job.call, start) and job.give_up():
                     with suppress(ValueError):  # another thread may have taken it off
                         self._waiting.remove(job)
                     job.error = BUSY
@@ -128,7 +128,7 @@ class Writer:
         """How many jobs nobody has taken yet."""
         return len(self._waiting)
 
-    def inspect(self, action: Callable[[Session], _T], default: _T) -> _T:
+    def inspect(self, action: Callable[[SqliteSession], _T], default: _T) -> _T:
         """What ``action`` finds on the connection; ``default`` while that is at work."""
         if not self._turn.acquire(blocking=False):
             return default
@@ -137,12 +137,14 @@ class Writer:
         finally:
             self._end_turn()
 
-    def exclusively(self, action: Callable[[Session], object], call: Call | None = None) -> None:
-        """Run ``action`` on the connection while nothing else does. Raises CallError if ``call`` gives up."""
+    def exclusively(
+        self, action: Callable[[SqliteSession], object], call: StatementBatch | None = None
+    ) -> None:
+        """Run ``action`` on the connection while nothing else does. Raises BatchError if ``call`` gives up."""
         start = monotonic()
         while not self._turn.acquire(timeout=_CHECK):
-            if call and _gives_up(call, start):
-                raise CallError(BUSY)
+            if call and _should_give_up(call, start):
+                raise BatchError(BUSY)
         try:
             self._session.control("SELECT 1")  # SQLite keeps an interrupt until the next statement
             action(self._session)
@@ -155,17 +157,17 @@ class Writer:
         """Start again with a fresh connection: whatever clients have set in the old one is gone."""
         self.exclusively(self._replace)
 
-    def _replace(self, old: Session) -> None:
+    def _replace(self, old: SqliteSession) -> None:
         old.close()
         self._session = self._open_session()
 
-    def close(self, patience: float) -> bool:
+    def close(self, timeout: float) -> bool:
         """Close the connection once what runs has finished; return whether it was closed.
 
-        SQLite cannot interrupt a function. After ``patience`` seconds (-1: no limit) the connection
+        SQLite cannot interrupt a function. After ``timeout`` seconds (-1: no limit) the connection
         is left to the end of the process: what was acknowledged is stored.
         """
-        if not self._turn.acquire(timeout=patience):
+        if not self._turn.acquire(timeout=timeout):
             logger.warning("a statement cannot be interrupted; it ends with the process")
             return False
         self._session.close()
@@ -177,7 +179,7 @@ class Writer:
     def _run_waiting(self) -> None:
         jobs: list[Job] = []
         with suppress(IndexError):  # a client that gives up may take the last job at any time
-            while self._waiting and len(jobs) < _MOST_TOGETHER:
+            while self._waiting and len(jobs) < _MAX_GROUP_SIZE:
                 jobs.append(self._waiting.popleft())
         try:
             for shareable, members in groupby(jobs, lambda job: job.shareable):
@@ -222,7 +224,7 @@ class Writer:
             session.control("BEGIN IMMEDIATE")
             for job in filter(Job.begin, jobs):
                 job.run(session, NESTED)
-                if not session.in_transaction or _owes_parents(session):
+                if not session.in_transaction or _has_deferred_violation(session):
                     break
             else:
                 session.limit()
@@ -235,10 +237,10 @@ class Writer:
         return False
 
 
-def _gives_up(call: Call, start: float) -> bool:
+def _should_give_up(call: StatementBatch, start: float) -> bool:
     return monotonic() >= start + call.time_limit or bool(call.is_gone and call.is_gone())
 
 
-def _owes_parents(session: Session) -> bool:
+def _has_deferred_violation(session: SqliteSession) -> bool:
     """Whether a deferred foreign key is violated: alone, the call would have failed by now."""
     return session.connection.status(apsw.SQLITE_DBSTATUS_DEFERRED_FKS)[0] != 0

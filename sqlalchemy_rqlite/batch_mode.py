@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from sqlalchemy import Connection
 
 _PREFIX = "_alembic_tmp_"
-_LONGEST_NAME = 50  # Alembic cuts the name of the new table there
+_MAX_NAME_LENGTH = 50  # Alembic cuts the name of the new table there
 # In `Connection.info`, while the new table has its temporary name: that name, and whether the last step commits.
 _REBUILD = "rqlite_rebuild"
 _ALWAYS_OPEN = ("SERIALIZABLE", "READ COMMITTED")
@@ -46,7 +46,7 @@ def is_step(connection: Connection, statement: object) -> bool:
     """Return whether the statement is a part of a rebuild."""
     name = _table_of(statement)
     if isinstance(statement, DropTable) and _REBUILD in connection.info:
-        return connection.info[_REBUILD][0] in (name, (_PREFIX + name)[:_LONGEST_NAME])
+        return connection.info[_REBUILD][0] in (name, (_PREFIX + name)[:_MAX_NAME_LENGTH])
     return name.startswith(_PREFIX) and (
         isinstance(statement, CreateTable) or _REBUILD in connection.info
     )

@@ -47,7 +47,7 @@ class Scalar(NamedTuple):
         return self.value
 
 
-class TableCache:
+class TableInfoCache:
     """Descriptions of tables and views. SQLite's dialect uses it in place of a connection.
 
     It sends a query only for what it does not know yet.
@@ -100,7 +100,7 @@ class TableCache:
 
 def _is_of_cluster(connection: Any, schema: str | None) -> bool:
     """Return whether a name in this schema can only be one of the cluster, and not that of a TEMP table."""
-    if schema is not None or isinstance(connection, TableCache):
+    if schema is not None or isinstance(connection, TableInfoCache):
         return schema in MAIN
     return not hooks.has_private_tables(connection.connection.driver_connection)
 
@@ -109,8 +109,8 @@ def _use_cache(method: Callable[..., Any]) -> Callable[..., Any]:
     def call(
         self: Reflection, connection: Any, table_name: str, schema: str | None = None, **kw: Any
     ) -> Any:
-        if _is_of_cluster(connection, schema) and not isinstance(connection, TableCache):
-            connection = TableCache(connection)
+        if _is_of_cluster(connection, schema) and not isinstance(connection, TableInfoCache):
+            connection = TableInfoCache(connection)
         reflected = method(self, connection, table_name, schema=schema, **kw)
         if (batch := running_batch()) and batch.table_name == table_name:
             ddl = self._get_table_sql(connection, table_name, schema=schema, **kw)
@@ -181,9 +181,9 @@ class Reflection(SQLiteDialect):
         )
 
     @reflection.cache
-    def _tables(self, connection: Connection, names: frozenset[str], **kw: Any) -> TableCache:
+    def _tables(self, connection: Connection, names: frozenset[str], **kw: Any) -> TableInfoCache:
         """Return the descriptions of these tables and views. An inspector keeps them."""
-        return TableCache(connection, names)
+        return TableInfoCache(connection, names)
 
     def has_multi_table(
         self,
@@ -199,13 +199,13 @@ class Reflection(SQLiteDialect):
         return [((schema, name), name in present) for name in table_names]
 
     def _ensure_has_table_connection(self, arg: Any) -> None:
-        if not isinstance(arg, TableCache):
+        if not isinstance(arg, TableInfoCache):
             super()._ensure_has_table_connection(arg)
 
     def _get_table_pragma(
         self, connection: Any, pragma: str, table_name: str, schema: str | None = None
     ) -> Any:
-        if isinstance(connection, TableCache):
+        if isinstance(connection, TableInfoCache):
             rows = connection.rows(pragma, table_name)
             if rows is not None:
                 return rows

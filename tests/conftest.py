@@ -14,6 +14,7 @@ from hypothesis import HealthCheck, settings
 from pyrqlite.errors import InterfaceError
 from pyrqlite.local_cluster import find_rqlited
 from tests.support.fake_clock import FakeClock, installed_clock
+from tests.support.io_modes import ASYNCIO, SYNC, IOMode
 from tests.support.isolation import PROXY_VARIABLES, isolated
 from tests.support.properties import SCALE
 from tests.support.rqlited import (
@@ -25,7 +26,6 @@ from tests.support.rqlited import (
 )
 from tests.support.selection import NOT_FOUND, Selection
 from tests.support.servers import ClusterFactory, NodeFactory, RunningServer, Server, fresh
-from tests.support.worlds import ASYNCIO, SYNC, World
 
 settings.register_profile(
     "tests",
@@ -166,10 +166,10 @@ def embedded_server() -> Iterator[Server]:
         yield server
 
 
-@pytest.fixture(params=[SYNC, ASYNCIO], ids=lambda world: world.name)
-def world(request: pytest.FixtureRequest) -> World:
+@pytest.fixture(params=[SYNC, ASYNCIO], ids=lambda io_mode: io_mode.name)
+def io_mode(request: pytest.FixtureRequest) -> IOMode:
     """The blocking driver, then the one of asyncio."""
-    chosen: World = request.param
+    chosen: IOMode = request.param
     return chosen
 
 
@@ -183,7 +183,7 @@ def server(request: pytest.FixtureRequest) -> RunningServer:
 
 
 @pytest.fixture(params=["embedded", pytest.param("rqlited", marks=pytest.mark.rqlited)])
-def enforcing(request: pytest.FixtureRequest) -> Iterator[str]:
+def fk_server(request: pytest.FixtureRequest) -> Iterator[str]:
     """The URL of a new server with -fk, of each kind in turn."""
     from rqlite_embedded import EmbeddedServer, Options
 

@@ -8,18 +8,18 @@ from pathlib import Path
 NO_REPLICA, REPLICA, FRESHNESS = "no replica", "replica", "replica with freshness"
 # They can be read on white and on black.
 _GRAY, _BLUE = "#808080", "#2f81f7"
-_LEFT, _LONGEST, _ROW = 290, 270, 28
+_LEFT, _MAX_WIDTH, _ROW = 290, 270, 28
 
 
 def draw(pages: Mapping[tuple[str, str], tuple[float, int]], file: Path) -> None:
     """Write an SVG file. `pages` has the seconds and round trips, by the place and the way to read."""
-    most = max(seconds for seconds, _ in pages.values())
+    maximum = max(seconds for seconds, _ in pages.values())
     parts = ['<text x="0" y="16" font-weight="bold">A Django page of 20 queries</text>']
     y = 8
     for (place, label), (seconds, trips) in pages.items():
         has_replica = label != NO_REPLICA
         y += _ROW if has_replica else _ROW + 10
-        width = max(1.0, _LONGEST * seconds / most)
+        width = max(1.0, _MAX_WIDTH * seconds / maximum)
         color = _BLUE if has_replica else _GRAY
         result = f"{seconds * 1000:,.0f} ms, {trips} round trip{'' if trips == 1 else 's'}"
         parts += [

@@ -23,9 +23,9 @@ def far_away(url: str, seconds: float) -> Iterator[str]:
                 server = socket.create_connection((address.hostname, address.port or 0))
                 for source, target in ((client, server), (server, client)):
                     target.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-                    pieces: queue.SimpleQueue[tuple[float, bytes]] = queue.SimpleQueue()
-                    _start(_receive, source, pieces, seconds / 2)
-                    _start(_deliver, pieces, target)
+                    chunks: queue.SimpleQueue[tuple[float, bytes]] = queue.SimpleQueue()
+                    _start(_receive, source, chunks, seconds / 2)
+                    _start(_deliver, chunks, target)
 
     with socket.create_server(("127.0.0.1", 0)) as listener:
         _start(accept, listener)
@@ -37,20 +37,20 @@ def _start(function: Callable[..., None], *arguments: object) -> None:
 
 
 def _receive(
-    source: socket.socket, pieces: queue.SimpleQueue[tuple[float, bytes]], delay: float
+    source: socket.socket, chunks: queue.SimpleQueue[tuple[float, bytes]], delay: float
 ) -> None:
     with suppress(OSError):
-        while piece := source.recv(1 << 16):
-            pieces.put((time.monotonic() + delay, piece))
-    pieces.put((0.0, b""))
+        while chunk := source.recv(1 << 16):
+            chunks.put((time.monotonic() + delay, chunk))
+    chunks.put((0.0, b""))
 
 
-def _deliver(pieces: queue.SimpleQueue[tuple[float, bytes]], target: socket.socket) -> None:
+def _deliver(chunks: queue.SimpleQueue[tuple[float, bytes]], target: socket.socket) -> None:
     with target, suppress(OSError):
         while True:
-            due, piece = pieces.get()
-            if not piece:
+            due, chunk = chunks.get()
+            if not chunk:
                 target.shutdown(socket.SHUT_RDWR)
                 return
             time.sleep(max(0.0, due - time.monotonic()))
-            target.sendall(piece)
+            target.sendall(chunk)

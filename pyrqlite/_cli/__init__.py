@@ -35,7 +35,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     if isinstance(sys.stdout, io.TextIOWrapper) and not sys.stdout.isatty():
         # Windows gives pipes and files an encoding that lacks most characters.
         sys.stdout.reconfigure(encoding="utf-8", errors=sys.stdout.errors)
-    parser = _Parser(prog="pyrqlite", description="Operate a cluster of rqlite.")
+    parser = _ArgumentParser(prog="pyrqlite", description="Operate a cluster of rqlite.")
     parser.add_argument("--version", action="version", version=f"pyrqlite {pyrqlite.__version__}")
     commands = parser.add_subparsers(required=True, metavar="COMMAND")
     for module in _MODULES:
@@ -60,7 +60,7 @@ def _report(message: str, error: BaseException) -> None:
     print(message, *getattr(error, "__notes__", ()), sep="\n", file=sys.stderr)
 
 
-class _Parser(argparse.ArgumentParser):
+class _ArgumentParser(argparse.ArgumentParser):
     def error(self, message: str) -> NoReturn:
         """Exit with the message, but without the URL that it may quote."""
         message = re.sub(r"\S*(:\S.*@|:/)\S*", "URL", message)

@@ -13,7 +13,7 @@ from pyrqlite._cli.progress import step
 from pyrqlite._database.writes.autocommit import invalidate_transactions
 from pyrqlite.admin._backup import backup_and_load
 from pyrqlite.admin._backup.backup_files import FileUpload, SourceFile, open_source, temporary_file
-from pyrqlite.admin._import.preflight import existing_tables, find_concerns, some_of
+from pyrqlite.admin._import.preflight import abbreviate_names, existing_tables, find_concerns
 from pyrqlite.admin._import.standalone_file import has_wal, merged_copy
 from pyrqlite.admin._import.table_checksums import Contents, read_contents
 from pyrqlite.connection import Connection
@@ -128,7 +128,7 @@ def _may_send(connection: Connection, source: SourceFile, options: argparse.Name
         )
     if tables:
         effect = "The file replaces all of it" if source.is_database else "The SQL may change it"
-        consequence = f"The cluster has data ({some_of(tables)}). {effect}."
+        consequence = f"The cluster has data ({abbreviate_names(tables)}). {effect}."
         if not options.dry_run:
             return confirm(options, consequence)
         print(consequence)

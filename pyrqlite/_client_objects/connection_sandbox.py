@@ -17,7 +17,7 @@ from pyrqlite._client_objects.name_resolution import TEMP
 from pyrqlite._client_objects.python_functions import Authorizer, Functions
 from pyrqlite._plan.binding.column_values import names_in
 from pyrqlite._plan.binding.schema_copy import SchemaCopy, empty_copy
-from pyrqlite._plan.conflicts.predicate import Layout, Row
+from pyrqlite._plan.conflicts.predicate import Row, TableLayout
 from pyrqlite._plan.fallback import NeedsServer
 from pyrqlite._protocol.error_mapping import statement_error
 from pyrqlite._sandbox.sandbox import Columns, Sandbox
@@ -38,8 +38,8 @@ from pyrqlite.errors import DatabaseError, IntegrityError, InvalidStatementError
 from pyrqlite.types import Value
 
 _INSTRUCTIONS_PER_CHECK = 1000
-_LONGEST_WAIT = 2**31 - 1  # milliseconds
-_MOST_FILES = 10  # SQLite's default
+_MAX_WAIT = 2**31 - 1  # milliseconds
+_MAX_FILES = 10  # SQLite's default
 # Creates the statistics tables if necessary, and makes the query planner read them.
 _LOAD_STATISTICS = "ANALYZE main.sqlite_schema"
 _SETTINGS = ("case_sensitive_like", "legacy_alter_table", "recursive_triggers")
@@ -68,8 +68,8 @@ class ConnectionSandbox(Sandbox):
             functions.define_in(self.sqlite, self._functions)
             self._functions, self._settings = functions, frozenset(settings)
         # Also without files, since the first ATTACH may have to wait.
-        wait = _LONGEST_WAIT if lock_seconds is None else lock_seconds * 1000
-        self.sqlite.set_busy_timeout(int(min(wait, _LONGEST_WAIT)))
+        wait = _MAX_WAIT if lock_seconds is None else lock_seconds * 1000
+        self.sqlite.set_busy_timeout(int(min(wait, _MAX_WAIT)))
 
     # Its private objects
 
@@ -114,11 +114,11 @@ class ConnectionSandbox(Sandbox):
             None,
         )
 
-    def distinct(self, database: str, name: str, column: str, most: int) -> Sequence[Value]:
-        """Return at most `most` of the values in a column, without NULL."""
+    def distinct(self, database: str, name: str, column: str, maximum: int) -> Sequence[Value]:
+        """Return at most `maximum` of the values in a column, without NULL."""
         column, table = quote_name(column), f"{quote_name(database)}.{quote_name(name)}"
         query = f"SELECT DISTINCT {column} FROM {table} WHERE {column} NOT NULL LIMIT ?"
-        return [value for [value] in self._ask(query, most)]
+        return [value for [value] in self._ask(query, maximum)]
 
     @property
     def has_foreign_keys(self) -> bool:
@@ -136,7 +136,7 @@ class ConnectionSandbox(Sandbox):
     def opening_files(self) -> Iterator[None]:
         """Open a block for an ATTACH, DETACH or VACUUM of the program. No SQL from the server runs in it."""
         try:
-            self.sqlite.limit(apsw.SQLITE_LIMIT_ATTACHED, _MOST_FILES)
+            self.sqlite.limit(apsw.SQLITE_LIMIT_ATTACHED, _MAX_FILES)
             yield
         finally:
             self.sqlite.limit(apsw.SQLITE_LIMIT_ATTACHED, 0)
@@ -220,7 +220,7 @@ class ConnectionSandbox(Sandbox):
         self.copy.missing.append(found)
         return replace(found, sql=None)
 
-    def load_all(self, found: Iterable[tuple[Layout, Sequence[Row]]]) -> None:
+    def load_all(self, found: Iterable[tuple[TableLayout, Sequence[Row]]]) -> None:
         """Store rows as they are. A CHECK may need a function of the server, and a parent table may be gone."""
         try:
             self.sqlite.pragma("ignore_check_constraints", True)
@@ -279,7 +279,7 @@ class ConnectionSandbox(Sandbox):
 
     def compile(self, statement: Statement, authorizer: Authorizer | None = None) -> Columns:
         """Return the columns of a statement, and do not run it."""
-        with self._calling_program(authorizer):
+        with self._calling_application(authorizer):
             return self.describe(statement.text, statement.placeholders.count)
 
     def execute(
@@ -292,7 +292,7 @@ class ConnectionSandbox(Sandbox):
         """Return the columns and the rows of a statement. It is interrupted as soon as it `must_stop`."""
         if not (statement.is_dml or statement.is_stateless):
             self._temporary = None
-        with self._calling_program(authorizer, must_stop):
+        with self._calling_application(authorizer, must_stop):
             # A statement from the cache would tell the columns that its tables had then.
             return self.run(statement.text, values, can_cache=False)
 
@@ -308,12 +308,12 @@ class ConnectionSandbox(Sandbox):
                 yield tuple(row)
                 count += self.sqlite.changes()
 
-        with self._calling_program(None, must_stop):
+        with self._calling_application(None, must_stop):
             self.sqlite.executemany(write.text, counted()).fetchall()
         return count
 
     @contextmanager
-    def _calling_program(
+    def _calling_application(
         self, authorizer: Authorizer | None, must_stop: Callable[[], bool] | None = None
     ) -> Iterator[None]:
         try:

@@ -41,11 +41,11 @@ from pyrqlite._database.writes.multi_row_insert import as_written
 from pyrqlite._engine.engine_session import EngineSession, Server
 from pyrqlite._engine.implicit_transaction import in_own_transaction
 from pyrqlite._plan.binding.statement_shape import begins_with_cte
-from pyrqlite._plan.conflicts.predicate import Layout, Row
+from pyrqlite._plan.conflicts.predicate import Row, TableLayout
 from pyrqlite._plan.determinism.freeze import unknown_state
 from pyrqlite._plan.effects.change_counters import NO_ROWID
 from pyrqlite._plan.fallback import NeedsServer
-from pyrqlite._plan.packing.packed_query import check_texts
+from pyrqlite._plan.packing.packed_query import check_strings
 from pyrqlite._protocol.error_mapping import MATH_FUNCTIONS, statement_error
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import quote_name
@@ -72,8 +72,8 @@ from pyrqlite.types import Value
 if TYPE_CHECKING:
     from pyrqlite._client_objects.connection_sandbox import ConnectionSandbox
 
-_Fetched = list[tuple[Layout, Sequence[Row]]]
-_MOST_RECURRING_VALUES = 32  # the texts for longer lists are not worth a place in a cache
+_Fetched = list[tuple[TableLayout, Sequence[Row]]]
+_MAX_RECURRING_VALUES = 32  # the texts for longer lists are not worth a place in a cache
 _MISSING_FUNCTION = re.compile(r"no such function: (\w+)")
 
 
@@ -259,11 +259,11 @@ class _ClientRun:
         if not predicates:
             return []
         fetch = fetch_statement(predicates, session.database.capabilities)
-        if len(values) - len(statement.placeholders.all) <= _MOST_RECURRING_VALUES:
+        if len(values) - len(statement.placeholders.all) <= _MAX_RECURRING_VALUES:
             fetch = statement.variant(fetch.text)  # to plan it costs more than to run it
         [texts] = (yield from self._send(fetch, values, " FOR UPDATE" * locks)).rows
         if session.has_text_factory:
-            check_texts([texts])  # the client's SQLite cannot get them
+            check_strings([texts])  # the client's SQLite cannot get them
         return [
             (layout, rows_in_value(layout, text))
             for layout, text in zip(predicates.values(), texts, strict=True)
@@ -303,7 +303,7 @@ class _ClientRun:
         """Compute the calls that have one result for all rows. Then the server can use its indexes."""
         client, edits = self._client, list[Edit]()
 
-        def is_constant(call: tree.Call, is_needed: bool) -> bool:
+        def is_constant(call: tree.FunctionCall, is_needed: bool) -> bool:
             found = client.functions.find(call.function, len(call.arguments))
             if found is None:
                 return call.function in MATH_FUNCTIONS
@@ -465,9 +465,9 @@ class _ClientRun:
             ) if len(rows) == 1 and placement.shared:
                 query = parse_once(write.text_of(root))
                 tables = {
-                    each for each in write.tree.walk(tree.Table) if each not in placement.private
+                    each for each in write.tree.walk(tree.TableRef) if each not in placement.private
                 }
-                if schema is None or not tables <= {*root.walk(tree.Table)}:
+                if schema is None or not tables <= {*root.walk(tree.TableRef)}:
                     return None
                 session, options = self._session, self._options
                 if not (yield from client_cause(session, query, options)):

@@ -20,8 +20,8 @@ from pyrqlite.types import Value
 if TYPE_CHECKING:
     from pyrqlite._client_objects.connection_sandbox import ConnectionSandbox
 
-_MOST_VALUES = 1000  # of one table; the server has no index on them
-_MOST_SCANNED_ROWS = 50  # if the server may read them all for each row of another table
+_MAX_VALUES = 1000  # of one table; the server has no index on them
+_MAX_SCANNED_ROWS = 50  # if the server may read them all for each row of another table
 _WITHOUT_AUTOMATIC_INDEX = frozenset({"<", "<=", ">", ">=", "OR"})
 # For each affinity: the type of its CAST, and the values that this leaves as they are.
 _CASTS: dict[str, tuple[str, set[type]]] = {
@@ -38,7 +38,7 @@ def inline_tables(
     """Return a query without its TEMP tables, and add their values to its own. Raises CannotPushDown."""
     root = query.tree
     assert isinstance(root, tree.Query)
-    uses = [each for each in root.walk(tree.Table) if each in placement.private]
+    uses = [each for each in root.walk(tree.TableRef) if each in placement.private]
     aliases = {each.relation: each.alias for each in root.walk(tree.Source)}
     owners = {(aliases.get(each) or each.name).folded for each in uses}
     renamed = {each.name.folded: f"{INTERNAL_PREFIX}temp{n}" for n, each in enumerate(uses)}
@@ -66,10 +66,10 @@ def inline_tables(
             raise CannotPushDown
         columns = [each for each in table.columns if uses_all or fold(each.name) in named]
         columns = columns or [table.columns[0]]
-        most = _MOST_VALUES // len(columns)
+        maximum = _MAX_VALUES // len(columns)
         if any(fold(each.name) in scanned for each in columns) and sandbox.is_indexed(TEMP, name):
-            most = min(most, _MOST_SCANNED_ROWS)
-        rows = _as_query(table, columns, most, values, sandbox)
+            maximum = min(maximum, _MAX_SCANNED_ROWS)
+        rows = _as_query(table, columns, maximum, values, sandbox)
         ctes.append(f"{new} AS MATERIALIZED ({rows})")
     start = root.with_.tables[0].start if root.with_ else root.start
     edits = [Edit(start, start, ("{}, " if root.with_ else "WITH {} ").format(", ".join(ctes)))]
@@ -94,16 +94,20 @@ def _scanned_columns(root: tree.Query) -> set[str]:
 
 
 def _as_query(
-    table: Table, columns: list[Column], most: int, values: list[Value], sandbox: ConnectionSandbox
+    table: Table,
+    columns: list[Column],
+    maximum: int,
+    values: list[Value],
+    sandbox: ConnectionSandbox,
 ) -> str:
-    """Return a query of constants for these columns of a TEMP table, which may have `most` rows."""
+    """Return a query of constants for these columns of a TEMP table, which may have `maximum` rows."""
     names = [quote_name(each.name) for each in columns]
     read = parse_once(f"SELECT {','.join(names)} FROM temp.{quote_name(table.name)} LIMIT ?")
     try:
-        rows = sandbox.execute(read, [most + 1])[1]
+        rows = sandbox.execute(read, [maximum + 1])[1]
     except UnicodeDecodeError:
         raise CannotPushDown from None
-    if len(rows) > most:
+    if len(rows) > maximum:
         raise CannotPushDown
     typed = ",".join(
         _typed(table, column, {type(row[n]) for row in rows if row[n] is not None})

@@ -46,8 +46,8 @@ class PrivateObjects(Protocol):
     def table(self, database: str, name: str) -> Table | None:
         """Return the columns of a table that is not virtual, without its keys."""
 
-    def distinct(self, database: str, name: str, column: str, most: int) -> Sequence[Value]:
-        """Return at most `most` of the values in a column, without NULL."""
+    def distinct(self, database: str, name: str, column: str, maximum: int) -> Sequence[Value]:
+        """Return at most `maximum` of the values in a column, without NULL."""
 
 
 def _database(name: tree.ObjectName) -> str | None:
@@ -62,13 +62,13 @@ class Placement:
     ) -> None:
         self.objects, self._schema = objects, schema
         # The private database of each use of a table, also inside TEMP views.
-        self.private: dict[tree.Node, str] = {}
+        self.private: dict[tree.AstNode, str] = {}
         # The definitions of those views.
         self.views: dict[str, View] = {}
         # The other names. They are the cluster's, or of nothing.
         self.shared: set[str] = set()
         # The uses of sqlite_schema and of PRAGMAs that describe a schema.
-        self.catalogs: set[tree.Node] = set()
+        self.catalogs: set[tree.AstNode] = set()
         # The private database that it writes or defines.
         self.target: str | None = None
         # The first private thing that it uses, for errors.
@@ -78,7 +78,7 @@ class Placement:
         root = statement.tree
         self._add(root.statement if isinstance(root, tree.Explain) else root)
 
-    def _add(self, root: tree.Node) -> None:
+    def _add(self, root: tree.AstNode) -> None:
         match root:
             case (
                 tree.Insert(target=target) | tree.Update(target=target) | tree.Delete(target=target)
@@ -103,9 +103,9 @@ class Placement:
                 )
         self._add_tables(root)
 
-    def _add_tables(self, root: tree.Node) -> None:
+    def _add_tables(self, root: tree.AstNode) -> None:
         ctes = {each.name.folded for each in root.walk(tree.CTE)}
-        for table in root.walk(tree.Table):
+        for table in root.walk(tree.TableRef):
             name, database = table.name.folded, _database(table.name)
             if name.startswith("pragma_") and name[7:] in _OF_OBJECT | _LISTS:
                 self._add_pragma_function(table, name[7:])
@@ -119,7 +119,9 @@ class Placement:
             elif table.arguments is None or name not in JSON_TABLES:
                 self._use(table, table.name, is_cte=name in ctes)
 
-    def _use(self, node: tree.Node, name: tree.ObjectName, *, is_cte: bool = False) -> str | None:
+    def _use(
+        self, node: tree.AstNode, name: tree.ObjectName, *, is_cte: bool = False
+    ) -> str | None:
         """Record the database of a name, and return it if it is private."""
         database = self.database_of(name.folded, _database(name))
         if database is None:
@@ -137,7 +139,7 @@ class Placement:
             self.views[name] = view
             self._add_tables(view.definition)
 
-    def _mark(self, node: tree.Node, database: str, name: str) -> None:
+    def _mark(self, node: tree.AstNode, database: str, name: str) -> None:
         self.private[node] = database
         self.cause = self.cause or f"{database}.{name}"
 
@@ -171,7 +173,7 @@ class Placement:
                 self._use(each, each.name)
             self._add_tables(create)
 
-    def _add_object(self, root: tree.Node, name: tree.ObjectName) -> None:
+    def _add_object(self, root: tree.AstNode, name: tree.ObjectName) -> None:
         if isinstance(root, tree.Maintenance) and self.database_of("", name.folded):
             self.target = name.folded  # VACUUM and ANALYZE take the name of a database
         else:
@@ -186,7 +188,7 @@ class Placement:
         )
 
     def _add_pragma(
-        self, node: tree.Node, name: str, argument: str | None, database: str | None
+        self, node: tree.AstNode, name: str, argument: str | None, database: str | None
     ) -> None:
         if database is None and name in _LISTS and (argument is None or name == "database_list"):
             self._add_all(node, name)
@@ -202,7 +204,7 @@ class Placement:
         elif of_object is not None:
             self.shared.add(of_object)
 
-    def _add_pragma_function(self, table: tree.Table, name: str) -> None:
+    def _add_pragma_function(self, table: tree.TableRef, name: str) -> None:
         self.catalogs.add(table)
         match table.arguments.items if table.arguments else []:
             case [_, tree.Literal(str(database))] if not self.database_of("", fold(database)):
@@ -212,7 +214,7 @@ class Placement:
             case _:
                 self._add_all(table, name)
 
-    def _add_all(self, node: tree.Node, name: str) -> None:
+    def _add_all(self, node: tree.AstNode, name: str) -> None:
         """Record a question about any database."""
         self.shows_schema |= name != "database_list"
         if self.objects.temporary or self.objects.files:

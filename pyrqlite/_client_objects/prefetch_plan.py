@@ -23,10 +23,10 @@ from pyrqlite._plan.binding.where_terms import (
     ScopeEntry,
     compare_like_parameter,
 )
-from pyrqlite._plan.conflicts.predicate import Layout, Predicate, layouts_of
+from pyrqlite._plan.conflicts.predicate import Predicate, TableLayout, layouts_of
 from pyrqlite._plan.fallback import NeedsServer
 from pyrqlite._plan.replaced_builtins import operations_in
-from pyrqlite._plan.sandboxing.first_rows import stands_alone
+from pyrqlite._plan.sandboxing.first_rows import is_row_local
 from pyrqlite._plan.sandboxing.scans import Link, Scan, Scans
 from pyrqlite._plan.sandboxing.supported_sql import check_supported
 from pyrqlite._sql import tree
@@ -37,8 +37,8 @@ from pyrqlite._sql.statement import Statement
 from pyrqlite._sql.volatile_functions import DATE_FUNCTIONS
 from pyrqlite.types import Value
 
-_MOST_LISTED = 1000  # more values of a private table travel as one JSON text
-_MOST_VALUES = 200_000
+_MAX_LISTED = 1000  # more values of a private table travel as one JSON text
+_MAX_VALUES = 200_000
 
 
 def query_predicates(
@@ -48,7 +48,7 @@ def query_predicates(
     placement: Placement,
     *,
     client_names: frozenset[str] | None,
-) -> dict[Predicate, Layout]:
+) -> dict[Predicate, TableLayout]:
     """Return the predicates of a statement with numbered placeholders, and add their values to its own.
 
     It only reads the cluster's tables. The server evaluates no condition with one of the `client_names`; with None,
@@ -96,7 +96,7 @@ def is_fetched_by_keys(
         return False
 
 
-def uses_time_zone(node: tree.Node, values: Sequence[Value]) -> bool:
+def uses_time_zone(node: tree.AstNode, values: Sequence[Value]) -> bool:
     """Return whether a result may depend on the time zone. The server may have another one."""
     constants = [each.value for each in node.walk(tree.Literal)]
     constants += (values[each.number - 1] for each in node.walk(tree.Parameter))
@@ -134,15 +134,13 @@ class _PrivateScan(Scan):
 
     def listed(self, column: str, placement: Placement, values: list[Value]) -> str | None:
         """Return SQL for the values in a column, to go inside of IN; None if they are too many."""
-        found = placement.objects.distinct(
-            self.database, self.layout.name, column, _MOST_VALUES + 1
-        )
-        if len(found) <= _MOST_LISTED:
+        found = placement.objects.distinct(self.database, self.layout.name, column, _MAX_VALUES + 1)
+        if len(found) <= _MAX_LISTED:
             return ",".join(add_value(values, each) for each in found)
         is_exact = all(
             type(each) is int or (type(each) is str and each.isprintable()) for each in found
         )
-        if len(found) > _MOST_VALUES or not is_exact:
+        if len(found) > _MAX_VALUES or not is_exact:
             return None
         return f"SELECT value FROM temp.json_each({add_value(values, json.dumps(found))})"
 
@@ -167,13 +165,13 @@ class _QueryScans(Scans):
                 self._visit(node, scope)
 
     def _source(self, relation: Any, alias: tree.Name | None) -> ScopeEntry:
-        if isinstance(relation, tree.Table) and (
+        if isinstance(relation, tree.TableRef) and (
             relation in self.places.private or relation in self.places.catalogs
         ):
             return self._private_entry(relation, (alias or relation.name).folded)
         return super()._source(relation, alias)
 
-    def _private_entry(self, relation: tree.Table | tree.Target, alias: str) -> ScopeEntry:
+    def _private_entry(self, relation: tree.TableRef | tree.Target, alias: str) -> ScopeEntry:
         name, database = relation.name.folded, self.places.private.get(relation)
         if database == TEMP and (view := self.places.views.get(name)):
             self.all += type(self)(view.definition, view.sql, self._schema, self._layout).all
@@ -183,7 +181,7 @@ class _QueryScans(Scans):
             and (table := self.places.objects.table(database, name))
         ):
             with suppress(NeedsServer):
-                return self._entry(alias, _PrivateScan(Layout(table), database=database))
+                return self._entry(alias, _PrivateScan(TableLayout(table), database=database))
         return ScopeEntry(alias)
 
     def _join(self, sources: Sequence[ScopeEntry]) -> None:
@@ -208,7 +206,9 @@ class _QueryScans(Scans):
                 match select:
                     case tree.Select(
                         columns=[tree.ResultColumn(value)],
-                        from_=tree.From([tree.Source(relation=tree.Table() as table, alias=alias)]),
+                        from_=tree.From(
+                            [tree.Source(relation=tree.TableRef() as table, alias=alias)]
+                        ),
                     ) if (
                         table in self.places.private and table.name.folded not in self.places.views
                     ):
@@ -232,11 +232,11 @@ class _QueryScans(Scans):
                             )
         return None
 
-    def _check(self, node: tree.Node) -> None:
+    def _check(self, node: tree.AstNode) -> None:
         if isinstance(node, tree.Unknown):
             raise NeedsServer("the driver cannot read its syntax")
 
-    def _check_rowids(self, node: tree.Node, fired_on: Table | None) -> None:
+    def _check_rowids(self, node: tree.AstNode, fired_on: Table | None) -> None:
         """Allow implicit rowids: all rows of the cluster are fetched with the server's rowids."""
 
     def _add_condition(
@@ -262,5 +262,5 @@ class _QueryScans(Scans):
         return (
             self.names.isdisjoint(operations_in(condition))
             and not uses_time_zone(condition, self.given)
-            and stands_alone(condition, scope.sources[0], scope, allow_rowid=True)
+            and is_row_local(condition, scope.sources[0], scope, allow_rowid=True)
         )

@@ -66,19 +66,21 @@ class Projection:
             merged[places[numbers[0]] : places[numbers[-1]] + 1] = [result]
         return merged
 
-    def _inputs_of(self, value: tree.Expression) -> Iterator[tree.Node]:
+    def _inputs_of(self, value: tree.Expression) -> Iterator[tree.AstNode]:
         """Yield the largest parts of an expression that the server can compute, except for constants."""
-        waiting: list[tuple[tree.Node, bool]] = [(value, True)]
+        waiting: list[tuple[tree.AstNode, bool]] = [(value, True)]
         while waiting:
             node, may_be_bare = waiting.pop()
             if isinstance(node, tree.Expression) and self._names.isdisjoint(operations_in(node)):
-                if any(map(node.has, (tree.Reference, tree.Call, tree.Query, tree.Table))):
+                if any(
+                    map(node.has, (tree.Reference, tree.FunctionCall, tree.Query, tree.TableRef))
+                ):
                     if not may_be_bare:
                         raise CannotPushDown
                     yield node
                 continue
-            function = node.function if isinstance(node, tree.Call) else ""
-            if isinstance(node, tree.Query | tree.Table) or not self._is_scalar(node):
+            function = node.function if isinstance(node, tree.FunctionCall) else ""
+            if isinstance(node, tree.Query | tree.TableRef) or not self._is_scalar(node):
                 raise CannotPushDown
             if compared(node) or function.startswith("json"):
                 may_be_bare = False
@@ -86,8 +88,8 @@ class Projection:
                 may_be_bare = True
             waiting += ((child, may_be_bare) for child in reversed(node.children()))
 
-    def _is_scalar(self, node: tree.Node) -> bool:
-        if not isinstance(node, tree.Call):
+    def _is_scalar(self, node: tree.AstNode) -> bool:
+        if not isinstance(node, tree.FunctionCall):
             return True
         if node.over or node.filter or node.order or is_aggregate(node):
             return False
@@ -115,11 +117,11 @@ class Projection:
         for term in (*select.group, *(each.value for each in root.order)):
             if isinstance(term, tree.Literal) and type(term.value) is int and term.value in moved:
                 yield Edit(term.start, term.stop, str(moved[term.value]))
-            elif not (term.has(tree.Reference) or term.has(tree.Call)):
+            elif not (term.has(tree.Reference) or term.has(tree.FunctionCall)):
                 raise CannotPushDown
 
 
-def _on_inputs(query: Statement, column: tree.ResultColumn, inputs: dict[int, tree.Node]) -> str:
+def _on_inputs(query: Statement, column: tree.ResultColumn, inputs: dict[int, tree.AstNode]) -> str:
     """Return the expression of a result column, with c0, c1 ... for its inputs."""
     start = column.value.start
     edits = (Edit(each.start - start, each.stop - start, f"c{n}") for n, each in inputs.items())

@@ -18,7 +18,7 @@ from pyrqlite._client_objects.stable_column_names import arranged
 from pyrqlite._database.state.session import CallOptions, CursorResult
 from pyrqlite._engine.engine_session import EngineSession
 from pyrqlite._plan.binding.used_tables import views_in
-from pyrqlite._plan.packing.packed_query import check_texts
+from pyrqlite._plan.packing.packed_query import check_strings
 from pyrqlite._protocol.error_mapping import MATH_FUNCTIONS
 from pyrqlite._sql import tree
 from pyrqlite._sql.schema import Schema
@@ -86,7 +86,7 @@ def _project(
     places = [*map([name for name, _ in described].index, projection.input_names)]
     inputs = [[row[place] for place in places] for row in server_result.rows]
     if session.has_text_factory:
-        check_texts(inputs)  # the client's SQLite cannot get them
+        check_strings(inputs)  # the client's SQLite cannot get them
     sandbox = client.open(session)
     with sandbox.with_tables(None, ()):
         staged = sandbox.stage(len(places), inputs)

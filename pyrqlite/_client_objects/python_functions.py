@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 Authorizer = Callable[[int, str | None, str | None, str | None, str | None], int]
 
-_MOST_ARGUMENTS = 127
+_MAX_ARGUMENTS = 127
 
 
 class Function(NamedTuple):
@@ -47,9 +47,9 @@ class Functions:
         if "\0" in name:
             raise ValueError("embedded null character")
         name.encode()  # raises for lone surrogates, as in `sqlite3`
-        if count is not None and not -1 <= count <= _MOST_ARGUMENTS:
+        if count is not None and not -1 <= count <= _MAX_ARGUMENTS:
             error = statement_error if function.kind != "window" else ProgrammingError
-            raise error(f"a function has -1 to {_MOST_ARGUMENTS} arguments, not {count}")
+            raise error(f"a function has -1 to {_MAX_ARGUMENTS} arguments, not {count}")
         if count is None and fold(name) == "binary":
             raise NotSupportedError("BINARY is in nearly all statements: choose another name")
         found = {**self._all, (fold(name), count): function}

@@ -121,7 +121,7 @@ def _used_function(
         is_stored = isinstance(statement.tree, tree.CreateView | tree.CreateTrigger)
         return None if is_stored else min(names & operations_in(statement.tree), default=None)
     if statement.kind is StatementKind.READ and not (
-        options.read_kind.led and statement.tree.has(tree.Table)
+        options.read_kind.needs_leader and statement.tree.has(tree.TableRef)
     ):
         schema = session.database.schema_cache.schema  # such a query must not wait for a leader
     else:
@@ -139,13 +139,13 @@ def first_used(names: frozenset[str], statement: Statement, schema: Schema | Non
     return min(names & operations_of([statement.tree], schema), default=None)
 
 
-def operations_of(queries: Iterable[tree.Node], schema: Schema | None) -> set[str]:
+def operations_of(queries: Iterable[tree.AstNode], schema: Schema | None) -> set[str]:
     """Return the functions and collations in queries, and in the views and columns that they read."""
     nodes = _with_views(queries, schema)
     return operations_of_columns(nodes, schema).union(*map(operations_in, nodes))
 
 
-def operations_of_columns(queries: Iterable[tree.Node], schema: Schema | None) -> set[str]:
+def operations_of_columns(queries: Iterable[tree.AstNode], schema: Schema | None) -> set[str]:
     """Return the collations of the tables of queries, and the operations in their generated columns."""
     if schema is None:
         return set()
@@ -158,7 +158,7 @@ def operations_of_columns(queries: Iterable[tree.Node], schema: Schema | None) -
     return set[str]().union(*map(operations_in, nodes))
 
 
-def _with_views(queries: Iterable[tree.Node], schema: Schema | None) -> list[tree.Node]:
+def _with_views(queries: Iterable[tree.AstNode], schema: Schema | None) -> list[tree.AstNode]:
     nodes = [*queries]
     return (
         nodes

@@ -19,7 +19,7 @@ from pyrqlite._engine.implicit_transaction import as_first_statement, in_own_tra
 from pyrqlite._plan.binding.statement_shape import begins_with_cte
 from pyrqlite._plan.effects.pragma_effects import RECURSION, with_recursion
 from pyrqlite._plan.fallback import NeedsServer
-from pyrqlite._plan.write_splitting import Split
+from pyrqlite._plan.write_splitting import SplitWrite
 from pyrqlite._sql import tree
 from pyrqlite._sql.schema import written_table
 from pyrqlite._sql.statement import Statement
@@ -84,7 +84,7 @@ def write_split(
     return (yield from flow)
 
 
-def _split_of(session: EngineSession, statement: Statement) -> Flow[Split]:
+def _split_of(session: EngineSession, statement: Statement) -> Flow[SplitWrite]:
     schema = yield from schema_if_allowed(session)
     is_change = isinstance(statement.tree, tree.Update | tree.Delete)
     if is_change and not (written_table(statement, schema) or has_own_ddl(session)):
@@ -97,6 +97,6 @@ def _split_of(session: EngineSession, statement: Statement) -> Flow[Split]:
     sandbox = state_of(session).sandbox
     views = tuple(filter(None, sandbox.temporary.values())) if sandbox else ()
     if not statement.recurs:
-        return Split(statement, schema, views)
-    split: Split = schema.keep(Split, statement, schema, views)
+        return SplitWrite(statement, schema, views)
+    split: SplitWrite = schema.keep(SplitWrite, statement, schema, views)
     return split

@@ -7,10 +7,11 @@ To change a rule of retry:
 
     to change                                              edit
     whether a failure is retried, for reads or writes      `_ACTIONS` in retry_decision.py
-    which failure an HTTP status or error text counts as   `_STATUSES`, `_SAID`, `classify_response` there
+    which failure an HTTP status or error text counts as   `_STATUSES`, `_FAILURES_BY_MESSAGE`,
+    `classify_response` there
     how long or how often to retry, and the pauses         retry_policies.py
     which node is next, redirects, second chances          `_Failover` in failover.py
-    how long a failed node is avoided                      `FIRST_BACKOFF`, `LONGEST_BACKOFF` in node_pool.py
+    how long a failed node is avoided                      `FIRST_BACKOFF`, `MAX_BACKOFF` in node_pool.py
     when a request without a response is given up          watchdog.py
     how a write is resent after its response was lost      _database/delivery/exactly_once.py
 

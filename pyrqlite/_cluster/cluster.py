@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 from pyrqlite import _monotonic
 from pyrqlite._cluster.address_health import AddressHealth
 from pyrqlite._cluster.credentials import Credentials
-from pyrqlite._cluster.dns_pinning import Names, Pins
+from pyrqlite._cluster.dns_pinning import PinnedAddresses, Pins
 from pyrqlite._cluster.leader_probe import Probe
 from pyrqlite._cluster.node_pool import NodePool
 from pyrqlite._cluster.retry_policies import LEADER_WAIT_SECONDS, exactly_once_retry, leader_retry
@@ -76,16 +76,18 @@ class Cluster:
         self.connect_timeout = options.connect_timeout
         # None if the user has named no host that can move. A session of the user opens its sockets itself.
         is_followed = options.session is None and any(map(has_name, self.nodes.seeds))
-        self.names = Names(self.nodes, self.connect_timeout, self.move) if is_followed else None
+        self.names = (
+            PinnedAddresses(self.nodes, self.connect_timeout, self.move) if is_followed else None
+        )
         self._on_move = on_move
         with_lock(self)
 
-    def current_names(self) -> Names | None:
+    def current_names(self) -> PinnedAddresses | None:
         """Return `names`. If another thread is in `move`, wait for it and return the new object."""
         with self._lock:
             return self.names
 
-    def move(self, old: Names, pins: Pins) -> None:
+    def move(self, old: PinnedAddresses, pins: Pins) -> None:
         """Switch to the cluster at the addresses `pins`, and forget the nodes and leader of the `old` one."""
         with self._lock:
             if old.has_moved:
@@ -96,7 +98,7 @@ class Cluster:
             self.health.clear()
             self.update_soon()
             self._on_move()
-            self.names = Names(self.nodes, self.connect_timeout, self.move, pins)
+            self.names = PinnedAddresses(self.nodes, self.connect_timeout, self.move, pins)
 
     @cached_property
     def retry(self) -> tenacity.Retrying:
@@ -121,7 +123,7 @@ class Cluster:
     def is_update_due(self, kind: RequestKind) -> bool:
         """Return whether the caller has to update the list of nodes now. Only one thread at a time gets True."""
         now = _monotonic.now()
-        if now < self.next_update or not (self.discovery or not kind.led):
+        if now < self.next_update or not (self.discovery or not kind.needs_leader):
             return False
         self.next_update = now + _UPDATE_SECONDS
         return True
@@ -184,6 +186,6 @@ def _transport(options: Options, shared: TransportOptions) -> Transport:
         from pyrqlite._transport.requests_session import RequestsTransport
 
         return RequestsTransport(shared, options.session)
-    from pyrqlite._transport.blocking import Urllib3Transport
+    from pyrqlite._transport.blocking import BlockingTransport
 
-    return Urllib3Transport(shared)
+    return BlockingTransport(shared)

@@ -20,7 +20,7 @@ from pyrqlite._transport.sans_io import Address, Flow, Request, Response, Send, 
 from pyrqlite.node import Node, node_from_url
 
 
-class Target(NamedTuple):
+class ResolvedNode(NamedTuple):
     """A node at one address of its name. If the host is no name, `address` is None."""
 
     node: Node
@@ -42,7 +42,7 @@ class Verdict(enum.Enum):
     UNSURE = enum.auto()
 
 
-class Identity:
+class ClusterIdentity:
     """What the nodes of one cluster have said of themselves."""
 
     def __init__(self) -> None:
@@ -73,13 +73,13 @@ class Identity:
             is_ours = new in self._leaders or any(new == node.netloc for node in known)
             return Verdict.SAME if is_ours else Verdict.OTHER
         if live := [each for each in witnesses if not isinstance(each, str) and each.members]:
-            return _judge_by_witnesses(new, _sharing_a_member(new, live))
-        return _judge_by_memory(new, _sharing_a_member(new, self._statuses.values()))
+            return _compare_with_peers(new, _sharing_a_member(new, live))
+        return _compare_with_history(new, _sharing_a_member(new, self._statuses.values()))
 
 
-def _judge_by_witnesses(new: NodeStatus, peers: list[NodeStatus]) -> Verdict:
+def _compare_with_peers(new: NodeStatus, peers: list[NodeStatus]) -> Verdict:
     """Compare a new node with statuses that our nodes have reported at the same time."""
-    if not peers or any(_is_namesake(new, each) for each in peers):
+    if not peers or any(_has_duplicate_id(new, each) for each in peers):
         return Verdict.OTHER
     if any(map(new.is_same_cluster, peers)):
         return Verdict.SAME
@@ -88,10 +88,10 @@ def _judge_by_witnesses(new: NodeStatus, peers: list[NodeStatus]) -> Verdict:
     return Verdict.OTHER if new.is_leader and has_rival else Verdict.UNSURE
 
 
-def _judge_by_memory(new: NodeStatus, peers: list[NodeStatus]) -> Verdict:
+def _compare_with_history(new: NodeStatus, peers: list[NodeStatus]) -> Verdict:
     """Compare a new node with statuses that our nodes have reported earlier."""
     # A node may rejoin with its old id and a new disk, unless it was the only one.
-    if not peers or any(_is_namesake(new, each) for each in peers if len(each.members) == 1):
+    if not peers or any(_has_duplicate_id(new, each) for each in peers if len(each.members) == 1):
         return Verdict.OTHER
     # Our own leader cannot be behind what we have already seen.
     is_behind = any((new.term, new.applied) < (each.term, each.applied) for each in peers)
@@ -102,14 +102,14 @@ def _sharing_a_member(new: NodeStatus, others: Iterable[NodeStatus]) -> list[Nod
     return [each for each in others if each.members.items() & new.members.items()]
 
 
-def _is_namesake(new: NodeStatus, other: NodeStatus) -> bool:
+def _has_duplicate_id(new: NodeStatus, other: NodeStatus) -> bool:
     """Return whether two nodes have the same id, but different data directories."""
     return other.id == new.id and other.directory != new.directory
 
 
-def ask(targets: Collection[Target]) -> Flow[dict[Target, Evidence]]:
+def ask(targets: Collection[ResolvedNode]) -> Flow[dict[ResolvedNode, Evidence]]:
     """Return what these nodes say of their cluster. Those that have none yet, or do not answer, are left out."""
-    found: dict[Target, Evidence] = {}
+    found: dict[ResolvedNode, Evidence] = {}
     denied = []
     for target, result in (yield from _send_to_all(targets, STATUS)).items():
         probe = Probe()
@@ -138,8 +138,8 @@ def _leader_in(response: Response) -> str | None:
 
 
 def _send_to_all(
-    targets: Collection[Target], request: Request
-) -> Flow[Mapping[Target, SendResult]]:
+    targets: Collection[ResolvedNode], request: Request
+) -> Flow[Mapping[ResolvedNode, SendResult]]:
     # Several targets have equal nodes. A copy for each tells their results apart.
     sends = [
         Send(Node(*node), request._replace(addresses=address and (address,), has_own_socket=True))

@@ -16,7 +16,7 @@ from contextlib import suppress
 from pyrqlite._cluster.cluster import Cluster
 from pyrqlite._cluster.leader_probe import (
     LEADER_READ,
-    MOST_ASKED,
+    MAX_PROBED_NODES,
     SECONDS,
     STATUS,
     NodeStatus,
@@ -24,7 +24,7 @@ from pyrqlite._cluster.leader_probe import (
     ReadProbe,
 )
 from pyrqlite._cluster.node_info import LISTING, NodeInfo, listed_nodes
-from pyrqlite._cluster.node_pool import Member, NodePool
+from pyrqlite._cluster.node_pool import ClusterMember, NodePool
 from pyrqlite._cluster.retry_decision import is_backend_down
 from pyrqlite._transport.sans_io import (
     Flow,
@@ -39,7 +39,7 @@ from pyrqlite._transport.sans_io import (
 from pyrqlite.errors import InternalError, OperationalError
 from pyrqlite.node import Node
 
-MOST_KNOWN = 64
+MAX_KNOWN_NODES = 64
 # How long a node gets to catch up with the others, before its status is compared again.
 _CATCH_UP_SECONDS = 0.2
 NODES = Request("GET", "/nodes", None, RequestKind.ADMIN, SECONDS, {**LISTING, "timeout": "500ms"})
@@ -63,7 +63,10 @@ def probe_leader(
     cluster: Cluster, asked: Sequence[Node], *, complete: bool = True, has_own_sockets: bool = False
 ) -> Flow[Probe]:
     """Ask these nodes who leads, and remember it."""
-    nodes, asked = cluster.nodes, asked[:MOST_ASKED]  # the pool of now, even if the process moves
+    nodes, asked = (
+        cluster.nodes,
+        asked[:MAX_PROBED_NODES],
+    )  # the pool of now, even if the process moves
     probe = yield from _probe(cluster, asked, complete=complete, has_own_sockets=has_own_sockets)
     if probe.denied and not probe.statuses:
         probe = yield from _probe_by_read(cluster, asked, probe.denied)
@@ -153,7 +156,7 @@ def update_nodes(cluster: Cluster) -> Flow[None]:
 
 def _update_nodes(cluster: Cluster) -> Flow[None]:
     nodes = cluster.nodes
-    probe = yield from _probe(cluster, nodes.known[:MOST_ASKED], complete=True)
+    probe = yield from _probe(cluster, nodes.known[:MAX_PROBED_NODES], complete=True)
     leader = probe.leader
     if leader is None:
         return
@@ -169,7 +172,7 @@ def _update_nodes(cluster: Cluster) -> Flow[None]:
     advertised = _addresses(cluster, [each for each in listed.values() if each.id not in seeds])
     members = yield from _verified(cluster, leader, advertised, probe.statuses)
     members.update(
-        (node, Member(identity, listed[identity].voter))
+        (node, ClusterMember(identity, listed[identity].voter))
         for identity, node in seeds.items()
         if identity in listed
     )
@@ -179,15 +182,15 @@ def _update_nodes(cluster: Cluster) -> Flow[None]:
 def _verified(
     cluster: Cluster,
     leader: Node,
-    advertised: Mapping[Node, Member],
+    advertised: Mapping[Node, ClusterMember],
     known: Mapping[Node, NodeStatus],
-) -> Flow[dict[Node, Member]]:
+) -> Flow[dict[Node, ClusterMember]]:
     """Return the advertised addresses at which the listed node answers. Ask those without a `known` status.
 
     Behind NAT an advertised address may be that of another machine.
     """
     statuses = dict(known)
-    new = [node for node in advertised if node not in statuses][:MOST_ASKED]
+    new = [node for node in advertised if node not in statuses][:MAX_PROBED_NODES]
     if new:
         statuses.update((yield from identify(cluster, leader, new, may_log_in=True)).statuses)
     return {
@@ -199,7 +202,7 @@ def _verified(
 
 def _store_members(
     nodes: NodePool,
-    verified: Mapping[Node, Member],
+    verified: Mapping[Node, ClusterMember],
     seeds: Mapping[str, Node],
     member_ids: set[str],
 ) -> None:
@@ -228,13 +231,13 @@ def nodes_in(outcome: object) -> Mapping[str, NodeInfo] | None:
     return None
 
 
-def _addresses(cluster: Cluster, listed: Sequence[NodeInfo]) -> dict[Node, Member]:
-    """Return the listed nodes whose addresses can be used, at most MOST_KNOWN."""
-    found: dict[Node, Member] = {}
+def _addresses(cluster: Cluster, listed: Sequence[NodeInfo]) -> dict[Node, ClusterMember]:
+    """Return the listed nodes whose addresses can be used, at most MAX_KNOWN_NODES."""
+    found: dict[Node, ClusterMember] = {}
     for each in listed:
-        if len(found) < MOST_KNOWN and isinstance(each.api_address, str):
+        if len(found) < MAX_KNOWN_NODES and isinstance(each.api_address, str):
             with suppress(ValueError):
                 node = cluster.node_at(each.api_address)
                 if node is not None:
-                    found[node] = Member(each.id, each.voter)
+                    found[node] = ClusterMember(each.id, each.voter)
     return found

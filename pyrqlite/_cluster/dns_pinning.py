@@ -6,7 +6,7 @@ cluster. If the user's names lead to another one, the process *moves*: it forget
 calls that are running send nothing more. So no call reaches two clusters.
 
 Without pinning, a change of DNS could send the reads of a transaction to one cluster and its commit to another.
-`Names.pinned` wraps a flow and fills in the addresses; `_engine/cluster_switch.py` handles a move.
+`PinnedAddresses.pinned` wraps a flow and fills in the addresses; `_engine/cluster_switch.py` handles a move.
 """
 
 from __future__ import annotations
@@ -17,14 +17,14 @@ from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from typing import Any, TypeVar
 
-from pyrqlite._cluster.cluster_identity import Evidence, Identity, Target, Verdict, ask
-from pyrqlite._cluster.leader_probe import MOST_ASKED
+from pyrqlite._cluster.cluster_identity import ClusterIdentity, Evidence, ResolvedNode, Verdict, ask
+from pyrqlite._cluster.leader_probe import MAX_PROBED_NODES
 from pyrqlite._cluster.node_pool import NodePool
 from pyrqlite._cluster.retry_policies import with_deadline
 from pyrqlite._cluster.single_flight import SingleFlight
 from pyrqlite._fork_safety import with_lock
 from pyrqlite._logging import logger
-from pyrqlite._transport.dns import Lookup, has_name, look_up
+from pyrqlite._transport.dns import DnsLookup, has_name, look_up
 from pyrqlite._transport.sans_io import (
     Address,
     DeadlineExceeded,
@@ -62,7 +62,7 @@ class ClusterMovedError(SerializationError):
         super().__init__(message)
 
 
-class Names:
+class PinnedAddresses:
     """The pinned addresses of one cluster. After a move, `Cluster.names` is another object."""
 
     _lock: Any
@@ -71,7 +71,7 @@ class Names:
         self,
         nodes: NodePool,
         connect_timeout: float | None,
-        move: Callable[[Names, Pins], None],
+        move: Callable[[PinnedAddresses, Pins], None],
         pins: Pins | None = None,
     ) -> None:
         self._nodes = nodes
@@ -82,13 +82,13 @@ class Names:
         self._pins: Pins = pins or {}
         # Until a node has answered, any address is as good as another.
         self._is_bound = pins is not None
-        self._identity = Identity()
-        self._lookups: dict[Node, Lookup] = {}
+        self._identity = ClusterIdentity()
+        self._lookups: dict[Node, DnsLookup] = {}
         self._resolved: Pins = {}
-        self._unsure_since: dict[Target, float] = {}
+        self._unsure_since: dict[ResolvedNode, float] = {}
         self._checked_at = self._due_at = -math.inf
         self._in_child()
-        with_lock(self, Names._in_child)
+        with_lock(self, PinnedAddresses._in_child)
 
     def _in_child(self) -> None:
         """Forget running lookups and checks: their threads do not exist in a forked child."""
@@ -226,7 +226,7 @@ class Names:
             if node in self._resolved and not (self._is_bound and node in self._pins):
                 self._pins[node] = self._resolved[node]
         if free and not self._identity.is_known:
-            yield from self._ask_witnesses([])
+            yield from self._query_peers([])
 
     def _resolve(self, nodes: Iterable[Node], seconds: float) -> Flow[None]:
         """Look up these names. A lookup that is older than `seconds` is not waited for: a later call takes it."""
@@ -260,12 +260,12 @@ class Names:
         yield from self._resolve(names, seconds)
         resolved = {node: self._resolved[node] for node in names if node in self._resolved}
         new = [
-            Target(node, address)
+            ResolvedNode(node, address)
             for node, addresses in resolved.items()
             for address in addresses
             if address not in self._pins.get(node, ())
-        ][:MOST_ASKED]
-        verdicts: dict[Target, Verdict] = {}
+        ][:MAX_PROBED_NODES]
+        verdicts: dict[ResolvedNode, Verdict] = {}
         ours: set[Node] = set()
         if new or not self._identity.is_known:
             verdicts, ours = yield from self._judge(new)
@@ -273,13 +273,13 @@ class Names:
         self._due_at = self._checked_at + CHECK_SECONDS
         self._repin(resolved, verdicts, ours)
 
-    def _ask_witnesses(self, new: list[Target]) -> Flow[dict[Target, Evidence]]:
+    def _query_peers(self, new: list[ResolvedNode]) -> Flow[dict[ResolvedNode, Evidence]]:
         """Ask the known nodes and the `new` ones at once, and remember what the known ones say."""
         known = [
-            Target(node, address)
+            ResolvedNode(node, address)
             for node in self._nodes.known
             for address in (self._pins.get(node, ()) if has_name(node) else (None,))
-        ][:MOST_ASKED]
+        ][:MAX_PROBED_NODES]
         if not (known or new):
             return {}
         found = yield from ask([*known, *new])
@@ -289,9 +289,11 @@ class Names:
                 self._is_bound = True
         return found
 
-    def _judge(self, new: list[Target]) -> Flow[tuple[dict[Target, Verdict], set[Node]]]:
+    def _judge(
+        self, new: list[ResolvedNode]
+    ) -> Flow[tuple[dict[ResolvedNode, Verdict], set[Node]]]:
         """Return where the `new` targets that answer belong, and the known nodes that answer."""
-        found = yield from self._ask_witnesses(new)
+        found = yield from self._query_peers(new)
         witnesses = {target: said for target, said in found.items() if target not in new}
         verdicts = {
             target: self._identity.judge(found[target], witnesses.values(), self._nodes.known)
@@ -309,11 +311,13 @@ class Names:
                     verdicts[target] = Verdict.OTHER
         return verdicts, {target.node for target in witnesses}
 
-    def _repin(self, resolved: Pins, verdicts: Mapping[Target, Verdict], alive: set[Node]) -> None:
+    def _repin(
+        self, resolved: Pins, verdicts: Mapping[ResolvedNode, Verdict], alive: set[Node]
+    ) -> None:
         """Pin the addresses of this cluster. A name that has none of them keeps its old ones."""
         elsewhere: Pins = {}
         for node, addresses in resolved.items():
-            judged = {each: verdicts.get(Target(node, each)) for each in addresses}
+            judged = {each: verdicts.get(ResolvedNode(node, each)) for each in addresses}
             pinned = self._pins.get(node, ())
             if same := [each for each in judged if each in pinned or judged[each] is Verdict.SAME]:
                 self._pins[node] = tuple(same)

@@ -25,7 +25,7 @@ from pyrqlite._transport.sans_io import (
 from pyrqlite.node import Node
 
 SECONDS = 0.9  # for all answers together
-MOST_ASKED = 16  # nodes at once
+MAX_PROBED_NODES = 16  # nodes at once
 # How far the last writes of two nodes of one cluster may be apart.
 _LAG_SECONDS = 5.0
 STATUS = Request("GET", "/status", None, RequestKind.ADMIN, SECONDS, {"key": "store"})

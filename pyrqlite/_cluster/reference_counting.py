@@ -14,10 +14,10 @@ from typing import Any, Generic, TypeVar
 from pyrqlite._fork_safety import notice_fork, with_lock
 
 T = TypeVar("T")
-MOST_IDLE = 16
+MAX_IDLE = 16
 
 
-class Shared(Generic[T]):
+class RefCountedRegistry(Generic[T]):
     """Objects by key, each with the number of its users. The key None shares nothing. Thread safe.
 
     An object without users is idle. `close` is called for each one that is not kept any longer.
@@ -28,7 +28,7 @@ class Shared(Generic[T]):
     def __init__(self, close: Callable[[T], object]) -> None:
         self._close = close
         self._forget()
-        with_lock(self, Shared._forget)
+        with_lock(self, RefCountedRegistry._forget)
 
     def _forget(self) -> None:
         """Forget all objects, without closing them."""
@@ -74,7 +74,7 @@ class Shared(Generic[T]):
                 del self._used[key]
                 if keep:
                     self._idle[key] = value
-                    if len(self._idle) <= MOST_IDLE:
+                    if len(self._idle) <= MAX_IDLE:
                         return
                     value = self._idle.pop(next(iter(self._idle)))
                 else:

@@ -13,7 +13,7 @@ failed writes that had been applied were counted.
     an unknown error leaves a write's outcome unknown       a new error of rqlite could double a write
 
 A repeatable request, such as a read, goes to another node at once. `retry_policies.py` decides how long to wait
-for a leader. After `Action.UNKNOWN`, `_database/delivery/exactly_once.py` resends a write that has an
+for a leader. After `RetryAction.UNKNOWN`, `_database/delivery/exactly_once.py` resends a write that has an
 idempotency key.
 """
 
@@ -50,7 +50,7 @@ class Failure(enum.Enum):
     REFUSED = "any other status, or 200 `timed out enqueuing operation`"
 
 
-class Action(enum.Enum):
+class RetryAction(enum.Enum):
     """What the driver does after a failure. Each value completes the sentence "The driver ..."."""
 
     FOLLOW = "asks the leader that is named"
@@ -63,27 +63,27 @@ class Action(enum.Enum):
 
 # What the driver does after each failure of a read, and of a write.
 _ACTIONS = {
-    Failure.NOT_SENT: (Action.ELSEWHERE, Action.ELSEWHERE),
-    Failure.LOST: (Action.ELSEWHERE, Action.UNKNOWN),
-    Failure.REDIRECTED: (Action.FOLLOW, Action.FOLLOW),
-    Failure.LEADERLESS: (Action.WAIT, Action.WAIT),
-    Failure.TRANSFER: (Action.WAIT, Action.WAIT),
-    Failure.STARTING: (Action.WAIT, Action.WAIT),
-    Failure.STALE: (Action.WAIT, Action.FAIL),
-    Failure.DISTURBED: (Action.WAIT, Action.UNKNOWN),
-    Failure.UNSURE: (Action.FAIL, Action.UNKNOWN),
-    Failure.GATEWAY: (Action.ELSEWHERE, Action.UNKNOWN),
-    Failure.BROKEN: (Action.FAIL, Action.UNKNOWN),
-    Failure.REFUSED: (Action.FAIL, Action.FAIL),
+    Failure.NOT_SENT: (RetryAction.ELSEWHERE, RetryAction.ELSEWHERE),
+    Failure.LOST: (RetryAction.ELSEWHERE, RetryAction.UNKNOWN),
+    Failure.REDIRECTED: (RetryAction.FOLLOW, RetryAction.FOLLOW),
+    Failure.LEADERLESS: (RetryAction.WAIT, RetryAction.WAIT),
+    Failure.TRANSFER: (RetryAction.WAIT, RetryAction.WAIT),
+    Failure.STARTING: (RetryAction.WAIT, RetryAction.WAIT),
+    Failure.STALE: (RetryAction.WAIT, RetryAction.FAIL),
+    Failure.DISTURBED: (RetryAction.WAIT, RetryAction.UNKNOWN),
+    Failure.UNSURE: (RetryAction.FAIL, RetryAction.UNKNOWN),
+    Failure.GATEWAY: (RetryAction.ELSEWHERE, RetryAction.UNKNOWN),
+    Failure.BROKEN: (RetryAction.FAIL, RetryAction.UNKNOWN),
+    Failure.REFUSED: (RetryAction.FAIL, RetryAction.FAIL),
 }
 
 
-def action_after(failure: Failure, kind: RequestKind) -> Action:
+def action_after(failure: Failure, kind: RequestKind) -> RetryAction:
     """Return what the driver does after a request of this kind has failed."""
     read, write = _ACTIONS[failure]
     if kind.repeatable:
         # If no node is fresh enough for a read that any node answers, waiting for a leader would not change it.
-        return Action.ELSEWHERE if failure is Failure.STALE and not kind.led else read
+        return RetryAction.ELSEWHERE if failure is Failure.STALE and not kind.needs_leader else read
     return write
 
 
@@ -96,7 +96,7 @@ class FailedAttempt(NamedTuple):
 
 
 # The complete errors that a node returns with a 200 if it has applied nothing.
-_SAID = {
+_FAILURES_BY_MESSAGE = {
     "leadership transfer in progress": Failure.TRANSFER,
     "store not open": Failure.STARTING,
     "store not ready": Failure.STARTING,
@@ -124,7 +124,9 @@ def classify_response(
     if response.status == 200:
         said = request_error_text(response.body)
         failure = (
-            None if said is None else _failure_said(said, is_forwarded and not kind.repeatable)
+            None
+            if said is None
+            else _failure_from_message(said, is_forwarded and not kind.repeatable)
         )
         return None if failure is None else FailedAttempt(failure, f"200 {said}", response)
     text = response.body.decode(errors="replace").strip()
@@ -162,8 +164,8 @@ def request_error_text(body: bytes) -> str | None:
     return None
 
 
-def _failure_said(said: str, forwarded: bool) -> Failure | None:
-    failure = Failure.DISTURBED if _BETWEEN_NODES.search(said) else _SAID.get(said)
+def _failure_from_message(said: str, forwarded: bool) -> Failure | None:
+    failure = Failure.DISTURBED if _BETWEEN_NODES.search(said) else _FAILURES_BY_MESSAGE.get(said)
     if failure is None and not is_sqlite_error(said):
         return Failure.UNSURE
     if forwarded and failure not in (None, Failure.TRANSFER):

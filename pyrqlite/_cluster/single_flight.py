@@ -18,7 +18,7 @@ from pyrqlite._transport.sans_io import (
 from pyrqlite.errors import OperationalError
 
 T = TypeVar("T")
-_PAUSE = 0.01
+_POLL_SECONDS = 0.01
 
 
 class SingleFlight(Generic[T]):
@@ -26,8 +26,8 @@ class SingleFlight(Generic[T]):
 
     _lock: Any
 
-    def __init__(self, longest: float, kept: float = 0.0) -> None:
-        self._longest = longest  # seconds after which a flow counts as abandoned
+    def __init__(self, max_seconds: float, kept: float = 0.0) -> None:
+        self._max_seconds = max_seconds  # seconds after which a flow counts as abandoned
         self._kept = (
             kept  # for so many seconds after a flow began, its result serves later callers too
         )
@@ -40,7 +40,7 @@ class SingleFlight(Generic[T]):
     @property
     def is_running(self) -> bool:
         began = self._began
-        return began is not None and time.monotonic() - began <= self._longest
+        return began is not None and time.monotonic() - began <= self._max_seconds
 
     def run(self, make: Callable[[], Flow[T]]) -> Flow[T | None]:
         """Return the result of `make()`, or of the flow that is already running; None if the deadline ends the
@@ -51,7 +51,7 @@ class SingleFlight(Generic[T]):
             return self._result
         while not self._start():
             try:
-                yield Sleep(_PAUSE)
+                yield Sleep(_POLL_SECONDS)
             except OperationalError:  # the deadline
                 return None
             if self._finished > finished:

@@ -144,7 +144,7 @@ class Watchdog:
     def _is_replaced(self, others: Sequence[Node], beats: Heartbeats) -> Flow[bool]:
         """Return whether to give up because another node has taken over, as the leader if the request needs one."""
         cluster = self._cluster
-        if beats.is_alive and (not self._kind.led or (yield from self._still_leads())):
+        if beats.is_alive and (not self._kind.needs_leader or (yield from self._still_leads())):
             return False
         asked = [self._node, *others] if beats.is_alive else others
         probe = (yield from cluster.watch.run(lambda: probe_leader(cluster, asked))) or Probe()
@@ -153,7 +153,7 @@ class Watchdog:
             if probe.leader == self._node:
                 return self._kind.repeatable and not self._was_leader
             return probe.leader is not None and self._may_give_up()
-        able = {probe.leader} if self._kind.led else probe.alive
+        able = {probe.leader} if self._kind.needs_leader else probe.alive
         self.is_address_down = any(node in able for node in others)
         return self.is_address_down
 

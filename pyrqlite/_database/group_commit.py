@@ -3,7 +3,8 @@
 Without it, each concurrent write would pay for a request and a Raft entry of its own. Lookups by key, and
 identical requests such as loads of the schema, are merged in the same way.
 
-A request that may be merged has a `Part`, which knows how to merge requests and split the response. A runner passes
+A request that may be merged has a `MergeablePart`, which knows how to merge requests and split the
+response. A runner passes
 it to this module in place of its transport, and gets a response or a TransportError as if it had gone alone. So
 each member of a group has its own failover, retries, deadline and events.
 
@@ -16,7 +17,7 @@ Requests of one kind to one node form a *queue*, and whoever has the queue's tur
 
 A flusher is a thread or a task of its own, so a cancellation or a deadline ends only the member that has it.
 In an event loop, a read waits for no request: a flusher takes all that have come in the same round of the loop.
-A slow request loses the turn after PATIENCE. Threads share their queues, and each event loop has its own
+A slow request loses the turn after MAX_WAIT_SECONDS. Threads share their queues, and each event loop has its own
 (`aio/_group_commit.py`): a blocking call must never wait for a loop that it may have stopped.
 """
 
@@ -32,21 +33,21 @@ from typing import Any, NoReturn
 
 from pyrqlite._fork_safety import start_thread, with_lock
 from pyrqlite._transport import reason
-from pyrqlite._transport.sans_io import NotSent, Request, Response, ResponseLost, Split
+from pyrqlite._transport.sans_io import NotSent, Request, Response, ResponseLost, ResponseSplitter
 from pyrqlite.node import Node
 
 # A request keeps the turn for at most this many seconds. After that, the next group goes while it is still under
 # way.
-PATIENCE = 0.1
+MAX_WAIT_SECONDS = 0.1
 # A request with less time than this cannot afford to wait.
-_SHORTEST_TIMEOUT = 1.0
-MOST_MEMBERS = 32
+_MIN_TIMEOUT = 1.0
+MAX_MEMBERS = 32
 # A larger request goes alone, and nobody waits for it.
-_LARGEST_MEMBER = 1 << 15
-_MOST_BYTES = 1 << 17
+_MAX_MEMBER_BYTES = 1 << 15
+_MAX_BYTES = 1 << 17
 
 
-class Member:
+class GroupMember:
     """A queued request. Its thread or task sleeps until `wake` is called, or for `seconds_to_wait`."""
 
     # Sends a request to the node; an event loop awaits the result.
@@ -83,19 +84,21 @@ class Member:
 def may_wait(request: Request) -> bool:
     """Return whether a request may wait for a group: it is small, has time, and has no cancellation callback."""
     return (
-        (request.timeout is None or request.timeout >= _SHORTEST_TIMEOUT)
-        and len(request.body or b"") <= _LARGEST_MEMBER
+        (request.timeout is None or request.timeout >= _MIN_TIMEOUT)
+        and len(request.body or b"") <= _MAX_MEMBER_BYTES
         and request.is_cancelled is None
     )
 
 
 class Coalesced:
-    """The `Part` of identical requests: only one is sent, and all get its response."""
+    """The `MergeablePart` of identical requests: only one is sent, and all get its response."""
 
     def __init__(self, *kind: Hashable) -> None:
         self.kind: Hashable = kind
 
-    def merge(self, parts: Sequence[Coalesced], request: Request) -> tuple[Request, Split]:
+    def merge(
+        self, parts: Sequence[Coalesced], request: Request
+    ) -> tuple[Request, ResponseSplitter]:
         """Return the first member's request, and a function that gives its response to every member."""
         return request, lambda response: [response] * len(parts)
 
@@ -103,9 +106,9 @@ class Coalesced:
 class Group:
     """The members that a flusher sends as one request."""
 
-    _split: Split | None = None
+    _split: ResponseSplitter | None = None
 
-    def __init__(self, members: Sequence[Member]) -> None:
+    def __init__(self, members: Sequence[GroupMember]) -> None:
         self.members = members
         self.node, self.send = members[0].node, members[0].send
         timeouts = [each.request.timeout or inf for each in members]
@@ -128,7 +131,7 @@ class Group:
             watch=watch,
         )
 
-    def watcher(self) -> Member | None:
+    def watcher(self) -> GroupMember | None:
         """Return the member whose `watch` decides for all; None if all have left."""
         waiting = [each for each in self.members if not each.is_done]
         return max(waiting, key=lambda each: each.end, default=None)
@@ -163,11 +166,11 @@ class _Queue:
         self.owner, self.since = owner, monotonic()
         # A group keeps the turn while it is under way.
         self.is_exclusive = is_exclusive
-        self.waiting: list[Member] = []
+        self.waiting: list[GroupMember] = []
 
     def is_slow(self) -> bool:
         """Return whether the request that has the turn has to give it up."""
-        return monotonic() >= self.since + PATIENCE
+        return monotonic() >= self.since + MAX_WAIT_SECONDS
 
 
 # Returns the next group of a flusher, or None if it has to end.
@@ -184,7 +187,7 @@ class GroupQueues:
         self._queues: dict[Hashable, _Queue] = {}
         with_lock(self, lambda queues: queues._queues.clear())
 
-    def join(self, member: Member) -> bool:
+    def join(self, member: GroupMember) -> bool:
         """Return True if the member has the turn; else it waits. `leave` has to follow in any case."""
         with self._lock:
             queue = self._queues.get(member.queue_key)
@@ -194,7 +197,7 @@ class GroupQueues:
             queue.waiting.append(member)
             return False
 
-    def collect(self, member: Member) -> None:
+    def collect(self, member: GroupMember) -> None:
         """Have a flusher take the member as soon as it starts, whatever is under way. `leave` has to follow."""
         with self._lock:
             queue = self._queues.get(member.queue_key)
@@ -206,7 +209,7 @@ class GroupQueues:
                 self._queues[member.queue_key] = queue
             queue.waiting.append(member)
 
-    def seconds_to_wait(self, member: Member) -> float | None:
+    def seconds_to_wait(self, member: GroupMember) -> float | None:
         """Return for how long a member may sleep; None if its wait is over. A slow request loses the turn here."""
         flusher = None
         with self._lock:
@@ -224,11 +227,11 @@ class GroupQueues:
             else:
                 if queue.is_slow():
                     flusher = self._hand_over(member.queue_key, queue)
-                seconds = max(queue.since + PATIENCE - now, PATIENCE / 10)
+                seconds = max(queue.since + MAX_WAIT_SECONDS - now, MAX_WAIT_SECONDS / 10)
         self._start_flusher(flusher)
         return None if member.is_done else min(seconds, threading.TIMEOUT_MAX)
 
-    def leave(self, member: Member) -> None:
+    def leave(self, member: GroupMember) -> None:
         """Take a member out of its queue, and pass the turn on if it has that."""
         if member.is_taken and member.is_done:
             return
@@ -268,9 +271,9 @@ class GroupQueues:
                 del self._queues[key]
                 return None
             count = size = 0
-            for member in queue.waiting[:MOST_MEMBERS]:
+            for member in queue.waiting[:MAX_MEMBERS]:
                 size += len(member.request.body or b"")
-                count += size <= _MOST_BYTES
+                count += size <= _MAX_BYTES
             group = Group(queue.waiting[:count])
             del queue.waiting[:count]
             queue.since = monotonic()
@@ -291,12 +294,12 @@ def dismiss(next_group: NextGroup) -> None:
 # Threads
 
 
-class _Thread(threading.local):
+class _QueueThreadState(threading.local):
     # A signal handler or a finalizer may send a request meanwhile. It must not wait for what it has interrupted.
     is_in_queue = False
 
 
-_thread = _Thread()
+_thread = _QueueThreadState()
 
 
 def send_in_group(
@@ -305,7 +308,7 @@ def send_in_group(
     """Send a request with `send` and return its response. It may be merged with requests of other threads."""
     if _thread.is_in_queue or not may_wait(request) or sys.is_finalizing():
         return send(node, request)
-    member = Member(node, request, send)
+    member = GroupMember(node, request, send)
     try:
         _thread.is_in_queue = True
         if _queues.join(member):
@@ -330,7 +333,7 @@ def send_in_group(
             _thread.is_in_queue = False
 
 
-def raise_interruption(queues: GroupQueues, member: Member, error: BaseException) -> NoReturn:
+def raise_interruption(queues: GroupQueues, member: GroupMember, error: BaseException) -> NoReturn:
     """Raise the error that has ended the wait of a member; from NotSent if its request will never be sent."""
     queues.leave(member)
     if member.is_taken:

@@ -20,7 +20,7 @@ from pyrqlite._database.state.session import CallOptions, Session
 from pyrqlite._plan.binding.statement_shape import ends_with_returning
 from pyrqlite._plan.determinism.freeze import ConnectionValues, Context, freeze, time_text
 from pyrqlite._plan.determinism.random_values import MANY_ROWS
-from pyrqlite._plan.determinism.static_rewrites import Constants
+from pyrqlite._plan.determinism.static_rewrites import StaticRewrite
 from pyrqlite._plan.effects.change_counters import changing_call
 from pyrqlite._plan.fallback import NeedsServer
 from pyrqlite._plan.plan import Plan, WritePlan
@@ -30,7 +30,7 @@ from pyrqlite._sql.parameters import Parameters, apply_templates, bind_stored
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement, StatementKind, parse, parse_once
 from pyrqlite.errors import DeterminismWarning, NotSupportedError, warn
-from pyrqlite.types import AS_THEY_ARE, Value, adapt
+from pyrqlite.types import NATIVE_TYPES, Value, adapt
 
 # The values for each run of a statement, in the order of their numbers. `execute` has one row.
 Rows = Sequence[Sequence[Value]]
@@ -68,7 +68,7 @@ def adapt_rows(statement: Statement, rows: Iterable[Parameters]) -> Rows:
     placeholders = statement.placeholders
     if type(rows) is list:  # no row can change any more, and one pass over all values is faster
         arranged: Sequence[Any] = placeholders.arrange_all(rows)
-        if AS_THEY_ARE.issuperset(map(type, chain.from_iterable(arranged))):
+        if NATIVE_TYPES.issuperset(map(type, chain.from_iterable(arranged))):
             return list(map(tuple, arranged))
         return list(map(_adapt, arranged))
     width = None if placeholders.has_names else placeholders.count
@@ -76,7 +76,7 @@ def adapt_rows(statement: Statement, rows: Iterable[Parameters]) -> Rows:
     for row in rows:
         if type(row) is tuple and len(row) == width:
             for value in row:
-                if type(value) not in AS_THEY_ARE:
+                if type(value) not in NATIVE_TYPES:
                     break
             else:  # nothing in it can change, and a copy would double the time of the driver
                 adapted.append(row)
@@ -86,7 +86,7 @@ def adapt_rows(statement: Statement, rows: Iterable[Parameters]) -> Rows:
 
 
 def _adapt(values: Sequence[Any]) -> Sequence[Value]:
-    return [value if type(value) in AS_THEY_ARE else adapt(value) for value in values]
+    return [value if type(value) in NATIVE_TYPES else adapt(value) for value in values]
 
 
 def drop_returning(statement: Statement, rows: Rows) -> tuple[Statement, Rows]:
@@ -177,7 +177,7 @@ def _freeze_calls(
     text, rows = freeze(completed.statement, rows, sources, (statement, plan.calls), calls)
     if text == completed.statement.text:
         return completed.statement, rows
-    return statement.variant(text) if calls.lasts_a_second else parse_once(text), rows
+    return statement.variant(text) if calls.has_second_precision else parse_once(text), rows
 
 
 def _refuse_changing_state(plan: WritePlan, runs: int) -> None:
@@ -188,7 +188,7 @@ def _refuse_changing_state(plan: WritePlan, runs: int) -> None:
         )
 
 
-def _check(session: Session, constants: Constants, options: CallOptions) -> None:
+def _check(session: Session, constants: StaticRewrite, options: CallOptions) -> None:
     """Issue a DeterminismWarning for what freezing cannot fix, once for each cause and database.
 
     Raises NotSupportedError for a queued write that needs the server to check its number of rows.

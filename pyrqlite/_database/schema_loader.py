@@ -32,7 +32,7 @@ from pyrqlite._protocol.messages import BatchResult, WireResult, WireStatement, 
 from pyrqlite._sql.identifiers import quote_name
 from pyrqlite._sql.planner_statistics import STATISTICS_QUERIES, Statistics
 from pyrqlite._sql.schema import INTERNAL_PREFIX, Column, Schema, Table, View
-from pyrqlite._sql.schema_queries import SCHEMA_QUERIES, Changes, describes
+from pyrqlite._sql.schema_queries import SCHEMA_QUERIES, SchemaDiffQuery, describes
 from pyrqlite._transport.sans_io import Flow
 from pyrqlite.errors import AccessDeniedError, DatabaseError, OperationalError
 
@@ -46,7 +46,7 @@ _BUMP_SCHEMA_VERSION = (
     f"DROP VIEW {INTERNAL_PREFIX}analyzed",
 )
 # Other clients may change the schema between a load and the renewal of triggers.
-_MOST_RENEWALS = 10
+_MAX_RENEWALS = 10
 
 
 def current_schema(session: Session) -> Flow[Schema | None]:
@@ -113,7 +113,7 @@ def _confirm(session: Session) -> Flow[bool]:
 def _load(session: Session, level: str) -> Flow[list[WireStatement]]:
     """Put the schema in the cache. Return the statements that renew the triggers of tracked tables."""
     cache = session.database.schema_cache
-    changes = Changes(cache.schema)
+    changes = SchemaDiffQuery(cache.schema)
     wire_statements: list[WireStatement] = [
         changes.wire_statement,
         tracked_tables.CLOCK_AND_NAMES,
@@ -165,7 +165,7 @@ def _statistics_in(results: Sequence[WireResult], known: Statistics | None) -> S
 def _load_and_renew(session: Session, level: str = "strong") -> Flow[DatabaseError | None]:
     """Put the schema in the cache, and renew the triggers that need it. Return what has prevented that."""
     try:
-        for _ in range(_MOST_RENEWALS):
+        for _ in range(_MAX_RENEWALS):
             if not (renewal := (yield from _load(session, level))):
                 return None
             # Other programs may have written while the triggers were missing.
@@ -230,7 +230,7 @@ def has_changed(session: Session, expected: Fingerprint | None) -> Flow[bool]:
     return bool(batch_result.results[0].check().values[0][0])
 
 
-def schema_in(changes: Changes, result: WireResult) -> Schema:
+def schema_in(changes: SchemaDiffQuery, result: WireResult) -> Schema:
     """Return the schema from the `result` of the query `changes.wire_statement`. Raises the query's error."""
     return changes.schema(result.check().values[0])
 
@@ -239,7 +239,7 @@ def schema_at_node(
     send: Callable[[Sequence[WireStatement]], Flow[BatchResult]], known: Schema
 ) -> Flow[Schema]:
     """Return the schema of the node that `send` asks. That needs no leader, and may be too old for the cache."""
-    changes = Changes(known)
+    changes = SchemaDiffQuery(known)
     [result] = (yield from send([changes.wire_statement])).results
     found = schema_in(changes, result)
     return known if found.objects == known.objects else found  # nodes count versions differently
@@ -249,7 +249,7 @@ def schema_after(
     session: Session, wire_statements: Sequence[WireStatement], *, pragmas: Pragmas
 ) -> Flow[Schema]:
     """Return the schema as it would be after these statements, by a dry run."""
-    request, changes = SqlRequest(), Changes(session.database.schema_cache.schema)
+    request, changes = SqlRequest(), SchemaDiffQuery(session.database.schema_cache.schema)
     given, described = request.extend(wire_statements), request.add(changes.wire_statement)
     _, results = yield from dry_run(session, request.wire_statements, pragmas=pragmas)
     error = first_error(results[given])

@@ -75,16 +75,16 @@ class Holders:
         return not self._needs_no_ticket and any(map(self._is_held, conflict_ranges))
 
     def take_first(
-        self, names: Sequence[str], most: int, conflict_ranges: Iterable[str] = ()
+        self, names: Sequence[str], maximum: int, conflict_ranges: Iterable[str] = ()
     ) -> Flow[list[str] | None]:
-        """Lock the first `most` free ones of these names, and return them; None if the caller has to read again.
+        """Lock the first `maximum` free ones of these names, and return them; None if the caller has to read again.
 
         It shares the `conflict_ranges`, and waits for those who have one alone. Raises the errors of
         `Lock.acquire`.
         """
         free = [name for name in names if not self._is_held(name)]
-        first = free[:most]
-        passed = names[: names.index(first[-1])] if first and len(first) == most else names
+        first = free[:maximum]
+        passed = names[: names.index(first[-1])] if first and len(first) == maximum else names
         if (yield from self.ask_stale(filter(self._is_held, passed))):
             return None
         kept = [name for name in first if self._needs_no_ticket or name in self._own]
@@ -94,7 +94,7 @@ class Holders:
         also |= tickets.SOME_ROWS if self._are_rows else frozenset()
         # Others choose at the same time, so the server gets all candidates.
         offered = [name for name in free if name not in self._own]
-        got = yield from self._lock.acquire_free(offered, most - len(kept), also)
+        got = yield from self._lock.acquire_free(offered, maximum - len(kept), also)
         return [*kept, *got] if got else None
 
     def take_all(self, names: Sequence[str], conflict_ranges: frozenset[str]) -> Flow[bool]:

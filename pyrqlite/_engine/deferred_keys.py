@@ -28,7 +28,8 @@ def defer_keys_early(session: EngineSession, pragma: Statement) -> CursorResult:
 def expire_deferral(session: EngineSession, statement: Statement) -> None:
     """Reset the PRAGMA if this statement, which runs in autocommit mode, uses the database."""
     if DEFER_KEYS in session.state.settings and (
-        statement.kind in (StatementKind.WRITE, StatementKind.DDL) or statement.tree.has(tree.Table)
+        statement.kind in (StatementKind.WRITE, StatementKind.DDL)
+        or statement.tree.has(tree.TableRef)
     ):
         session.state.settings -= {DEFER_KEYS}
 

@@ -69,7 +69,7 @@ from pyrqlite._sql.parameters import Parameters
 from pyrqlite._sql.pragma import PragmaKind, is_maintenance, pragma_kind, pragma_name, refuse
 from pyrqlite._sql.repeated_rows import first_row
 from pyrqlite._sql.schema import Schema
-from pyrqlite._sql.statement import Query, Statement, StatementKind, parse
+from pyrqlite._sql.statement import ParameterizedStatement, Statement, StatementKind, parse
 from pyrqlite._sql.writing_functions import is_writing_function
 from pyrqlite._transaction.statements.constraint_violations import resolve_violation
 from pyrqlite._transaction.statements.dispatch import execute_in
@@ -198,7 +198,7 @@ def _write_rows(
     given = statement
     try:
         if (
-            not statement.suits_all_nodes
+            not statement.is_version_independent
             or _monotonic.now() >= session.database.capabilities.next_listing
         ):
             yield from admit_write(session, statement)
@@ -358,14 +358,14 @@ def _by_kind(
         schema = yield from current_schema(session)
     prepared = prepare(session, plan(statement, schema), rows, options)
     if kind is StatementKind.READ and not options.queue:
-        query = Query(statement, prepared.statement, prepared.values)
+        query = ParameterizedStatement(statement, prepared.statement, prepared.values)
         return (yield from read(session, query, options))
     return (yield from _execute_other(session, prepared, options))
 
 
 def _calls_writing_function(query: Statement) -> bool:
     """Return whether a query may call a function that writes. A common table of the same name is no call."""
-    calls = query.tree.walk(tree.Call)
+    calls = query.tree.walk(tree.FunctionCall)
     return query.tree.has(tree.Unknown) or any(is_writing_function(call.function) for call in calls)
 
 
@@ -399,6 +399,6 @@ def _execute_other(
     if kind is StatementKind.EXPLAIN or (
         kind is StatementKind.PRAGMA and pragma_kind(statement) is PragmaKind.READ
     ):
-        query = Query(statement, statement, prepared.values)
+        query = ParameterizedStatement(statement, statement, prepared.values)
         return (yield from read_plain(session, query, options))
     return (yield from change_database(session, prepared, options))

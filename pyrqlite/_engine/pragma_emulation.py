@@ -43,7 +43,7 @@ from pyrqlite._sql.pragma import (
     returns_row_when_set,
 )
 from pyrqlite._sql.schema import Schema
-from pyrqlite._sql.statement import Query, Statement, StatementKind, parse
+from pyrqlite._sql.statement import ParameterizedStatement, Statement, StatementKind, parse
 from pyrqlite._transport.sans_io import Flow
 from pyrqlite.errors import InvalidStatementError, NotSupportedError
 
@@ -151,7 +151,7 @@ def _read_setting(
     session: EngineSession, statement: Statement, options: CallOptions
 ) -> Flow[CursorResult]:
     current = parse(f"PRAGMA {pragma_name(statement)}")
-    return (yield from read_plain(session, Query(current, current, ()), options))
+    return (yield from read_plain(session, ParameterizedStatement(current, current, ()), options))
 
 
 def apply_settings(session: EngineSession, statement: Statement) -> Statement:

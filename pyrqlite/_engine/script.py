@@ -18,7 +18,7 @@ from dataclasses import replace
 from itertools import chain, groupby, repeat
 
 from pyrqlite._database.delivery.exactly_once import (
-    MOST_PREPARATIONS,
+    MAX_PREPARATIONS,
     OldSchemaError,
     schema_keeps_changing,
 )
@@ -68,7 +68,7 @@ from pyrqlite._protocol.endpoints import (
 from pyrqlite._protocol.foreign_keys_off import check_keys, raise_violation
 from pyrqlite._protocol.messages import WireStatement, wire_statement
 from pyrqlite._sql import tree
-from pyrqlite._sql.identifiers import quote_text
+from pyrqlite._sql.identifiers import quote_string
 from pyrqlite._sql.pragma import PragmaKind, pragma_kind, pragma_name, refuse, requested_setting
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement, StatementKind, parse, split
@@ -226,7 +226,7 @@ def _send(
         and not session.mode.locking_policy.assumes_keys_off
     ):
         # Nobody has asked to turn them off, so the rows of a dump are checked at its end.
-        tables = map(quote_text, filled_before_parents(kept))
+        tables = map(quote_string, filled_before_parents(kept))
         kept = [*kept, *(parse(check_keys(table)) for table in tables)]
     flow = write_script(session, kept, options, settings)
     flow = classify_script_error(session, kept, flow)
@@ -272,7 +272,7 @@ def write_script(
         each.kind is StatementKind.WRITE or each.verb == "DROP" or may_choose_rows(each)
         for each in statements
     )
-    for _ in range(MOST_PREPARATIONS):
+    for _ in range(MAX_PREPARATIONS):
         stored = (yield from current_schema(session)) if needs_schema else None
         planned = with_recursion(stored) if any(RECURSION in own for own in settings) else stored
         if stored and session.state.foreign_keys is False and may_use_keys(statements, planned):

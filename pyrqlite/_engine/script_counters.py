@@ -16,7 +16,7 @@ from pyrqlite._database.system_tables.tracked_tables import reset_before
 from pyrqlite._plan.determinism.freeze import ConnectionValues, unknown_state
 from pyrqlite._plan.effects.change_counters import (
     NO_ROWID,
-    Counts,
+    CounterEffects,
     needs_own_rowid,
     set_rowid,
     writes_internally,
@@ -38,7 +38,7 @@ class ScriptCounters:
     def __init__(self, state: ConnectionState, statements: Sequence[Statement]) -> None:
         self._state = state
         # Of each statement so far: True for DDL that writes rows, False for other statements without a count.
-        self._counts: list[Counts | bool] = []
+        self._counts: list[CounterEffects | bool] = []
         # Whether its DDL may have made foreign keys that the stored schema lacks.
         self._may_add_keys = False
         rowid = state.last_insert_rowid
@@ -67,7 +67,7 @@ class ScriptCounters:
             if self._may_add_keys and schema is not None and schema.enforces_foreign_keys:
                 schema = None
             self._may_add_keys |= plan.statement.verb == "ALTER" or plan.statement.tree.has(
-                tree.ForeignKey
+                tree.ForeignKeyClause
             )
             is_off = self._state.foreign_keys is False
             self._counts.append(writes_internally(plan.statement, schema, has_keys_off=is_off))
@@ -88,7 +88,7 @@ class ScriptCounters:
             self.forget()
             return
         for counts, result in zip(self._counts, results[len(self.lead) :], strict=False):
-            if isinstance(counts, Counts):
+            if isinstance(counts, CounterEffects):
                 cursor_result = CursorResult(rowcount=result.rows_affected)
                 if counts.may_insert and not counts.is_ambiguous and cursor_result.rowcount:
                     cursor_result.lastrowid = result.last_insert_id  # None if the answer was lost

@@ -32,7 +32,7 @@ from pyrqlite._engine.execute import execute, execute_with_state
 from pyrqlite._engine.pragma_emulation import apply_settings
 from pyrqlite._fork_safety import cached_property, with_lock
 from pyrqlite._plan.conflicts.read_write_sets import ReadWriteSets
-from pyrqlite._plan.keyset_pagination import ALL, Page, Pages, plan_pages
+from pyrqlite._plan.keyset_pagination import ALL, PageQuery, PaginationPlan, plan_pages
 from pyrqlite._plan.plan import plan
 from pyrqlite._protocol.messages import Rows
 from pyrqlite._protocol.spool import ScratchFile
@@ -279,7 +279,7 @@ def _pager(
 
 def _schema(session: EngineSession, options: CallOptions) -> Flow[Schema | None]:
     """Return the schema for planning pages. A read that needs no leader waits only briefly for it."""
-    if options.read_kind.led:
+    if options.read_kind.needs_leader:
         return (yield from current_schema(session))
     cache = session.database.schema_cache
     if cache.schema is None:  # an old one will do, since the node confirms it
@@ -298,7 +298,11 @@ class _Pager:
     """
 
     def __init__(
-        self, session: EngineSession, pages: Pages, rw_sets: ReadWriteSets, options: CallOptions
+        self,
+        session: EngineSession,
+        pages: PaginationPlan,
+        rw_sets: ReadWriteSets,
+        options: CallOptions,
     ) -> None:
         self.session, self._pages, self._options = session, pages, options
         self.rw_sets = rw_sets
@@ -334,7 +338,7 @@ class _Pager:
 
     def accept(self, cursor_result: CursorResult, size: int) -> Iterator[Rows]:
         """Go on after the page that `read_next` has returned, and return its batches."""
-        rows, hidden, most = cursor_result.rows, self._pages.hidden, self._options.batch_rows
+        rows, hidden, maximum = cursor_result.rows, self._pages.hidden, self._options.batch_rows
         if self._left != ALL:
             self._left -= len(rows)
         self.is_done = len(rows) != size or self._left == 0
@@ -342,7 +346,7 @@ class _Pager:
             self._key = self._pages.key_of(rows[-1])
             if None in self._key:
                 raise _NullKey
-            self._size = min(most, 1 + _BATCH_BYTES // _row_bytes(rows))
+            self._size = min(maximum, 1 + _BATCH_BYTES // _row_bytes(rows))
         if self.number == 0:
             self.columns = (cursor_result.columns or [])[hidden:]
             entries = self._transaction.log.entries[-1:] if self._transaction else []
@@ -350,9 +354,9 @@ class _Pager:
                 (entry, entry.time) for entry in entries if isinstance(entry, LoggedStatement)
             ]
         self.number += 1
-        return _batched(map(itemgetter(slice(hidden, None)), rows) if hidden else rows, most)
+        return _batched(map(itemgetter(slice(hidden, None)), rows) if hidden else rows, maximum)
 
-    def _read(self, page: Page) -> Flow[CursorResult]:
+    def _read(self, page: PageQuery) -> Flow[CursorResult]:
         session, transaction = self.session, self._transaction
         if transaction is not None and transaction is session.transaction:
             return execute_in(session, transaction, page.statement, [page.values], self._options)

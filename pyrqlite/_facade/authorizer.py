@@ -29,14 +29,14 @@ if TYPE_CHECKING:
 _VERDICTS = (sqlite3.SQLITE_OK, sqlite3.SQLITE_DENY, sqlite3.SQLITE_IGNORE)
 
 
-class Checks:
+class StatementChecks:
     """What a connection demands of its statements."""
 
     def __init__(self, is_read_only: bool) -> None:
         self.is_read_only = is_read_only
         self.authorizer: Authorizer | None = None
         # Whether "x" is a text if there is no such column: in definitions, and in other statements.
-        self.has_quoted_texts = {True: True, False: True}
+        self.has_quoted_strings = {True: True, False: True}
 
     @property
     def has_any(self) -> bool:
@@ -44,7 +44,7 @@ class Checks:
         return (
             self.is_read_only
             or self.authorizer is not None
-            or not all(self.has_quoted_texts.values())
+            or not all(self.has_quoted_strings.values())
         )
 
     def ask(self, action: int, *names: Any) -> int:
@@ -68,7 +68,7 @@ class Checks:
         """Raise the error of a statement that may not run. Return whether the authorizer hides some of a query."""
         if self.is_read_only:
             session.state.settings |= {"query_only"}  # whatever a PRAGMA has said since
-        if not self.has_quoted_texts[statement.kind is StatementKind.DDL]:
+        if not self.has_quoted_strings[statement.kind is StatementKind.DDL]:
             yield from self._check_quotes(session, statement)
         if self.authorizer is None or statement.kind is StatementKind.EMPTY:
             return False
@@ -129,7 +129,7 @@ class Checks:
         for is_confirmed in (False, True):  # another client may have added the column
             schema = yield from schema_of(session, is_confirmed=is_confirmed)
             with _sandbox_for(session, statement, schema) as sandbox:
-                for option, is_on in zip(options, self.has_quoted_texts.values(), strict=True):
+                for option, is_on in zip(options, self.has_quoted_strings.values(), strict=True):
                     sandbox.sqlite.config(option, int(is_on))
                 try:
                     sandbox.compile(statement)

@@ -13,7 +13,7 @@ StandardCursor = sqlite3.Cursor
 standard_connect = sqlite3.connect
 
 
-class OfDriver:
+class DriverMarker:
     """Marks the connection and the cursor of the driver, so that a test for them need not import it."""
 
     __slots__ = ()

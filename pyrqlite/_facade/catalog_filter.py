@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from pyrqlite._cache import sized_cache
 from pyrqlite._client_objects.stable_column_names import rewrite
 from pyrqlite._sql import tree
-from pyrqlite._sql.identifiers import quote_name, quote_text
+from pyrqlite._sql.identifiers import quote_name, quote_string
 from pyrqlite._sql.schema import INTERNAL_PREFIX
 from pyrqlite._sql.statement import Statement, parse
 from pyrqlite._sql.text_edits import Edit
@@ -39,10 +39,10 @@ def _rewrite(
 ) -> str | None:
     match statement.tree:
         case tree.Pragma(name, argument) if name.folded == "table_list":
-            table = "" if argument is None else quote_text(argument)
+            table = "" if argument is None else quote_string(argument)
             query = f"SELECT * FROM pragma_table_list({table})"
             if name.schema is not None:
-                query += f" WHERE schema = {quote_text(name.schema.folded)}"
+                query += f" WHERE schema = {quote_string(name.schema.folded)}"
             statement = parse(query)
         case tree.Pragma(name) if name.folded == "database_list" and path is not None:
             return _databases(path, has_private)
@@ -60,14 +60,14 @@ _cached = sized_cache(_rewrite)
 def _databases(path: str, has_private: bool) -> str:
     """The server would name its own file, and a program might open that."""
     if has_private:
-        return f"SELECT seq, name, iif(seq, file, {quote_text(path)}) AS file FROM pragma_database_list"
-    return f"SELECT 0 AS seq, 'main' AS name, {quote_text(path)} AS file"
+        return f"SELECT seq, name, iif(seq, file, {quote_string(path)}) AS file FROM pragma_database_list"
+    return f"SELECT 0 AS seq, 'main' AS name, {quote_string(path)} AS file"
 
 
-def _replace(root: tree.Node, name: str, query: str) -> Iterator[Edit]:
+def _replace(root: tree.AstNode, name: str, query: str) -> Iterator[Edit]:
     for source in root.walk(tree.Source):
         table = source.relation
-        if isinstance(table, tree.Table) and table.name.folded == name:
+        if isinstance(table, tree.TableRef) and table.name.folded == name:
             alias = "" if source.alias else f" AS {name}"
             yield Edit(table.start, table.stop, f"({query}){alias}")
 
@@ -96,7 +96,7 @@ def _sources(join: tree.From) -> Iterator[tree.Source]:
 
 def _is_of_user(source: tree.Source) -> str:
     """Return the condition for the rows of a list of objects; nothing for another source."""
-    if not isinstance(table := source.relation, tree.Table):
+    if not isinstance(table := source.relation, tree.TableRef):
         return ""
     if table.name.schema is not None and table.name.schema.folded == "temp":
         return ""  # the driver keeps no objects there

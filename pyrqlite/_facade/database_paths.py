@@ -12,7 +12,7 @@ DatabaseName = str | bytes | os.PathLike[str] | os.PathLike[bytes]
 Password = str | Callable[[], str] | None
 
 
-class FileState(NamedTuple):
+class FileFingerprint(NamedTuple):
     """What tells a file from another one at its path."""
 
     inode: int
@@ -21,20 +21,20 @@ class FileState(NamedTuple):
     checksum: int  # of its first bytes
 
 
-class Route(NamedTuple):
+class FileRedirect(NamedTuple):
     """Where a redirected file is."""
 
     url: str  # without a password
     password: Password
     marker: str  # a file in which the processes that open it note its state
-    state: FileState  # as far as this process knows
+    state: FileFingerprint  # as far as this process knows
 
 
 # By the real paths of the files.
-routes: dict[str, Route] = {}
+routes: dict[str, FileRedirect] = {}
 
 
-class Target(NamedTuple):
+class OpenTarget(NamedTuple):
     """What a connection opens."""
 
     name: str  # for `pyrqlite.connect`
@@ -62,24 +62,24 @@ def real_path(database: DatabaseName) -> str | None:
     return os.path.realpath(path)
 
 
-def open_target(database: DatabaseName, uri: bool) -> Target:
+def open_target(database: DatabaseName, uri: bool) -> OpenTarget:
     """Return what a name means. Raises OperationalError if it asks for a file that is missing."""
     name = os.fsdecode(database) or ":memory:"
     if name.lower().startswith(("http://", "https://")) or name.startswith(":memory:"):
-        return Target(name)
+        return OpenTarget(name)
     redirected = redirected_path(name)
     is_uri = name.startswith("file:") and (uri or redirected is not None)
     path, options = _split_uri(name) if is_uri else (name.removeprefix("file:"), {})
     is_read_only = options.get("mode") == "ro" or options.get("immutable") == "1"
     if redirected is not None:
         route = routes[redirected]
-        return Target(route.url, is_read_only, redirected, route.password)
+        return OpenTarget(route.url, is_read_only, redirected, route.password)
     if options.get("mode") == "memory" or path == ":memory:":
         name = path.removeprefix(":memory:") or "shared"
-        return Target(f":memory:{name}" if options.get("cache") == "shared" else ":memory:")
+        return OpenTarget(f":memory:{name}" if options.get("cache") == "shared" else ":memory:")
     if options.get("mode") in ("ro", "rw") and not os.path.exists(path):
         raise OperationalError("unable to open database file")
-    return Target(f"file:{path}", is_read_only)
+    return OpenTarget(f"file:{path}", is_read_only)
 
 
 def _split_uri(name: str) -> tuple[str, dict[str, str]]:

@@ -18,8 +18,8 @@ T = TypeVar("T")
 
 # The server does not tell its progress. SQLite takes about so long for an instruction.
 _SECONDS_PER_INSTRUCTION = 2e-8
-_FEWEST_INSTRUCTIONS = 5  # of any statement
-_LONGEST_SLEEP = 0.01
+_MIN_INSTRUCTIONS = 5  # of any statement
+_MAX_SLEEP = 0.01
 
 
 class Interrupts:
@@ -31,7 +31,7 @@ class Interrupts:
         self.instructions = 0  # between two calls of the handler
 
 
-class Progress:
+class ProgressMonitor:
     """The progress of one statement."""
 
     def __init__(self, interrupts: Interrupts) -> None:
@@ -42,12 +42,12 @@ class Progress:
 
     def must_stop(self) -> bool:
         """Return whether the statement has to end. If the handler is due, this calls it."""
-        handler, pause = (
+        handler, delay = (
             self._interrupts.handler,
             self._interrupts.instructions * _SECONDS_PER_INSTRUCTION,
         )
         self.is_stopped |= self._interrupts.calls != self._earlier_calls
-        if handler is not None and not self.is_stopped and monotonic() - self._asked_at > pause:
+        if handler is not None and not self.is_stopped and monotonic() - self._asked_at > delay:
             self._ask(handler)
         return self.is_stopped
 
@@ -62,7 +62,7 @@ class Progress:
         """Run a flow until the statement has to end. Then raise OperationalError, "interrupted"."""
         handler = self._interrupts.handler
         try:
-            if handler is not None and self._interrupts.instructions <= _FEWEST_INSTRUCTIONS:
+            if handler is not None and self._interrupts.instructions <= _MIN_INSTRUCTIONS:
                 self._ask(handler)
             if self.is_stopped:
                 raise interrupted()
@@ -102,7 +102,7 @@ class Progress:
             return (yield io_operation)
         end = monotonic() + io_operation.seconds
         while (left := end - monotonic()) > 0 and not self.must_stop():
-            yield io_operation._replace(seconds=min(left, _LONGEST_SLEEP))
+            yield io_operation._replace(seconds=min(left, _MAX_SLEEP))
             if io_operation.wakeup is not None and io_operation.wakeup.done():
                 break
         return None

@@ -11,10 +11,10 @@ import os
 import sys
 from contextlib import suppress
 
-from pyrqlite._facade.database_paths import DatabaseName, Route, real_path, routes
+from pyrqlite._facade.database_paths import DatabaseName, FileRedirect, real_path, routes
 
 
-def records_folder(route: Route) -> str:
+def records_folder(route: FileRedirect) -> str:
     """Return the folder of the records. It exists as long as the redirection."""
     return f"{route.marker}-local"
 

@@ -12,7 +12,13 @@ import sqlite3
 from typing import Any
 
 from pyrqlite._facade.c_base_classes import StandardConnection, StandardCursor, standard_connect
-from pyrqlite._facade.database_paths import DatabaseName, FileState, Route, redirected_path, routes
+from pyrqlite._facade.database_paths import (
+    DatabaseName,
+    FileFingerprint,
+    FileRedirect,
+    redirected_path,
+    routes,
+)
 from pyrqlite._facade.local_files import watch_local_file
 from pyrqlite._facade.proxy_classes import with_stand_in
 from pyrqlite._facade.proxy_connection import Connection
@@ -21,7 +27,7 @@ from pyrqlite.errors import hides_locals
 
 VARIABLE = "PYRQLITE_REDIRECTS"
 PASSWORDS = "PYRQLITE_REDIRECT_PASSWORDS"
-_PLACE_OF_FACTORY = 4  # among the arguments after the database
+_FACTORY_POSITION = 4  # among the arguments after the database
 
 
 @hides_locals
@@ -29,7 +35,7 @@ def inherit() -> None:
     """Take the routes of the parent process."""
     passwords = json.loads(os.environ.get(PASSWORDS, "{}"))
     for path, (url, marker, state) in json.loads(os.environ[VARIABLE]).items():
-        routes[path] = Route(url, passwords.get(path), marker, FileState(*state))
+        routes[path] = FileRedirect(url, passwords.get(path), marker, FileFingerprint(*state))
     patch()
 
 
@@ -40,8 +46,8 @@ def patch() -> None:
 
 def _connect(database: DatabaseName, *arguments: Any, **options: Any) -> Any:
     """Open a connection, as `sqlite3.connect` does: to a cluster if the file is redirected."""
-    if len(arguments) > _PLACE_OF_FACTORY:
-        factory = arguments[_PLACE_OF_FACTORY]
+    if len(arguments) > _FACTORY_POSITION:
+        factory = arguments[_FACTORY_POSITION]
     else:
         factory = options.get("factory", StandardConnection)
     if factory is StandardConnection or redirected_path(database) is not None:

@@ -17,8 +17,8 @@ from contextlib import closing, suppress
 import apsw
 
 import pyrqlite
-from pyrqlite._facade.database_paths import FileState, Route, routes
-from pyrqlite._sql.schema import PLACEHOLDER_ID, of_user
+from pyrqlite._facade.database_paths import FileFingerprint, FileRedirect, routes
+from pyrqlite._sql.schema import PLACEHOLDER_ID, filter_user_objects
 from pyrqlite.errors import NotSupportedError, hides_locals
 
 _PAGE_SIZE = 512  # the smallest
@@ -35,8 +35,8 @@ _CONTENT = f"""
 # SQLite only reads a file whose "write version" is above 2. So no program begins anew in it by mistake.
 _WRITE_VERSION, _READ_ONLY = 18, 3
 _STATE_RECORD = struct.Struct("QQqQ")
-NO_FILE = FileState(0, 0, 0, 0)  # it is missing, or empty
-DELETED = FileState(0, _SIZE, 0, 0)  # no file has it
+NO_FILE = FileFingerprint(0, 0, 0, 0)  # it is missing, or empty
+DELETED = FileFingerprint(0, _SIZE, 0, 0)  # no file has it
 _held: set[tuple[str, int]] = set()  # paths and inodes
 
 
@@ -74,11 +74,13 @@ def _size_of(path: str) -> int:
         return 0
 
 
-def state_of(path: str) -> FileState:
+def state_of(path: str) -> FileFingerprint:
     """Return the state of the file, for a later comparison."""
     with suppress(OSError):
         if (status := os.stat(path)).st_size:
-            return FileState(status.st_ino, status.st_size, status.st_mtime_ns, _checksum(path))
+            return FileFingerprint(
+                status.st_ino, status.st_size, status.st_mtime_ns, _checksum(path)
+            )
     return NO_FILE
 
 
@@ -88,7 +90,7 @@ def _checksum(path: str) -> int:
     return 0
 
 
-def is_unchanged(path: str, known: FileState) -> bool:
+def is_unchanged(path: str, known: FileFingerprint) -> bool:
     """Return whether nobody has written, replaced or deleted the file. `touch` and `chmod` do not count."""
     try:
         status = os.stat(path)
@@ -102,10 +104,10 @@ def is_unchanged(path: str, known: FileState) -> bool:
     )
 
 
-def recorded_state(route: Route) -> FileState | None:
+def recorded_state(route: FileRedirect) -> FileFingerprint | None:
     """Return the state that a process has noted in the marker; None if there is none, or it cannot be read."""
     with suppress(OSError, struct.error), open(route.marker, "rb") as marker:
-        return FileState(*_STATE_RECORD.unpack_from(marker.read()))
+        return FileFingerprint(*_STATE_RECORD.unpack_from(marker.read()))
     return None
 
 
@@ -119,7 +121,7 @@ def check_placeholder(path: str) -> None:
             raise NotSupportedError(
                 f"{path} was replaced or written, but it is redirected, and the cluster does not have that "
                 "data. To put it in the place of the cluster's, run this, and start the program again: "
-                f"pyrqlite load {shell_word(route.url)} {shell_word(path)}"
+                f"pyrqlite load {shell_quote(route.url)} {shell_quote(path)}"
             )
         if known != NO_FILE and _has_old_tables(path, route):
             _write_marker(route, _STATE_RECORD.pack(*known) + b"refused")
@@ -135,7 +137,7 @@ def check_placeholder(path: str) -> None:
 
 
 @hides_locals
-def _has_old_tables(path: str, route: Route) -> bool:
+def _has_old_tables(path: str, route: FileRedirect) -> bool:
     with closing(pyrqlite.connect(route.url, password=route.password, autocommit=True)) as cluster:
         has_any = cluster_has_tables(cluster)
     # Meanwhile another process may have begun anew on the empty cluster.
@@ -150,10 +152,10 @@ def cluster_has_tables(connection: pyrqlite.Connection) -> bool:
     stored = (
         None if replica is None else connection._run(replica.offline_schema(connection._session))
     )
-    return bool((stored and of_user(stored.objects)) or existing_tables(connection))
+    return bool((stored and filter_user_objects(stored.objects)) or existing_tables(connection))
 
 
-def _record_state(path: str, route: Route) -> None:
+def _record_state(path: str, route: FileRedirect) -> None:
     """Tell this process and the others of the run which state the file has."""
     state = state_of(path)
     routes[path] = route._replace(state=state)
@@ -161,13 +163,13 @@ def _record_state(path: str, route: Route) -> None:
     hold(path, state)
 
 
-def _write_marker(route: Route, content: bytes) -> None:
+def _write_marker(route: FileRedirect, content: bytes) -> None:
     # It may be gone, or the program has become another user.
     with suppress(OSError), open(route.marker, "r+b") as marker:
         marker.write(content)
 
 
-def was_refused(route: Route) -> bool:
+def was_refused(route: FileRedirect) -> bool:
     """Return whether a process of the run has got the error for a deleted file."""
     return _size_of(route.marker) > _STATE_RECORD.size
 
@@ -186,7 +188,7 @@ def take_tombstone(path: str) -> bool:
     return False
 
 
-def hold(path: str, state: FileState) -> None:
+def hold(path: str, state: FileFingerprint) -> None:
     """Keep the inode of the file in use. Else Linux gives its number to the next file, which then looks the same.
 
     The descriptor is never closed: a daemon may have done that, and have another file under its number.
@@ -197,7 +199,7 @@ def hold(path: str, state: FileState) -> None:
             os.open(path, os.O_PATH)
 
 
-def shell_word(text: str) -> str:
+def shell_quote(text: str) -> str:
     """Quote a path or a URL for a command that the user will copy. cmd.exe knows no single quotes."""
     quoted = shlex.quote(text)
     return f'"{text}"' if sys.platform == "win32" and quoted != text else quoted

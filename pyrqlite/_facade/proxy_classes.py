@@ -15,7 +15,7 @@ from functools import cache
 from types import MethodDescriptorType, WrapperDescriptorType
 from typing import Any
 
-from pyrqlite._facade.c_base_classes import OfDriver, StandardConnection, StandardCursor
+from pyrqlite._facade.c_base_classes import DriverMarker, StandardConnection, StandardCursor
 
 
 def forwarding(cls: type[Any]) -> type[Any]:
@@ -59,7 +59,7 @@ def _attribute(name: str, standard: Any) -> property:
 
 def driver_connection(connection: Any) -> Any:
     """Return the driver's connection that this one is, or wraps; None if it is a connection to a file."""
-    is_own = isinstance(connection, OfDriver) and isinstance(connection, StandardConnection)
+    is_own = isinstance(connection, DriverMarker) and isinstance(connection, StandardConnection)
     return connection if is_own else getattr(connection, "_pyrqlite", None)
 
 
@@ -67,7 +67,7 @@ def with_stand_in(factory: Callable[..., Any], stand_in: Any) -> Callable[..., A
     """Return a factory of the program. If it is a subclass of a C class, the stand-in comes between the two."""
     if not isinstance(factory, type) or stand_in in factory.__mro__:
         return factory
-    if issubclass(factory, OfDriver):
+    if issubclass(factory, DriverMarker):
         return factory
     if factory in stand_in.__mro__:
         return stand_in  # type: ignore[no-any-return]  # mypy cannot hash a class for the cache

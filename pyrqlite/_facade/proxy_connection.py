@@ -40,7 +40,7 @@ class Connection(StandardConnection, metaclass=ABCMeta):
         return issubclass(other, StandardConnection) if cls is Connection else NotImplemented
 
     def __init__(self, database: DatabaseName, *arguments: Any, **options: Any) -> None:
-        if isinstance(self, OnCluster) or redirected_path(database) is not None:
+        if isinstance(self, ClusterMixin) or redirected_path(database) is not None:
             init_connection(self)
             self._pyrqlite = _driver().Connection(database, *arguments, **options)
         else:
@@ -77,5 +77,5 @@ class Connection(StandardConnection, metaclass=ABCMeta):
             _driver().copy_pages(self, driver_connection(target) or target, options)
 
 
-class OnCluster(Connection):
+class ClusterMixin(Connection):
     """What `pyrqlite.sqlite3.connect` adds to a subclass of the standard connection."""

@@ -17,7 +17,13 @@ from functools import cache
 from typing import Any, Self
 
 import pyrqlite
-from pyrqlite._facade.database_paths import DatabaseName, Password, Route, redirected_path, routes
+from pyrqlite._facade.database_paths import (
+    DatabaseName,
+    FileRedirect,
+    Password,
+    redirected_path,
+    routes,
+)
 from pyrqlite._facade.local_files import records_folder, warn_if_written
 from pyrqlite._facade.monkeypatch import PASSWORDS, VARIABLE, patch
 from pyrqlite._facade.placeholder_file import (
@@ -30,7 +36,7 @@ from pyrqlite._facade.placeholder_file import (
     make_placeholder,
     may_have_data,
     recorded_state,
-    shell_word,
+    shell_quote,
     state_of,
     take_tombstone,
     was_refused,
@@ -73,14 +79,14 @@ class Redirection:
         else:
             state = state_of(self._path)
             hold(self._path, state)
-        routes[self._path] = Route(url, password_in_url or password, marker, state)
+        routes[self._path] = FileRedirect(url, password_in_url or password, marker, state)
         os.mkdir(records_folder(routes[self._path]), 0o700)
         _publish()
         self._owner = os.getpid()
         # It must not end there: other exit handlers may run later, and would write to the file.
         atexit.register(self._report_in_owner)
         remark = ", which has tables already" if is_new_here else ""
-        _say(f"{self._path} is redirected to {cluster}{remark}")
+        _print_message(f"{self._path} is redirected to {cluster}{remark}")
 
     def close(self) -> None:
         """End the redirection; open connections stay on the cluster. Warn if nobody has opened the path."""
@@ -112,21 +118,21 @@ class Redirection:
                 warn_if_written(os.path.join(folder, name))
             shutil.rmtree(folder)
         if has_marker and recorded is None:
-            _say(
+            _print_message(
                 f"warning: the program has never opened {self._path} with sqlite3, so it has not used the "
                 "cluster: check the path"
             )
         if is_unchanged(self._path, known := recorded or route.state):
             return
         if may_have_data(self._path):
-            _say(
+            _print_message(
                 f"warning: {self._path} has changed, so some data may not be on the cluster: another library "
                 "than sqlite3 has written it, or ATTACH, or a process without this environment"
             )
         elif known.size:
             if not is_told:
                 leave_tombstone(self._path)
-            _say(
+            _print_message(
                 f"warning: {self._path} was deleted or replaced, but the cluster has kept its data"
             )
 
@@ -137,7 +143,7 @@ class Redirection:
         self.close()
 
 
-def _say(message: str) -> None:
+def _print_message(message: str) -> None:
     print(f"pyrqlite: {message}", file=sys.stderr, flush=True)
 
 
@@ -154,7 +160,7 @@ def _prepare_file(path: str, connection: pyrqlite.Connection, cluster: str) -> b
             os.makedirs(os.path.dirname(path), exist_ok=True)
         make_placeholder(path)
         if not has_content(path):
-            _say(
+            _print_message(
                 f"warning: cannot create {path}. A program that looks for this file may show no data, or "
                 "set itself up again: let this user write to its folder"
             )
@@ -162,7 +168,7 @@ def _prepare_file(path: str, connection: pyrqlite.Connection, cluster: str) -> b
     if may_have_data(path) and has_tables(path):
         raise OperationalError(
             f"{path} has data, and the cluster has none. Move it in first: "
-            f"pyrqlite load {cluster} {shell_word(path)}"
+            f"pyrqlite load {cluster} {shell_quote(path)}"
         )
     return False
 

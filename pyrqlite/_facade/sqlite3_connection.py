@@ -17,8 +17,8 @@ from pyrqlite._client_objects.client_state import state_of
 from pyrqlite._client_objects.python_functions import Authorizer
 from pyrqlite._engine.execute import execute
 from pyrqlite._engine.pragma_emulation import configure_foreign_keys
-from pyrqlite._facade.authorizer import Checks
-from pyrqlite._facade.c_base_classes import OfDriver, StandardConnection, init_connection
+from pyrqlite._facade.authorizer import StatementChecks
+from pyrqlite._facade.c_base_classes import DriverMarker, StandardConnection, init_connection
 from pyrqlite._facade.database_paths import DatabaseName, open_target, redirected_path
 from pyrqlite._facade.interrupts import Interrupts
 from pyrqlite._facade.placeholder_file import check_placeholder
@@ -49,7 +49,7 @@ _LIMITS = {
     sqlite3.SQLITE_LIMIT_WORKER_THREADS: 0,
 }
 # The options of `setconfig`, by SQLite's numbers: Python 3.11 has no names for them.
-_FOREIGN_KEYS, _LEGACY_ALTER_TABLE, _QUOTED_TEXTS, _QUOTED_TEXTS_IN_DDL = 1002, 1012, 1013, 1014
+_FOREIGN_KEYS, _LEGACY_ALTER_TABLE, _QUOTED_STRINGS, _QUOTED_STRINGS_IN_DDL = 1002, 1012, 1013, 1014
 _PRAGMAS = {_FOREIGN_KEYS: "foreign_keys", _LEGACY_ALTER_TABLE: "legacy_alter_table"}
 # The server's value, which no client can change: triggers, reset, writable schema, views.
 _FIXED = {1003: True, 1009: False, 1011: False, 1015: True}
@@ -57,7 +57,7 @@ _FIXED = {1003: True, 1009: False, 1011: False, 1015: True}
 _HARMLESS = dict.fromkeys((1004, 1005, 1006, 1007, 1008, 1010, 1016), False) | {1017: True}
 
 
-class Connection(HookedConnection, StandardConnection, OfDriver):  # type: ignore[misc]  # all methods are the driver's
+class Connection(HookedConnection, StandardConnection, DriverMarker):  # type: ignore[misc]  # all methods are the driver's
     """The driver's connection, with the methods that only `sqlite3` has."""
 
     _cursor_class: ClassVar[type[Cursor]] = Cursor
@@ -108,7 +108,7 @@ class Connection(HookedConnection, StandardConnection, OfDriver):  # type: ignor
         self.text_factory = str
         self._path = target.path
         self._trace = None
-        self._checks, self._interrupts = Checks(target.is_read_only), Interrupts()
+        self._checks, self._interrupts = StatementChecks(target.is_read_only), Interrupts()
         self._total_changes = TotalChanges()
         self._config = {**_HARMLESS}
         if target.is_read_only:
@@ -241,8 +241,8 @@ class Connection(HookedConnection, StandardConnection, OfDriver):  # type: ignor
             """Return an option of `setconfig`; ValueError if there is none."""
             if op in _PRAGMAS:
                 return bool(pyrqlite.Cursor(self).execute(f"PRAGMA {_PRAGMAS[op]}").fetchone()[0])
-            if op in (_QUOTED_TEXTS, _QUOTED_TEXTS_IN_DDL):
-                return self._checks.has_quoted_texts[op == _QUOTED_TEXTS_IN_DDL]
+            if op in (_QUOTED_STRINGS, _QUOTED_STRINGS_IN_DDL):
+                return self._checks.has_quoted_strings[op == _QUOTED_STRINGS_IN_DDL]
             if op not in _FIXED and op not in self._config:
                 raise ValueError(f"unknown config 'op': {op}")
             return (_FIXED | self._config)[op]
@@ -257,8 +257,8 @@ class Connection(HookedConnection, StandardConnection, OfDriver):  # type: ignor
                 self._run(configure_foreign_keys(self._session, enable, self._defaults))
             elif op in _PRAGMAS:
                 pyrqlite.Cursor(self).execute(f"PRAGMA {_PRAGMAS[op]} = {enable:d}")
-            elif op in (_QUOTED_TEXTS, _QUOTED_TEXTS_IN_DDL):
-                self._checks.has_quoted_texts[op == _QUOTED_TEXTS_IN_DDL] = enable
+            elif op in (_QUOTED_STRINGS, _QUOTED_STRINGS_IN_DDL):
+                self._checks.has_quoted_strings[op == _QUOTED_STRINGS_IN_DDL] = enable
             elif op in self._config:
                 self._config[op] = enable
             elif self.getconfig(op) != enable:

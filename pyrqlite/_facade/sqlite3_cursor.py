@@ -15,10 +15,10 @@ from pyrqlite._database.leases import release_locks
 from pyrqlite._database.state.session import CallOptions, CursorResult
 from pyrqlite._engine.transaction_control import commit_open, rollback
 from pyrqlite._facade.adapters import adapt_values, adapted, converted, converters_of
-from pyrqlite._facade.authorizer import Checks
-from pyrqlite._facade.c_base_classes import OfDriver, StandardConnection, StandardCursor
+from pyrqlite._facade.authorizer import StatementChecks
+from pyrqlite._facade.c_base_classes import DriverMarker, StandardConnection, StandardCursor
 from pyrqlite._facade.catalog_filter import as_in_file
-from pyrqlite._facade.interrupts import Interrupts, Progress
+from pyrqlite._facade.interrupts import Interrupts, ProgressMonitor
 from pyrqlite._facade.total_changes import TotalChanges
 from pyrqlite._fork_safety import with_lock
 from pyrqlite._sql.identifiers import quote_name
@@ -79,7 +79,7 @@ class HookedConnection(pyrqlite.Connection):
 
     _path: str | None
     _trace: Callable[[str], object] | None
-    _checks: Checks
+    _checks: StatementChecks
     _interrupts: Interrupts
     _total_changes: TotalChanges
 
@@ -94,7 +94,7 @@ class HookedConnection(pyrqlite.Connection):
                 self._trace(statement)
 
 
-class Cursor(pyrqlite.Cursor, StandardCursor, OfDriver):  # type: ignore[misc]  # all methods are the driver's
+class Cursor(pyrqlite.Cursor, StandardCursor, DriverMarker):  # type: ignore[misc]  # all methods are the driver's
     """The driver's cursor. As in `sqlite3`, a statement without a result has no rows, and that is no error."""
 
     _connection: HookedConnection
@@ -146,7 +146,7 @@ class Cursor(pyrqlite.Cursor, StandardCursor, OfDriver):  # type: ignore[misc]  
     def _watched(self, statement: Statement, run: Flow[None]) -> Flow[None]:
         """Run a statement until it is interrupted. As in SQLite, an interrupted write ends its transaction."""
         progress, client = (
-            Progress(self._connection._interrupts),
+            ProgressMonitor(self._connection._interrupts),
             state_of(self._connection._session),
         )
         outer, client.must_stop = client.must_stop, progress.must_stop
@@ -222,7 +222,7 @@ class Cursor(pyrqlite.Cursor, StandardCursor, OfDriver):  # type: ignore[misc]  
                 session.mode = mode
         else:
             connection._call_trace(script)
-            yield from Progress(connection._interrupts).watch(super()._executescript(script))
+            yield from ProgressMonitor(connection._interrupts).watch(super()._executescript(script))
         return self
 
     def _one_by_one(self, script: str) -> Flow[None]:

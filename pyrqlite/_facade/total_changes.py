@@ -17,7 +17,7 @@ from pyrqlite._transport.sans_io import Flow
 from pyrqlite.errors import Error, SerializationError
 
 
-def _between_two(operation: Callable[[int, int], Any]) -> Callable[..., Any]:
+def _binary_operator(operation: Callable[[int, int], Any]) -> Callable[..., Any]:
     def apply(self: PartialCount, other: object) -> Any:
         if not isinstance(other, PartialCount) or other._gap is not self._gap:
             self._refuse()
@@ -38,10 +38,10 @@ class PartialCount:
     def _refuse(self, *_: object) -> NoReturn:
         raise unknown_state("total_changes")
 
-    __sub__ = _between_two(operator.sub)
-    __eq__, __ne__ = _between_two(operator.eq), _between_two(operator.ne)
-    __lt__, __le__ = _between_two(operator.lt), _between_two(operator.le)
-    __gt__, __ge__ = _between_two(operator.gt), _between_two(operator.ge)
+    __sub__ = _binary_operator(operator.sub)
+    __eq__, __ne__ = _binary_operator(operator.eq), _binary_operator(operator.ne)
+    __lt__, __le__ = _binary_operator(operator.lt), _binary_operator(operator.le)
+    __gt__, __ge__ = _binary_operator(operator.gt), _binary_operator(operator.ge)
     __index__ = __bool__ = __str__ = __format__ = __add__ = __radd__ = __rsub__ = _refuse
 
 

@@ -12,7 +12,7 @@ from itertools import groupby
 from operator import itemgetter
 from typing import Any, NamedTuple
 
-from pyrqlite._database.delivery.exactly_once import MOST_PREPARATIONS
+from pyrqlite._database.delivery.exactly_once import MAX_PREPARATIONS
 from pyrqlite._database.schema_loader import renewed_schema
 from pyrqlite._database.state.session import Session
 from pyrqlite._database.system_tables.capture_triggers import (
@@ -23,8 +23,8 @@ from pyrqlite._database.system_tables.capture_triggers import (
 )
 from pyrqlite._feed.enable_tracking import track
 from pyrqlite._feed.initial_snapshot import in_copy_order, parents_first, read_copy
-from pyrqlite._feed.log_reader import LogReader, NewSchemaError, Page, read_end, skip_trimmed
-from pyrqlite._feed.position import Copy, FeedPosition
+from pyrqlite._feed.log_reader import LogPage, LogReader, NewSchemaError, read_end, skip_trimmed
+from pyrqlite._feed.position import CopyProgress, FeedPosition
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import Schema, Table
 from pyrqlite._transport.sans_io import Flow, Sleep
@@ -32,7 +32,7 @@ from pyrqlite.errors import AccessDeniedError, OperationalError, PositionLostErr
 from pyrqlite.row import Row
 
 # A client that changes the schema renews the triggers next. A read-only user waits for that, in these seconds.
-_RENEWAL_PAUSES = (0.1, 0.4, 1.5, 3.0)
+_RENEWAL_DELAYS = (0.1, 0.4, 1.5, 3.0)
 # In place of a position: begin at the end of the log, without the rows that exist.
 NOW = "now"
 
@@ -53,7 +53,7 @@ class Change:
     position: str
 
 
-class _Entry(NamedTuple):
+class _ChangeEntry(NamedTuple):
     """A change without its position."""
 
     table: str
@@ -76,9 +76,9 @@ class _FeedTable:
         self.logged, self.order = logged._replace(columns=columns), order._replace(columns=columns)
         self.has_key, self.is_copied_by_rowid = bool(table.primary_key), bool(rowid)
 
-    def entry(self, values: tuple[Any, ...]) -> _Entry:
+    def entry(self, values: tuple[Any, ...]) -> _ChangeEntry:
         row = Row(self, values[: len(self.column_names)])
-        return _Entry(self.name, _key_in(values, self.logged), row)
+        return _ChangeEntry(self.name, _key_in(values, self.logged), row)
 
 
 def _key_in(values: tuple[Any, ...], table: LoggedTable) -> tuple[Any, ...]:
@@ -116,14 +116,14 @@ class FeedReader:
 
     def read(self, session: Session) -> Flow[tuple[list[Change], bool]]:
         """Return the next changes, perhaps none, and whether the log has no more."""
-        for _ in range(MOST_PREPARATIONS):
+        for _ in range(MAX_PREPARATIONS):
             try:
                 if self._log is None or self.position is None:
                     self.position, self._log = yield from self._follow_schema(session)
                 position = self.position
                 if position.copy is None and position.may_be_renumbered:
                     position = position._replace(
-                        copy=Copy("", "without key"), may_be_renumbered=False, handled=0
+                        copy=CopyProgress("", "without key"), may_be_renumbered=False, handled=0
                     )
                 if position.copy is None:
                     page = yield from self._log.read_page(
@@ -162,7 +162,7 @@ class FeedReader:
                     schema = yield from track(session, name)
             _check_has_log(schema)
             end, anchor = yield from read_end(session, schema.version, self._names)
-            copy = None if self.begins_now else Copy("", "all")
+            copy = None if self.begins_now else CopyProgress("", "all")
             position = FeedPosition(end, self._names, copy, anchor=anchor)
         logged = logged_tables(schema)
         for name in self._names or ():
@@ -191,7 +191,7 @@ class FeedReader:
             self._known_reset = last
             raise NewSchemaError
 
-    def _changes_in(self, page: Page, before: FeedPosition) -> tuple[list[Change], FeedPosition]:
+    def _changes_in(self, page: LogPage, before: FeedPosition) -> tuple[list[Change], FeedPosition]:
         """Return the changes of a page up to its first reset, and the position after them."""
         self._check_resets(page.resets)
         resets = sorted(
@@ -217,34 +217,34 @@ class FeedReader:
         after = at(stop)
         if resets and resets[0][0] == stop:
             name = resets[0][1]
-            entries.append((stop, 0, _Entry(name)))
+            entries.append((stop, 0, _ChangeEntry(name)))
             table = self._tables.get(fold(name))
             if table is not None and table.name == name:
-                after = after._replace(copy=Copy(fold(name), "one", ()))
+                after = after._replace(copy=CopyProgress(fold(name), "one", ()))
         # Each position is that before the next change.
         positions = [*(at(seq - 1, number) for seq, number, _ in entries[1:]), after]
         return [
             entry.at(each) for (*_, entry), each in zip(entries, positions, strict=False)
         ], after
 
-    def _entries(self, page: Page, name: str) -> Iterator[tuple[int, _Entry]]:
+    def _entries(self, page: LogPage, name: str) -> Iterator[tuple[int, _ChangeEntry]]:
         table = self._tables[name]
         for seq, key, values in page.changes[name]:
             entry = None if values is None else table.entry(values)
             if entry is None or entry.key != key:  # the key 'a' may have become 'A'
-                yield seq, _Entry(table.name, key)
+                yield seq, _ChangeEntry(table.name, key)
             if entry is not None:
                 yield seq, entry
 
     def _copy(
-        self, session: Session, before: FeedPosition, copy: Copy
+        self, session: Session, before: FeedPosition, copy: CopyProgress
     ) -> Flow[tuple[list[Change], FeedPosition]]:
         """Return the next rows of the tables that are being copied, and the position after them."""
         names = self._to_copy(copy)
         if copy != copy.with_done(
             names[: copy.done]
         ):  # in the new order, going on might skip a table
-            copy = Copy("", copy.which)
+            copy = CopyProgress("", copy.which)
         if copy.done == len(names):
             return [], before._replace(copy=None)
         name = names[copy.done]
@@ -255,7 +255,7 @@ class FeedReader:
         self._check_resets(head.resets)
         log = head.end._replace(seq=before.log.seq)
 
-        def at(key: tuple[Any, ...] | None, state: Copy = copy) -> FeedPosition:
+        def at(key: tuple[Any, ...] | None, state: CopyProgress = copy) -> FeedPosition:
             return before._replace(
                 log=log, copy=state._replace(table=name, after=key), anchor=head.anchor
             )
@@ -263,11 +263,11 @@ class FeedReader:
         following = at(None, copy.with_done(names[: copy.done + 1]))
         if name in map(fold, head.resets):  # it is copied when the feed gets there
             return [], following
-        changes = [_Entry(table.name).at(at(()))] if after is None else []
+        changes = [_ChangeEntry(table.name).at(at(()))] if after is None else []
         changes += (table.entry(row).at(at(_key_in(row, table.order))) for row in rows)
         return changes, following if is_end else at(_key_in(rows[-1], table.order))
 
-    def _to_copy(self, copy: Copy) -> list[str]:
+    def _to_copy(self, copy: CopyProgress) -> list[str]:
         if copy.which == "one":
             return [copy.table] if copy.table in self._tables else []
         return [
@@ -277,13 +277,13 @@ class FeedReader:
 
 def _schema_with_triggers(session: Session) -> Flow[Schema]:
     """Load the schema without a Raft entry: a program may open a feed for each poll."""
-    for pause in _RENEWAL_PAUSES:
+    for delay in _RENEWAL_DELAYS:
         try:
             return (yield from renewed_schema(session, "linearizable"))
         except AccessDeniedError as error:
             if error.permission != "execute":
                 raise
-        yield Sleep(pause)
+        yield Sleep(delay)
     return (yield from renewed_schema(session, "linearizable"))
 
 

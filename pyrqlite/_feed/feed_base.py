@@ -19,7 +19,7 @@ from pyrqlite._transport.sans_io import Flow, Sleep
 from pyrqlite.errors import ProgrammingError
 
 # Seconds between two requests at the end of the log. They grow while nothing changes.
-_FIRST_PAUSE, _LONGEST_PAUSE = 0.02, 0.25
+_FIRST_DELAY, _MAX_DELAY = 0.02, 0.25
 
 
 class BaseFeed:
@@ -33,7 +33,7 @@ class BaseFeed:
         self._follows = follow
         self._changes: deque[Change] = deque()
         self._position = None if self._reader.begins_now else after
-        self._pause = 0.0
+        self._delay = 0.0
         self._is_closed = self._has_ended = False
 
     @property
@@ -69,30 +69,30 @@ class BaseFeed:
             yield from on_one_cluster(session, self._reader.begin(session))
             self._catch_up()
 
-    def _pauses(self, timeout: float | None) -> Iterator[float]:
+    def _delays(self, timeout: float | None) -> Iterator[float]:
         """Yield the seconds to sleep before each read, until a change has come or the time is up."""
         if timeout is not None and not timeout >= 0:
             raise ProgrammingError(f"the time limit must be 0 or more seconds, not {timeout}")
         deadline = inf if timeout is None else monotonic() + timeout
         while not (self._changes or self.closed):
-            yield max(0.0, min(self._pause, deadline - monotonic()))
-            is_at_end = self._pause > 0
+            yield max(0.0, min(self._delay, deadline - monotonic()))
+            is_at_end = self._delay > 0
             if is_at_end and monotonic() >= deadline:
                 return
 
-    def _read(self, shared: EngineSession, pause: float) -> Flow[None]:
-        """Sleep for `pause` seconds, and then read once."""
-        if pause:
-            yield Sleep(pause)
+    def _read(self, shared: EngineSession, delay: float) -> Flow[None]:
+        """Sleep for `delay` seconds, and then read once."""
+        if delay:
+            yield Sleep(delay)
         session = _outside_of_transaction(shared)
         changes, is_end = yield from on_one_cluster(session, self._reader.read(session))
         if changes:  # a consumer that reads the row of a change must not get an older one
-            session.database.tell_replicas()
+            session.database.notify_replicas()
         self._changes += changes
         self._catch_up()
         self._has_ended = is_end and not self._follows
-        longer = _FIRST_PAUSE if changes else max(2 * self._pause, _FIRST_PAUSE)
-        self._pause = min(longer, _LONGEST_PAUSE) if is_end else 0.0
+        longer = _FIRST_DELAY if changes else max(2 * self._delay, _FIRST_DELAY)
+        self._delay = min(longer, _MAX_DELAY) if is_end else 0.0
 
 
 def _outside_of_transaction(shared: EngineSession) -> EngineSession:

@@ -12,12 +12,12 @@ from typing import NamedTuple
 from pyrqlite._database.state.session import Session
 from pyrqlite._database.system_tables.capture_triggers import LoggedTable, key_columns, logged_table
 from pyrqlite._feed import log_reader
-from pyrqlite._feed.log_reader import Head, Position, Subset
+from pyrqlite._feed.log_reader import LogHead, LogPosition, Subset
 from pyrqlite._plan.binding.result_columns import EXACT, HEX
 from pyrqlite._plan.packing.packed_query import WrongForm
 from pyrqlite._protocol.messages import Rows
 from pyrqlite._sql.identifiers import quote_name
-from pyrqlite._sql.literals import real_literal, text_literal
+from pyrqlite._sql.literals import real_literal, string_literal
 from pyrqlite._sql.schema import Schema, Table
 from pyrqlite._transport.sans_io import Flow
 from pyrqlite.types import Value
@@ -26,7 +26,7 @@ from pyrqlite.types import Value
 class CopyPage(NamedTuple):
     """Some rows of a table, in the order of its key."""
 
-    head: Head
+    head: LogHead
     rows: Rows
     is_end: bool
 
@@ -61,7 +61,7 @@ def in_copy_order(table: Table) -> LoggedTable:
 
 def read_copy(
     session: Session,
-    position: Position,
+    position: LogPosition,
     table: LoggedTable,
     after: Sequence[Value],
     subset: Subset | None,
@@ -122,4 +122,4 @@ def _literal(value: Value) -> str:
         return "NULL" if value is None else f"({value})"
     data = value.encode(errors="surrogateescape")
     is_valid = data.decode(errors="replace") == value
-    return text_literal(value) if is_valid else f"CAST(x'{data.hex()}' AS TEXT)"
+    return string_literal(value) if is_valid else f"CAST(x'{data.hex()}' AS TEXT)"

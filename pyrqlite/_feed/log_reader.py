@@ -28,7 +28,7 @@ from pyrqlite._plan.binding.system_table_names import CHANGES, VERSIONS
 from pyrqlite._plan.conflicts.conflict_ranges import READS_ALL
 from pyrqlite._plan.packing.packed_query import WrongForm, unpack_columns
 from pyrqlite._protocol.messages import Rows, WireResult, WireStatement
-from pyrqlite._sql.identifiers import fold, quote_name, quote_text
+from pyrqlite._sql.identifiers import fold, quote_name, quote_string
 from pyrqlite._sql.minify import one_line
 from pyrqlite._sql.operator_chains import join_terms
 from pyrqlite._transport.sans_io import Flow
@@ -42,7 +42,7 @@ _RECENT_SECONDS = 10.0
 _EAGER_POLLS = 2
 # What tells a row of the log from one with the same number after a restore. The text of a REAL may vary.
 _MARK = "quote(stamp) || name || iif(typeof(k0) = 'real', '', substr(hex(k0), 1, 80))"
-# Its one row is for `Position.at_end`. It also runs on a downloaded file.
+# Its one row is for `LogPosition.at_end`. It also runs on a downloaded file.
 LAST_ROW = f"SELECT seq, {_MARK} AS mark FROM {CHANGES} ORDER BY seq DESC LIMIT 1"
 _HEAD = one_line(f"""
     SELECT last.*, schema_version, clock.*,
@@ -63,7 +63,8 @@ _PROBE = one_line(f"""
 
 
 class Anchor(NamedTuple):
-    """The newest row of the log, up to `Position.last`, that is about the tables of a reader. Trimming keeps it."""
+    """The newest row of the log, up to `LogPosition.last`, that is about the tables of a reader.
+    Trimming keeps it."""
 
     seq: int
     mark: int
@@ -77,7 +78,7 @@ class Subset(NamedTuple):
 
     def rows_after(self, seq: int) -> str:
         """Return the query for their rows in the log. The log's own first row counts, so there is an anchor."""
-        names = ", ".join(map(quote_text, [CHANGES, *self.names]))
+        names = ", ".join(map(quote_string, [CHANGES, *self.names]))
         return f"SELECT seq, {_MARK} AS mark FROM {CHANGES} WHERE seq > {seq} AND name IN ({names})"
 
     def newest_after(self, seq: int) -> str:
@@ -85,7 +86,7 @@ class Subset(NamedTuple):
         return f"{self.rows_after(seq)} ORDER BY seq DESC LIMIT 1"
 
 
-class Position(NamedTuple):
+class LogPosition(NamedTuple):
     """How far a reader has come.
 
     Its rows may be as new as `last`, the end of the log at that time. A restore that loses that row invalidates it.
@@ -97,7 +98,7 @@ class Position(NamedTuple):
     schema_version: int
 
     @classmethod
-    def at_end(cls, row: Sequence[Any], schema_version: int) -> Position:
+    def at_end(cls, row: Sequence[Any], schema_version: int) -> LogPosition:
         """Return the position at the end of the log, from the row of LAST_ROW."""
         return cls(row[0], row[0], _digest(row[1]), schema_version)
 
@@ -111,10 +112,10 @@ class ChangedKey(NamedTuple):
     row: tuple[Any, ...] | None
 
 
-class Page(NamedTuple):
+class LogPage(NamedTuple):
     """A part of the log."""
 
-    position: Position  # after it
+    position: LogPosition  # after it
     is_end: bool
     database: int  # its number; 0 if it has none
     clock: int
@@ -153,10 +154,10 @@ class LogReader:
     def read_page(
         self,
         session: Session,
-        position: Position,
+        position: LogPosition,
         level: str = "weak",
         subset: Subset | None = None,
-    ) -> Flow[Page]:
+    ) -> Flow[LogPage]:
         """Return the changes after a position: at most PAGE_ROWS, and about PAGE_BYTES.
 
         Raises PositionLostError if the log does not continue it, NewSchemaError if `schema_version` is another one.
@@ -173,8 +174,8 @@ class LogReader:
         return page
 
     def _probe(
-        self, session: Session, position: Position, level: str, subset: Subset | None
-    ) -> Flow[Page | None]:
+        self, session: Session, position: LogPosition, level: str, subset: Subset | None
+    ) -> Flow[LogPage | None]:
         """Return an empty page if no change is expected, and the log still ends at the position; else None."""
         if self._eager_polls or self._database is None or position.seq < position.last:
             return None
@@ -183,15 +184,15 @@ class LogReader:
             return None  # `read_with_head` finds out why
         (*last, version, clock, _), *newer = result.values
         self._record_changes(row[-1] for row in newer)
-        if newer or Position.at_end(last, version) != position:
+        if newer or LogPosition.at_end(last, version) != position:
             return None
-        return Page(
+        return LogPage(
             position, True, self._database, clock or 0, {}, {}, subset.anchor if subset else None
         )
 
     def _fetch(
-        self, session: Session, position: Position, level: str, subset: Subset | None
-    ) -> Flow[Page]:
+        self, session: Session, position: LogPosition, level: str, subset: Subset | None
+    ) -> Flow[LogPage]:
         packing, stop = EXACT, position.seq + PAGE_ROWS
         while True:
             now = monotonic()
@@ -216,7 +217,7 @@ class LogReader:
                 continue
             return self._page(head, stop, budget, found)
 
-    def _page(self, head: Head, stop: int, budget: int, found: Mapping[str, Rows]) -> Page:
+    def _page(self, head: LogHead, stop: int, budget: int, found: Mapping[str, Rows]) -> LogPage:
         """Return the page that ends where the first table has used up its bytes."""
         full = (row[0] for rows in found.values() for row in rows if row[1] > budget)
         seq = min(stop, head.end.seq, *full)
@@ -233,7 +234,7 @@ class LogReader:
         if head.anchor is not None and head.anchor.seq <= seq:  # the rest is about other tables
             seq = head.end.seq
         position = head.end._replace(seq=seq)
-        return Page(
+        return LogPage(
             position,
             seq == head.end.seq,
             head.database,
@@ -244,10 +245,10 @@ class LogReader:
         )
 
 
-class Head(NamedTuple):
+class LogHead(NamedTuple):
     """The state of the log in one snapshot: its end, and which tables have changed or were reset."""
 
-    end: Position
+    end: LogPosition
     database: int
     clock: int
     changed: Sequence[str]
@@ -257,13 +258,13 @@ class Head(NamedTuple):
 
 def read_with_head(
     session: Session,
-    position: Position,
+    position: LogPosition,
     stop: int,
     queries: Sequence[WireStatement],
     level: str = "weak",
     subset: Subset | None = None,
-) -> Flow[tuple[Head, Sequence[WireResult]]]:
-    """Run queries in a snapshot whose log continues a position. `Head.changed` is about its rows up to `stop`.
+) -> Flow[tuple[LogHead, Sequence[WireResult]]]:
+    """Run queries in a snapshot whose log continues a position. `LogHead.changed` is about its rows up to `stop`.
 
     Raises PositionLostError if the log does not continue the position, NewSchemaError if the schema has changed.
     """
@@ -292,22 +293,24 @@ def read_with_head(
         (each.error or "").startswith(("no such table", "no such column")) for each in results
     ):
         raise NewSchemaError
-    end = Position.at_end(last, version)
+    end = LogPosition.at_end(last, version)
     anchor = None if subset is None else _anchor_in(results.pop()) or subset.anchor
-    return Head(end, database, clock, json.loads(changed), json.loads(resets), anchor), results
+    return LogHead(end, database, clock, json.loads(changed), json.loads(resets), anchor), results
 
 
 def read_end(
     session: Session, schema_version: int, names: Sequence[str] | None
-) -> Flow[tuple[Position, Anchor | None]]:
+) -> Flow[tuple[LogPosition, Anchor | None]]:
     """Return the position at the end of the log, and the anchor of some tables (folded) there."""
     queries = [LAST_ROW] if names is None else [LAST_ROW, Subset(names, None).newest_after(0)]
     last, *newest = (yield from send_query(session, queries, "linearizable")).results
-    end = Position.at_end(last.check().values[0], schema_version)
+    end = LogPosition.at_end(last.check().values[0], schema_version)
     return end, _anchor_in(newest[0]) if newest else None
 
 
-def skip_trimmed(session: Session, position: Position, subset: Subset) -> Flow[Position | None]:
+def skip_trimmed(
+    session: Session, position: LogPosition, subset: Subset
+) -> Flow[LogPosition | None]:
     """Return a position after the trimmed part of the log; None unless that part was only about other tables.
 
     The anchor must still be there, or a restore has undone changes that the reader has seen.
@@ -330,7 +333,7 @@ def skip_trimmed(session: Session, position: Position, subset: Subset) -> Flow[P
     if found != anchor or reached is None:
         return None
     # The reader's rows may be as new as its anchor, so later requests must not check an older row.
-    return Position(reached.seq, *max(reached, anchor), position.schema_version)
+    return LogPosition(reached.seq, *max(reached, anchor), position.schema_version)
 
 
 def _anchor_in(result: WireResult) -> Anchor | None:
@@ -385,7 +388,7 @@ def _changes_query(table: LoggedTable, packing: str) -> str:
     source, listed = f"{quote_name(table.name)} AS t", ", ".join(keys)
     logged = (
         f"SELECT min(seq) AS seq, {listed} FROM {CHANGES} WHERE seq > ?1 AND seq <= ?2"
-        f" AND name = {quote_text(fold(table.name))} AND reset IS NULL GROUP BY {listed}"
+        f" AND name = {quote_string(fold(table.name))} AND reset IS NULL GROUP BY {listed}"
     )
     # The size is NULL if there is no row. LIMIT makes SQLite compute it only once.
     size = f"SELECT sum({size_of(columns)}) FROM {source} WHERE {has_key(table)}"

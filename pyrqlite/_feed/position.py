@@ -11,14 +11,14 @@ import zlib
 from collections.abc import Sequence
 from typing import Literal, NamedTuple
 
-from pyrqlite._feed.log_reader import Anchor, Position, Subset
+from pyrqlite._feed.log_reader import Anchor, LogPosition, Subset
 from pyrqlite.errors import ProgrammingError
 from pyrqlite.types import Value
 
 _FORMAT = "1"
 
 
-class Copy(NamedTuple):
+class CopyProgress(NamedTuple):
     """The tables whose rows come before the next change of the log."""
 
     # The folded name of the table that `after` is about.
@@ -30,7 +30,7 @@ class Copy(NamedTuple):
     done: int = 0
     digest: int = 0
 
-    def with_done(self, names: Sequence[str]) -> Copy:
+    def with_done(self, names: Sequence[str]) -> CopyProgress:
         """Return the state in which these tables are complete."""
         return self._replace(done=len(names), digest=zlib.crc32("\0".join(sorted(names)).encode()))
 
@@ -38,10 +38,10 @@ class Copy(NamedTuple):
 class FeedPosition(NamedTuple):
     """All that a feed needs to go on."""
 
-    log: Position
+    log: LogPosition
     # The folded names that it follows; None for all.
     tables: tuple[str, ...] | None
-    copy: Copy | None = None
+    copy: CopyProgress | None = None
     # The schema has changed, and a VACUUM may have given other rowids to the tables without a primary key.
     may_be_renumbered: bool = False
     # The next row of the log may give several changes. So many of them were handled.
@@ -68,11 +68,11 @@ class FeedPosition(NamedTuple):
             if copy is not None:
                 table, which, after, done, digest = copy
                 key = None if after is None else (*map(_value, after),)
-                copy = Copy(str(table), which, key, int(done), int(digest))
+                copy = CopyProgress(str(table), which, key, int(done), int(digest))
             names = None if tables is None else tuple(map(str, tables))
             anchor = None if anchor is None else Anchor(*map(int, anchor))
             found = cls(
-                Position(*map(int, log)), names, copy, may_be_renumbered, int(handled), anchor
+                LogPosition(*map(int, log)), names, copy, may_be_renumbered, int(handled), anchor
             )
         except (AttributeError, LookupError, TypeError, ValueError):
             found = None

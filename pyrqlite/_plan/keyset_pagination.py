@@ -13,7 +13,7 @@ result in bounded memory. Unlike with OFFSET, a late page costs no more than the
     a page seeks to its key, in the query's own index  rows could change their order, or each page scan them all
 
 `plan_pages` checks the first three from the text and the schema. Only the server's query planner knows the last:
-send `Pages.checks`, and pass the results to `Pages.is_confirmed`.
+send `PaginationPlan.checks`, and pass the results to `PaginationPlan.is_confirmed`.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ from pyrqlite._sql.identifiers import quote_name
 from pyrqlite._sql.operator_chains import join_terms
 from pyrqlite._sql.parameters import apply_templates, bind_stored
 from pyrqlite._sql.schema import Column, Schema, Table
-from pyrqlite._sql.statement import Query, Statement, parse
+from pyrqlite._sql.statement import ParameterizedStatement, Statement, parse
 from pyrqlite._sql.text_edits import Edit, splice
 from pyrqlite._sql.volatile_functions import sources_of
 from pyrqlite.types import Value
@@ -46,24 +46,24 @@ _LOOP = re.compile(
 )
 
 
-class Page(NamedTuple):
+class PageQuery(NamedTuple):
     """A query and its parameters: one page, or the whole query."""
 
     statement: Statement
     values: Sequence[Value]
 
-    def bind(self) -> Query:
+    def bind(self) -> ParameterizedStatement:
         """Return the query ready to send. Its parameters are SQLite values already, so no adapter is applied."""
         statement, bound = self.statement, bind_stored(self.values)
         text = apply_templates(statement.text, statement.placeholders, bound.templates)
-        return Query(statement, statement.variant(text), bound.values)
+        return ParameterizedStatement(statement, statement.variant(text), bound.values)
 
 
 @dataclass(frozen=True)
-class Pages:
+class PaginationPlan:
     """Builds the query for each page of one SELECT with its parameters."""
 
-    whole: Page
+    whole: PageQuery
     head: str  # SELECT and FROM
     condition: str
     later_condition: str  # the WHERE of the pages after the first
@@ -75,15 +75,15 @@ class Pages:
     offset: int
     definitions: Sequence[str]  # the CREATE statements that this plan depends on
 
-    def after(self, key: Sequence[Value], size: int) -> Page:
+    def after(self, key: Sequence[Value], size: int) -> PageQuery:
         """Return the page of `size` rows after a key; after an empty key, the first page."""
         return self._page(key, self.is_descending, size, 0 if key else self.offset)
 
-    def last_row(self) -> Page:
+    def last_row(self) -> PageQuery:
         """Return the query for the row with the last key."""
         return self._page((), not self.is_descending, 1, 0)
 
-    def _page(self, key: Sequence[Value], is_descending: bool, size: int, offset: int) -> Page:
+    def _page(self, key: Sequence[Value], is_descending: bool, size: int, offset: int) -> PageQuery:
         values = [*self.whole.values, *key, size, offset]
         *marks, limit, skip = (f"?{n + 1}" for n in range(len(self.whole.values), len(values)))
         condition = self.condition
@@ -94,7 +94,7 @@ class Pages:
             )
         order = ",".join(f"{each} DESC" if is_descending else each for each in self.key)
         text = f"{self.head} WHERE {condition} ORDER BY {order} LIMIT {limit} OFFSET {skip}"
-        return Page(parse(text), values)
+        return PageQuery(parse(text), values)
 
     def key_of(self, row: Sequence[Value]) -> tuple[Value, ...]:
         """Return the key in a row of a page."""
@@ -115,7 +115,9 @@ class Pages:
         ]
         wire_statements.insert(0, self.schema_check())
         # An extension may have aggregate functions too.
-        if names := sorted({call.function for call in self.whole.statement.tree.walk(tree.Call)}):
+        if names := sorted(
+            {call.function for call in self.whole.statement.tree.walk(tree.FunctionCall)}
+        ):
             marks = ",".join("?" * len(names))
             text = (
                 f"SELECT 1 FROM pragma_function_list WHERE type <> 's' AND lower(name) IN ({marks})"
@@ -141,14 +143,14 @@ class Pages:
         return seeks and ours.group("table", "index") == theirs.group("table", "index")
 
 
-class _Source(NamedTuple):
+class _PagedTable(NamedTuple):
     """A table of FROM."""
 
     alias: str  # folded
     table: Table
     fixed: set[Column]  # each has to equal a constant, or a column of an earlier table
 
-    def column(self, value: tree.Node | None) -> Column | None:
+    def column(self, value: tree.AstNode | None) -> Column | None:
         """Return the column of this table that an expression is. If its name is ambiguous, the query fails."""
         if not isinstance(value, tree.Reference):
             return None
@@ -156,7 +158,9 @@ class _Source(NamedTuple):
         return self.table.column(value.name.text) if is_own else None
 
 
-def plan_pages(statement: Statement, values: Sequence[Value], schema: Schema) -> Pages | None:
+def plan_pages(
+    statement: Statement, values: Sequence[Value], schema: Schema
+) -> PaginationPlan | None:
     """Return the pages of a query with these parameters; None if its form or its keys allow no paging."""
     statement = _with_numbered_placeholders(statement)
     query = statement.tree
@@ -169,7 +173,7 @@ def plan_pages(statement: Statement, values: Sequence[Value], schema: Schema) ->
     if not key or limit is None or offset is None:
         return None
     return _pages(
-        Page(statement, values), select, sources, key, _is_descending(query), limit, offset
+        PageQuery(statement, values), select, sources, key, _is_descending(query), limit, offset
     )
 
 
@@ -190,14 +194,14 @@ def _limit_and_offset(query: tree.Query, values: Sequence[Value]) -> tuple[int |
 
 
 def _pages(
-    whole: Page,
+    whole: PageQuery,
     select: tree.Select,
-    sources: Sequence[_Source],
+    sources: Sequence[_PagedTable],
     key: Sequence[Column],
     is_descending: bool,
     limit: int,
     offset: int,
-) -> Pages:
+) -> PaginationPlan:
     """Build the pages of a query for a key of its first table. The key is added to the result if that lacks it."""
     assert select.from_ is not None
     statement, first = whole.statement, sources[0]
@@ -209,7 +213,7 @@ def _pages(
         f"({_without_start(statement, part, first, key[0], is_descending)})"
         for part in tree.conjuncts(select.where)
     ]
-    return Pages(
+    return PaginationPlan(
         whole,
         head=f"SELECT {', '.join([*added, entries])}",
         condition=statement.text_of(select.where) if select.where else "1",
@@ -224,7 +228,7 @@ def _pages(
     )
 
 
-def _definitions(sources: Sequence[_Source]) -> list[str]:
+def _definitions(sources: Sequence[_PagedTable]) -> list[str]:
     """Return the CREATE statements of these tables and of their unique indexes."""
     tables = [source.table for source in sources]
     unique = [index.sql for table in tables for index in table.indexes if index.unique]
@@ -232,7 +236,11 @@ def _definitions(sources: Sequence[_Source]) -> list[str]:
 
 
 def _without_start(
-    statement: Statement, part: tree.Expression, source: _Source, key: Column, is_descending: bool
+    statement: Statement,
+    part: tree.Expression,
+    source: _PagedTable,
+    key: Column,
+    is_descending: bool,
 ) -> str:
     """Return a part of a condition without the bound at which the first page starts.
 
@@ -260,28 +268,28 @@ def _is_row_by_row(query: tree.Query, select: tree.Select) -> bool:
     """Return whether each row of the result follows from one row of FROM, unless an extension aggregates."""
     if select.is_distinct or select.group or select.having or select.windows or sources_of(query):
         return False
-    if any(map(is_aggregate, query.walk(tree.Call))):
+    if any(map(is_aggregate, query.walk(tree.FunctionCall))):
         return False
     # The name of such a column would show the number of its placeholder.
     if any(each.has(tree.Parameter) and not each.alias for each in select.walk(tree.ResultColumn)):
         return False
     return not (
-        query.has(tree.Subquery) or any(each.has(tree.Table) for each in query.walk(tree.In))
+        query.has(tree.Subquery) or any(each.has(tree.TableRef) for each in query.walk(tree.In))
     )
 
 
-def _sources(query: tree.Query, from_: tree.From, schema: Schema) -> list[_Source]:
+def _sources(query: tree.Query, from_: tree.From, schema: Schema) -> list[_PagedTable]:
     """Return the tables of FROM if each join finds at most one row; else []."""
     if not all(_JOINS.issuperset(each.join) for each in from_.sources):
         return []
-    entries, found = own_entries(query, schema), list[_Source]()
+    entries, found = own_entries(query, schema), list[_PagedTable]()
     for place, entry in enumerate(entries):
         if (table := entry.table) is None or table.kind != "table":
             return []
         fixed = _fixed_columns(entry, table, entries[:place])
         if found and not any(map(fixed.issuperset, _unique_keys(table))):
             return []
-        found.append(_Source(entry.alias, table, fixed))
+        found.append(_PagedTable(entry.alias, table, fixed))
     return found
 
 
@@ -309,7 +317,7 @@ def _unique_keys(table: Table) -> Iterator[list[Column]]:
             yield columns
 
 
-def _key(query: tree.Query, select: tree.Select, source: _Source) -> list[Column]:
+def _key(query: tree.Query, select: tree.Select, source: _PagedTable) -> list[Column]:
     """Return a unique key in whose order the query gives its rows; [] if there is none.
 
     Each page asks for the rows after the last key of the page before. That skips or
@@ -326,7 +334,7 @@ def _key(query: tree.Query, select: tree.Select, source: _Source) -> list[Column
     return next((key for key in prefixes if _finds_nulls(key, table, query)), [])
 
 
-def _is_read_by_primary_key(source: _Source) -> bool:
+def _is_read_by_primary_key(source: _PagedTable) -> bool:
     table = source.table
     return bool(
         table.without_rowid or table.rowid_column or source.fixed & {*table.primary_key[:1]}
@@ -340,7 +348,7 @@ def _hidden_rowid(table: Table) -> list[Column]:
     return []
 
 
-def _row_order(query: tree.Query, select: tree.Select, source: _Source) -> list[Column | None]:
+def _row_order(query: tree.Query, select: tree.Select, source: _PagedTable) -> list[Column | None]:
     """Return the columns that order the rows; [] if one comparison cannot continue that order."""
     order: Sequence[Column | None] = []
     if not query.order:

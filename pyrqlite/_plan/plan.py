@@ -49,10 +49,10 @@ from pyrqlite._plan.conflicts.read_write_sets import (
 from pyrqlite._plan.conflicts.schema_fingerprint import CHILDREN_OF, used_names
 from pyrqlite._plan.determinism.computed_times import guard_computed_times
 from pyrqlite._plan.determinism.freeze import BoundTimes, bind_times
-from pyrqlite._plan.determinism.static_rewrites import Constants, plan_constants
+from pyrqlite._plan.determinism.static_rewrites import StaticRewrite, plan_constants
 from pyrqlite._plan.determinism.tie_breaking import break_ties
-from pyrqlite._plan.determinism.volatile_calls import Calls, calls_in
-from pyrqlite._plan.effects.change_counters import Counts, appended_table, plan_counts
+from pyrqlite._plan.determinism.volatile_calls import VolatileCalls, calls_in
+from pyrqlite._plan.effects.change_counters import CounterEffects, appended_table, plan_counts
 from pyrqlite._plan.fallback import NeedsServer
 from pyrqlite._plan.keys.key_injection import UnkeyedInsert, unkeyed_insert, with_key
 from pyrqlite._plan.keys.max_key_changes import KeyChangesPlan, plan_key_changes
@@ -75,16 +75,16 @@ from pyrqlite._plan.sandboxing.sandbox_plan import (
 )
 from pyrqlite._plan.sandboxing.scans import ORDER_OF_ROWS
 from pyrqlite._plan.sandboxing.supported_sql import FUNCTIONS
-from pyrqlite._plan.write_splitting import Split
+from pyrqlite._plan.write_splitting import SplitWrite
 from pyrqlite._sql import tree
 from pyrqlite._sql.schema import Schema
-from pyrqlite._sql.statement import Query, Statement, StatementKind
+from pyrqlite._sql.statement import ParameterizedStatement, Statement, StatementKind
 from pyrqlite.errors import NotSupportedError
 from pyrqlite.types import Value
 
 # An empty schema, whose cache holds the plans that are made without one.
 _NO_SCHEMA = Schema(0, False, {}, {}, {})
-_MOST_FORMS = 8  # cached rewrites of one statement; it usually has one
+_MAX_FORMS = 8  # cached rewrites of one statement; it usually has one
 _READ = StatementKind.READ
 
 
@@ -124,12 +124,12 @@ class Plan:
         return self if statement is self.statement else self.of(statement, self.schema)
 
     @cached_property
-    def calls(self) -> Calls:
+    def calls(self) -> VolatileCalls:
         """The calls of clocks, random functions and change counters in the statement, without its triggers."""
         return calls_in(self.statement)
 
     @cached_property
-    def constants(self) -> Constants:
+    def constants(self) -> StaticRewrite:
         """The rewrites that give the statement the same result on every node.
 
         Raises NotSupportedError if there are none that do.
@@ -196,7 +196,7 @@ class Plan:
         names = self.used_names
         if self.statement.locks:  # the `used_names` of a query have only known tables
             root = self.statement.tree
-            tables = (each.name.folded for each in root.walk(tree.Table) if not each.arguments)
+            tables = (each.name.folded for each in root.walk(tree.TableRef) if not each.arguments)
             names = frozenset(tables) - {each.name.folded for each in root.walk(tree.CTE)}
         return not all(map(self.schema.texts_of, names))
 
@@ -261,7 +261,7 @@ class ReadPlan(Plan):
         types of the columns come from the server and not from the schema. `long_reals` is for a server whose
         JSON rounds a REAL.
         """
-        return lru_cache(_MOST_FORMS)(partial(_pack, self.statement, self.columns))
+        return lru_cache(_MAX_FORMS)(partial(_pack, self.statement, self.columns))
 
     @cached_property
     def usual_form(self) -> PackedRead:
@@ -274,7 +274,7 @@ class ReadPlan(Plan):
 
         Its packing suits values of any type, since the rows may have changed by then.
         """
-        return lru_cache(_MOST_FORMS)(partial(_repeat, self.statement))
+        return lru_cache(_MAX_FORMS)(partial(_repeat, self.statement))
 
     @cached_property
     def cached_read(self) -> CachedRead | None:
@@ -299,7 +299,7 @@ class ReadPlan(Plan):
     def has_unknown_calls(self) -> bool:
         """Whether it may call a function that the driver does not know. Such a function may write."""
         root = self.statement.tree
-        calls = root.walk(tree.Call)
+        calls = root.walk(tree.FunctionCall)
         return root.has(tree.Unknown) or any(call.function not in FUNCTIONS for call in calls)
 
     @cached_property
@@ -307,7 +307,7 @@ class ReadPlan(Plan):
         """Whether it counts rows of sqlite_schema, and reads nothing else."""
         if self.rw_sets.wide.tables not in ({"sqlite_master"}, {"sqlite_schema"}):
             return False
-        return any(call.function == "count" for call in self.statement.tree.walk(tree.Call))
+        return any(call.function == "count" for call in self.statement.tree.walk(tree.FunctionCall))
 
     @cached_property
     def is_ordered(self) -> bool:
@@ -339,7 +339,7 @@ class WritePlan(Plan):
 
         `place` is the index of the key in a row.
         """
-        return lru_cache(_MOST_FORMS)(partial(_with_key, self.statement, self.schema))
+        return lru_cache(_MAX_FORMS)(partial(_with_key, self.statement, self.schema))
 
     @cached_property
     def returning(self) -> PackedReturning:
@@ -370,12 +370,12 @@ class WritePlan(Plan):
         return plan_capture(self.statement, self.schema)
 
     @cached_property
-    def probe(self) -> Split | None:
+    def probe(self) -> SplitWrite | None:
         """A split whose query finds the rows that an UPDATE or DELETE would change; None if there is none."""
         if self.schema is None or isinstance(self.statement.tree, tree.Insert):
             return None
         try:
-            return Split(self.statement, self.schema)
+            return SplitWrite(self.statement, self.schema)
         except NeedsServer:
             return None
 
@@ -390,7 +390,7 @@ class WritePlan(Plan):
         return makes_rowid(self.statement, self.schema)
 
     @cached_property
-    def counts(self) -> Counts:
+    def counts(self) -> CounterEffects:
         """What the row count of the write implies for `last_insert_rowid()`, `changes()` and `total_changes()`."""
         return plan_counts(self.statement, self.schema)
 
@@ -423,7 +423,7 @@ class WritePlan(Plan):
         return table is not None and (has_own_keys or insert.has_update or not table.rowid_column)
 
     @cached_property
-    def split(self) -> Split | None:
+    def split(self) -> SplitWrite | None:
         """The write as a query and a write of constants; None if that is impossible or gains nothing.
 
         There are two reasons to split. Each row needs a random value of its own, which all nodes must agree on.
@@ -439,7 +439,7 @@ class WritePlan(Plan):
         try:
             # The query has to choose the same rows, and compute the same times, as the write would.
             same = guard_computed_times(break_ties(self.statement, schema, by_rowid=False), schema)
-            split = Split(same, schema, draws=True)
+            split = SplitWrite(same, schema, draws=True)
         except (NeedsServer, NotSupportedError):
             return None
         return (
@@ -479,7 +479,7 @@ def _pack(
     long_reals: bool,
 ) -> PackedRead:
     columns = known if width is None and not asks else None
-    query = Query(original, sent, ())
+    query = ParameterizedStatement(original, sent, ())
     return PackedRead(query, columns, width or count_columns(sent), long_reals=long_reals)
 
 

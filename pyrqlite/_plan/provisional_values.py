@@ -24,7 +24,7 @@ from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import Schema, Table
 from pyrqlite._sql.statement import Statement
-from pyrqlite._sql.volatile_functions import Source, sources_of
+from pyrqlite._sql.volatile_functions import Volatility, sources_of
 from pyrqlite.errors import NotSupportedError, ProvisionalValueWarning, warn
 
 # A table and its column, both folded.
@@ -49,7 +49,7 @@ def _after_triggers(
         if (table := schema.table(step.target.name.folded)) is None:
             continue
         # A subquery or a view may pass a provisional value on under any name.
-        sources: list[tree.Node] = [*step.walk(tree.Query)]
+        sources: list[tree.AstNode] = [*step.walk(tree.Query)]
         sources += [view.definition for view in views_in(sources, schema)]
         copies = any(names & names_in(each) for each in sources)
         for column, value in _values(step, table):
@@ -58,7 +58,7 @@ def _after_triggers(
             )
             if (is_hidden and copies) or (
                 value is None
-                or sources_of(value) & (Source.CLOCK | Source.RANDOM)
+                or sources_of(value) & (Volatility.CLOCK | Volatility.RANDOM)
                 or names & names_in(value)
             ):
                 found.add((fold(table.name), column))
@@ -83,14 +83,14 @@ def check_use(plan: Plan, provisional: frozenset[ColumnName]) -> None:
             "trigger"
         )
         is_only_returned = isinstance(node, tree.Write) and not (
-            column in computed_from or node.has(tree.Table)
+            column in computed_from or node.has(tree.TableRef)
         )
         if not (isinstance(node, tree.Query) or is_only_returned):
             raise NotSupportedError(message)
         warn(message, ProvisionalValueWarning)
 
 
-def _values(step: tree.Write, table: Table) -> Iterator[tuple[str, tree.Node | None]]:
+def _values(step: tree.Write, table: Table) -> Iterator[tuple[str, tree.AstNode | None]]:
     """Yield each column that a write sets, with its expression, or with None if `SELECT *` hides that."""
     for assignment in step.walk(tree.Assignment):
         yield from ((name.folded, assignment.value) for name in assignment.columns)

@@ -25,7 +25,7 @@ def used_override(plan: Plan, overridden: frozenset[str]) -> str | None:
 
 
 def _operations_of(schema: Schema, name: str) -> set[str]:
-    nodes: list[tree.Node | None] = [each.definition for each in schema.triggers_on(name)]
+    nodes: list[tree.AstNode | None] = [each.definition for each in schema.triggers_on(name)]
     if table := schema.table(name):
         nodes += [table.definition, *(index.definition for index in table.indexes)]
     elif view := schema.view(name):
@@ -33,12 +33,12 @@ def _operations_of(schema: Schema, name: str) -> set[str]:
     return set[str]().union(*(operations_in(node) for node in nodes if node))
 
 
-def operations_in(root: tree.Node) -> set[str]:
+def operations_in(root: tree.AstNode) -> set[str]:
     """Return the functions, operators and collations in a node, folded."""
     found = set()
-    for node in root.walk(tree.Node):
+    for node in root.walk(tree.AstNode):
         match node:
-            case tree.Call(word) | tree.Like(operator=word) | tree.Binary(operator=word):
+            case tree.FunctionCall(word) | tree.Like(operator=word) | tree.Binary(operator=word):
                 found.add(word.lower())
             case tree.Collate(_, name) | tree.Collation(name):
                 found.add(name.folded)

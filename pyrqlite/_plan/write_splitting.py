@@ -25,7 +25,7 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from pyrqlite._fork_safety import cached_property
-from pyrqlite._plan.binding.cascades import Change, changes_of, may_replace, side_effects
+from pyrqlite._plan.binding.cascades import TableChange, changes_of, may_replace, side_effects
 from pyrqlite._plan.binding.column_values import CONSTANT_ROWS, has_subquery, names_in
 from pyrqlite._plan.binding.schema_copy import empty_copy
 from pyrqlite._plan.binding.used_tables import relations_in, views_in
@@ -42,13 +42,13 @@ from pyrqlite._sql.operator_chains import join_terms
 from pyrqlite._sql.schema import ROWID_NAMES, Schema, Table, View
 from pyrqlite._sql.statement import Statement, parse, parse_once
 from pyrqlite._sql.text_edits import Edit, splice
-from pyrqlite._sql.volatile_functions import Source, sources_of
+from pyrqlite._sql.volatile_functions import Volatility, sources_of
 from pyrqlite.types import Value
 
-_MOST_VALUES = 32_766  # SQLite's limit on the parameters of one statement
+_MAX_VALUES = 32_766  # SQLite's limit on the parameters of one statement
 # More rows travel as one JSON text: to parse their placeholders would take longer than the write.
-_MOST_LISTED_ROWS = 2000
-_MOST_RECURRING_ROWS = 8  # a write of more rows is not worth a place in the statement cache
+_MAX_LISTED_ROWS = 2000
+_MAX_RECURRING_ROWS = 8  # a write of more rows is not worth a place in the statement cache
 _DRAWN_FUNCTIONS = FUNCTIONS | {"random", "randomblob"}
 # These functions nest an argument that is marked as JSON, and quote any other text.
 _NESTING = words(
@@ -57,10 +57,10 @@ _NESTING = words(
 
 
 class NullInKey(NeedsServer):
-    """A row has NULL in its key, so no comparison finds it. The caller can try again with `Split.by_rowid`."""
+    """A row has NULL in its key, so no comparison finds it. The caller can try again with `SplitWrite.by_rowid`."""
 
 
-class Part(NamedTuple):
+class SqlFragment(NamedTuple):
     """A piece of SQL in which each placeholder is a plain `?`, so that pieces can be joined in any order."""
 
     text: str = ""
@@ -71,15 +71,15 @@ class Part(NamedTuple):
         return [values[number - 1] for number in self.numbers]
 
 
-def _join(parts: Iterable[Part | str], separator: str = " ") -> Part:
-    found = [Part(each) if isinstance(each, str) else each for each in parts]
-    return Part(
+def _join(parts: Iterable[SqlFragment | str], separator: str = " ") -> SqlFragment:
+    found = [SqlFragment(each) if isinstance(each, str) else each for each in parts]
+    return SqlFragment(
         separator.join(each.text for each in found if each.text),
         tuple(number for each in found for number in each.numbers),
     )
 
 
-class Split:
+class SplitWrite:
     """A write as two statements: `query`, and the result of `write` for the rows of that query.
 
     The constructor raises NeedsServer if the write cannot be split. `views` are the connection's TEMP views.
@@ -106,12 +106,12 @@ class Split:
         # If true, SET may read what the write has changed in earlier rows, so a split is right for one row only.
         self.allows_one_row = False
         # The entries of SET: a column, and its value unless that is in the query.
-        self._assigned: list[tuple[str, Part | None]] = []
+        self._assigned: list[tuple[str, SqlFragment | None]] = []
         self._sets_unique = False
         # The expressions that the client computes, by their places in a row. The query has NULL there.
-        self._drawn: dict[int, Part] = {}
+        self._drawn: dict[int, SqlFragment] = {}
         # The random DEFAULTs that an INSERT leaves out, by their columns. The client computes them too.
-        self._defaults: dict[str, Part] = {}
+        self._defaults: dict[str, SqlFragment] = {}
         if isinstance(write, tree.Insert):
             self._query = self._query_of_insert(write)
         else:
@@ -127,14 +127,16 @@ class Split:
     @property
     def is_random(self) -> bool:
         """Whether its rows depend on a random source."""
-        return bool(self._drawn or self._defaults or sources_of(self.query.tree) & Source.RANDOM)
+        return bool(
+            self._drawn or self._defaults or sources_of(self.query.tree) & Volatility.RANDOM
+        )
 
     @cached_property
     def is_of_values(self) -> bool:
         """Whether it inserts VALUES that read no table. Its write of constants then always has the same text."""
         rows = self._write.rows if isinstance(self._write, tree.Insert) else ()
         size = len(rows) * len(rows[0].items) if rows else 0
-        return 0 < size <= _MOST_LISTED_ROWS and not self.query.tree.has(tree.Table)
+        return 0 < size <= _MAX_LISTED_ROWS and not self.query.tree.has(tree.TableRef)
 
     @property
     def uses_rowid(self) -> bool:
@@ -143,9 +145,11 @@ class Split:
         return table is not None and any(map(table.is_rowid, self.key))
 
     @cached_property
-    def by_rowid(self) -> Split:
+    def by_rowid(self) -> SplitWrite:
         """A split of the same write that finds its rows by their rowids."""
-        return Split(self.statement, self.schema, self._views, draws=self._draws, by_rowid=True)
+        return SplitWrite(
+            self.statement, self.schema, self._views, draws=self._draws, by_rowid=True
+        )
 
     # The query
 
@@ -153,7 +157,7 @@ class Split:
         """Return the values of `query`, given those of the statement."""
         return self._query.pick(values)
 
-    def _span(self, start: int, stop: int, edits: Sequence[Edit] = ()) -> Part:
+    def _span(self, start: int, stop: int, edits: Sequence[Edit] = ()) -> SqlFragment:
         """Return `text[start:stop]` of the statement with `edits` applied, less the placeholders they replace."""
         inside = [
             each
@@ -164,12 +168,12 @@ class Split:
         edits = [*edits, *(Edit(each.start, each.stop, "?") for each in inside)]
         moved = (Edit(each.start - start, each.stop - start, each.text) for each in edits)
         text = splice(self.statement.text[start:stop], moved)
-        return Part(text, tuple(each.number for each in inside))
+        return SqlFragment(text, tuple(each.number for each in inside))
 
-    def _part(self, node: tree.Node | None) -> Part:
-        return Part() if node is None else self._span(node.start, node.stop)
+    def _part(self, node: tree.AstNode | None) -> SqlFragment:
+        return SqlFragment() if node is None else self._span(node.start, node.stop)
 
-    def _query_of_insert(self, insert: tree.Insert) -> Part:
+    def _query_of_insert(self, insert: tree.Insert) -> SqlFragment:
         source = insert.source
         if not isinstance(source, tree.Query):
             raise NeedsServer("it has no values")
@@ -177,8 +181,12 @@ class Split:
             raise NeedsServer("it misuses an aggregate")
         table = self.schema.table(insert.target.name.folded)
         for each in omitted_defaults(insert, table) if table and insert.query else ():
-            if each.default and each.default_source & Source.RANDOM and _needs_no_row(each.default):
-                self._defaults[each.name] = Part(f"({each.default_sql}\n)")
+            if (
+                each.default
+                and each.default_source & Volatility.RANDOM
+                and _needs_no_row(each.default)
+            ):
+                self._defaults[each.name] = SqlFragment(f"({each.default_sql}\n)")
         edits = []
         for place, column in _free_columns(source):
             if self._draw(place, column.value):
@@ -188,9 +196,9 @@ class Split:
             query = _join(["SELECT * FROM (", query, ")"], "")
         return _join([self._part(insert.with_), query])
 
-    def _query_of_change(self, write: tree.Update | tree.Delete, table: Table) -> Part:
-        columns: list[Part | str] = [*self._key_columns]
-        tables: list[Part | str] = [self._part(write.target)]
+    def _query_of_change(self, write: tree.Update | tree.Delete, table: Table) -> SqlFragment:
+        columns: list[SqlFragment | str] = [*self._key_columns]
+        tables: list[SqlFragment | str] = [self._part(write.target)]
         if write.target.name.schema is None and write.target.name.folded in _cte_names(write):
             tables = [_join(["main.", *tables], "")]  # in a query, the common table would hide it
         if isinstance(write, tree.Update):
@@ -203,7 +211,7 @@ class Split:
             else:
                 tables.append(self._sources(write.from_))
         selected = _join(columns, ", ")
-        parts: list[Part | str] = [self._part(write.with_), "SELECT", selected, "FROM"]
+        parts: list[SqlFragment | str] = [self._part(write.with_), "SELECT", selected, "FROM"]
         parts.append(_join(tables, ", "))
         if write.where:
             parts += ["WHERE", self._part(write.where)]
@@ -219,7 +227,7 @@ class Split:
         owner = self.statement.text_of(target.alias or target.name)
         return [f"{owner}.{quote_name(name)}" for name in self.key]
 
-    def _sources(self, clause: tree.From) -> Part:
+    def _sources(self, clause: tree.From) -> SqlFragment:
         """Return the FROM of an UPDATE, in parentheses if a join would otherwise include the target table."""
         sources = self._span(clause.sources[0].start, clause.stop)
         if any(
@@ -228,13 +236,13 @@ class Split:
             return _join(["(", sources, ")"], "")
         return sources
 
-    def _add_assignments(self, update: tree.Update, columns: list[Part | str]) -> None:
+    def _add_assignments(self, update: tree.Update, columns: list[SqlFragment | str]) -> None:
         for assignment in update.assignments:
             if _has_aggregate(assignment.value):  # the query would be valid, and have one row
                 raise NeedsServer("it misuses an aggregate")
             for name, value in zip(assignment.columns, self._values_of(assignment), strict=True):
                 column = quote_name(name.text)
-                if isinstance(value, Part):
+                if isinstance(value, SqlFragment):
                     columns.append(value)
                 elif _is_constant(value):
                     self._assigned.append((column, self._part(value)))
@@ -243,7 +251,7 @@ class Split:
                     columns.append("NULL" if self._draw(len(columns), value) else self._part(value))
                 self._assigned.append((column, None))
 
-    def _values_of(self, assignment: tree.Assignment) -> Sequence[tree.Expression | Part]:
+    def _values_of(self, assignment: tree.Assignment) -> Sequence[tree.Expression | SqlFragment]:
         """Return a value for each column of an entry of SET."""
         width = len(assignment.columns)
         match tree.unwrap(assignment.value):
@@ -251,7 +259,7 @@ class Split:
                 return [assignment.value]
             case tree.Parentheses(items) if len(items) == width:
                 return items
-            case tree.Subquery() as row if not sources_of(row) & Source.RANDOM:
+            case tree.Subquery() as row if not sources_of(row) & Volatility.RANDOM:
                 # Each column runs it again. It is materialized, so that each has the same plan and the same row.
                 names = [f"column{number}" for number in range(1, width + 1)]
                 head = f"(WITH _pyrqlite_row({', '.join(names)}) AS MATERIALIZED"
@@ -263,7 +271,7 @@ class Split:
 
     def _draw(self, place: int, value: tree.Expression) -> bool:
         """Leave an expression to the client if it is random and needs no row, and return whether it was left."""
-        if self._draws and sources_of(value) == Source.RANDOM and _needs_no_row(value):
+        if self._draws and sources_of(value) == Volatility.RANDOM and _needs_no_row(value):
             self._drawn[place] = self._part(value)
         return place in self._drawn
 
@@ -284,13 +292,13 @@ class Split:
             raise NeedsServer(str(error)) from None
         return rows
 
-    def size_query(self, width: int, most_rows: int) -> str:
-        """Return a query for the number of rows of `query` and their bytes. It stops after `most_rows + 1` rows."""
+    def size_query(self, width: int, max_rows: int) -> str:
+        """Return a query for the number of rows of `query` and their bytes. It stops after `max_rows + 1` rows."""
         names = [f"column{number}" for number in range(1, width + 1)]
         size = join_terms("+", (f"total(octet_length({name}))" for name in names))
         return (
             f"WITH {CONSTANT_ROWS}({', '.join(names)}) AS ({self.query.text}) "
-            f"SELECT count(*), {size} FROM (SELECT * FROM {CONSTANT_ROWS} LIMIT {most_rows + 1})"
+            f"SELECT count(*), {size} FROM (SELECT * FROM {CONSTANT_ROWS} LIMIT {max_rows + 1})"
         )
 
     @property
@@ -330,12 +338,12 @@ class Split:
             text, bound = self._insert(self._write, values, rows, width)
         else:
             text, bound = self._change(values, rows, width)
-        recurs = self.statement.recurs and len(found) <= _MOST_RECURRING_ROWS
+        recurs = self.statement.recurs and len(found) <= _MAX_RECURRING_ROWS
         return (parse if recurs else parse_once)(text), bound
 
-    def _rows(self, found: Sequence[Row], width: int, packs_reals: bool) -> _Rows:
-        fits = len(found) * width + len(self.statement.placeholders.all) <= _MOST_VALUES
-        if found and (len(found) > _MOST_LISTED_ROWS or not fits):
+    def _rows(self, found: Sequence[Row], width: int, packs_reals: bool) -> _ConstantRows:
+        fits = len(found) * width + len(self.statement.placeholders.all) <= _MAX_VALUES
+        if found and (len(found) > _MAX_LISTED_ROWS or not fits):
             try:
                 if "json_each" in self.schema.objects:
                     raise NotPackable
@@ -343,17 +351,19 @@ class Split:
             except NotPackable:
                 if not fits:
                     raise NeedsServer(
-                        f"it has more than {_MOST_VALUES:,} values, and JSON cannot carry them: write fewer "
+                        f"it has more than {_MAX_VALUES:,} values, and JSON cannot carry them: write fewer "
                         "rows at a time"
                     ) from None
             else:
                 named = ", ".join(f"{cell} AS column{n}" for n, cell in enumerate(cells, 1))
-                return _Rows(f"SELECT {named} FROM json_each(?)", [text], len(found), True)
+                return _ConstantRows(f"SELECT {named} FROM json_each(?)", [text], len(found), True)
         marks = ", ".join([f"({', '.join('?' * width)})"] * len(found))
-        return _Rows(f"VALUES {marks}", [value for row in found for value in row], len(found))
+        return _ConstantRows(
+            f"VALUES {marks}", [value for row in found for value in row], len(found)
+        )
 
     def _insert(
-        self, insert: tree.Insert, values: Row, rows: _Rows, width: int
+        self, insert: tree.Insert, values: Row, rows: _ConstantRows, width: int
     ) -> tuple[str, list[Value]]:
         source = rows.query
         if not rows.length:
@@ -364,7 +374,7 @@ class Split:
         text = f"{head.text} {source} {tail.text}"
         return text, [*head.pick(values), *rows.values, *tail.pick(values)]
 
-    def _change(self, values: Row, rows: _Rows, width: int) -> tuple[str, list[Value]]:
+    def _change(self, values: Row, rows: _ConstantRows, width: int) -> tuple[str, list[Value]]:
         (head, tail), keys = self._ends, self._key_columns
         bound, entries = head.pick(values), []
         cells = [f"{CONSTANT_ROWS}.column{number}" for number in range(1, width + 1)]
@@ -394,10 +404,10 @@ class Split:
         return f"{head.text}{changes} {clauses} {tail.text}", [*bound, *tail.pick(values)]
 
     @cached_property
-    def _ends(self) -> tuple[Part, Part]:
+    def _ends(self) -> tuple[SqlFragment, SqlFragment]:
         """The SQL that the write of constants keeps from the original: before its rows, and after them."""
         write, target = self._write, self._write.target
-        kept: list[tree.Node] = [*write.upserts] if isinstance(write, tree.Insert) else []
+        kept: list[tree.AstNode] = [*write.upserts] if isinstance(write, tree.Insert) else []
         tail = [*map(self._part, kept)]
         if (returning := write.returning) is not None:
             kept.append(returning)
@@ -418,7 +428,7 @@ class Split:
         return self._span(start, stop, names), _join(tail)
 
 
-class _Rows(NamedTuple):
+class _ConstantRows(NamedTuple):
     """The rows of a write of constants."""
 
     query: str  # with the columns column1, column2 and so on
@@ -448,13 +458,13 @@ def _cte_names(write: tree.Write) -> set[str]:
     return {each.name.folded for each in write.with_.tables} if write.with_ else set()
 
 
-def _has_aggregate(node: tree.Node) -> bool:
+def _has_aggregate(node: tree.AstNode) -> bool:
     return any(call.over or is_aggregate(call) for call in own_calls(node))
 
 
-def _needs_no_row(value: tree.Node) -> bool:
+def _needs_no_row(value: tree.AstNode) -> bool:
     """Return whether the client's SQLite can compute an expression by itself."""
-    functions = {call.function for call in value.walk(tree.Call)}
+    functions = {call.function for call in value.walk(tree.FunctionCall)}
     uses_rows = value.has(tree.Reference) or has_subquery(value) or _has_aggregate(value)
     return functions <= _DRAWN_FUNCTIONS and not (uses_rows or value.has(tree.Unknown))
 
@@ -462,7 +472,7 @@ def _needs_no_row(value: tree.Node) -> bool:
 def _is_constant(value: tree.Expression) -> bool:
     """Return whether an expression needs no row, no function and no collation."""
     kinds = tree.Literal | tree.Parameter | tree.Unary | tree.Parentheses
-    return all(isinstance(each, kinds) for each in value.walk(tree.Node))
+    return all(isinstance(each, kinds) for each in value.walk(tree.AstNode))
 
 
 def _free_columns(query: tree.Query) -> list[tuple[int, tree.ResultColumn]]:
@@ -486,21 +496,21 @@ def _passes_json(write: tree.Write, schema: Schema) -> bool:
 
     SQLite marks the results of JSON functions with a subtype, which a constant lacks.
     """
-    values: Sequence[tree.Node] = []
+    values: Sequence[tree.AstNode] = []
     if not isinstance(write, tree.Delete):
         values = write.assignments if isinstance(write, tree.Update) else [write.source]
     if not any(
-        (isinstance(node, tree.Call) and node.function.startswith("json"))
+        (isinstance(node, tree.FunctionCall) and node.function.startswith("json"))
         or (isinstance(node, tree.Binary) and node.operator == "->")
         for each in values
         for node in each.walk(tree.Expression)
     ):
         return False
     name = write.target.name.folded
-    users: list[tree.Node] = [*write.walk(tree.Returning), *write.walk(tree.Upsert)]
+    users: list[tree.AstNode] = [*write.walk(tree.Returning), *write.walk(tree.Upsert)]
     users += [each.definition for each in schema.triggers_on(name)]
     users += [each.definition for each in filter(None, [schema.table(name)])]
-    calls = (call for each in users for call in each.walk(tree.Call))
+    calls = (call for each in users for call in each.walk(tree.FunctionCall))
     return any(call.function.replace("jsonb", "json") in _NESTING for call in calls)
 
 
@@ -508,7 +518,7 @@ def _sees_own_changes(
     update: tree.Update, table: Table, schema: Schema, views: Sequence[View]
 ) -> bool:
     """Return whether a value of SET may depend on what the statement has done for an earlier row."""
-    values: list[tree.Node] = [e.value for e in update.assignments if not _is_constant(e.value)]
+    values: list[tree.AstNode] = [e.value for e in update.assignments if not _is_constant(e.value)]
     [own] = changes_of(update)
     others = side_effects(schema, own)
     triggers = (each for change in (own, *others) for each in schema.triggers_on(change.table))
@@ -525,17 +535,17 @@ def _sees_own_changes(
 
 
 def _subqueries_of(
-    values: Sequence[tree.Node], update: tree.Update, schema: Schema
-) -> list[tree.Node]:
+    values: Sequence[tree.AstNode], update: tree.Update, schema: Schema
+) -> list[tree.AstNode]:
     """Return the values of SET that have a subquery, with the WITH clause and the views that they use."""
-    queries: list[tree.Node] = [each for each in values if has_subquery(each)]
+    queries: list[tree.AstNode] = [each for each in values if has_subquery(each)]
     if update.with_ and any(relations_in(each) & _cte_names(update) for each in queries):
         queries.append(update.with_)
     return queries + [view.definition for view in views_in(queries, schema)]
 
 
 def _queries_see_changes(
-    queries: Sequence[tree.Node], own: Change, others: Sequence[Change], schema: Schema
+    queries: Sequence[tree.AstNode], own: TableChange, others: Sequence[TableChange], schema: Schema
 ) -> bool:
     """Return whether a subquery may read a column that the UPDATE (`own`) or its side effects change."""
     read = set[str]().union(*map(relations_in, queries))
@@ -549,7 +559,11 @@ def _queries_see_changes(
 
 
 def _row_may_have_changed(
-    values: Sequence[tree.Node], table: Table, own: Change, others: Sequence[Change], schema: Schema
+    values: Sequence[tree.AstNode],
+    table: Table,
+    own: TableChange,
+    others: Sequence[TableChange],
+    schema: Schema,
 ) -> bool:
     """Return whether SET reads a row that may have been changed or replaced before the UPDATE reaches it."""
     of_row = [each for each in values if each.has(tree.Reference)]
@@ -564,14 +578,14 @@ def _row_may_have_changed(
 
 
 def _may_read(
-    nodes: Sequence[tree.Node], table: Table | None, columns: frozenset[str] | None
+    nodes: Sequence[tree.AstNode], table: Table | None, columns: frozenset[str] | None
 ) -> bool:
     """Return whether SQL may read one of these columns of a table. None stands for inserted or deleted rows."""
     if table is None or columns is None:
         return True
-    for node in (each for root in nodes for each in root.walk(tree.Node)):
+    for node in (each for root in nodes for each in root.walk(tree.AstNode)):
         match node:
-            case tree.Star() | tree.In(among=tree.Table()) | tree.Unknown():
+            case tree.Star() | tree.In(among=tree.TableRef()) | tree.Unknown():
                 return True
             case tree.Source(join=join) if "NATURAL" in join:
                 return True

@@ -31,7 +31,7 @@ CAPABILITIES_QUERY = (
 # The first rqlite with SQLite 3.53.
 _EXACT_REALS = (10, 0, 1)
 # A node that is listed with this version is older than 8.36.3.
-_UNTOLD = {"unknown": "8.36.2"}
+_ASSUMED_VERSIONS = {"unknown": "8.36.2"}
 # How often the nodes are listed: usually, and while they differ or the version of one is missing.
 _LISTING_SECONDS, _UPGRADE_SECONDS = 60.0, 5.0
 
@@ -100,7 +100,9 @@ class Capabilities:
                 for node, version in versions.items()
             }
             self.unknown_nodes = frozenset(node for node in listed if listed[node] is None)
-            found = [_parse(_UNTOLD.get(each, each)) for each in filter(None, listed.values())]
+            found = [
+                _parse(_ASSUMED_VERSIONS.get(each, each)) for each in filter(None, listed.values())
+            ]
             if len(found) == len(listed) and all(found):
                 self.rqlite_version = min(filter(None, found))
                 self._newest = max(filter(None, found))

@@ -14,7 +14,7 @@ from pyrqlite import errors
 from pyrqlite._protocol.sql_errors import fail_with
 
 
-class _Rule(NamedTuple):
+class _ErrorRule(NamedTuple):
     pattern: str
     error: type[errors.DatabaseError]
     sqlite_errorname: str
@@ -33,53 +33,55 @@ _EXTENSION_HAS_IT = "start rqlited with -extensions-path and an extension that h
 
 # The first that matches counts. Codes: https://www.sqlite.org/rescode.html
 _RULES = (
-    _Rule(r"UNIQUE constraint failed: ", errors.IntegrityError, "SQLITE_CONSTRAINT_UNIQUE", 2067),
-    _Rule(
+    _ErrorRule(
+        r"UNIQUE constraint failed: ", errors.IntegrityError, "SQLITE_CONSTRAINT_UNIQUE", 2067
+    ),
+    _ErrorRule(
         r"NOT NULL constraint failed: ", errors.IntegrityError, "SQLITE_CONSTRAINT_NOTNULL", 1299
     ),
-    _Rule(r"CHECK constraint failed: ", errors.IntegrityError, "SQLITE_CONSTRAINT_CHECK", 275),
-    _Rule(
+    _ErrorRule(r"CHECK constraint failed: ", errors.IntegrityError, "SQLITE_CONSTRAINT_CHECK", 275),
+    _ErrorRule(
         r"FOREIGN KEY constraint failed",
         errors.IntegrityError,
         "SQLITE_CONSTRAINT_FOREIGNKEY",
         787,
     ),
-    _Rule(
+    _ErrorRule(
         r"cannot store \w+ value in \w+ column",
         errors.IntegrityError,
         "SQLITE_CONSTRAINT_DATATYPE",
         3091,
     ),
-    _Rule(
+    _ErrorRule(
         r"^constraint failed$|^rtree constraint failed: ",
         errors.IntegrityError,
         "SQLITE_CONSTRAINT",
         19,
     ),
-    _Rule(r"datatype mismatch", errors.IntegrityError, "SQLITE_MISMATCH", 20),
-    _Rule(r"^database schema has changed$", errors.OperationalError, "SQLITE_SCHEMA", 17),
-    _Rule(r"string or blob too big", errors.DataError, "SQLITE_TOOBIG", 18),
-    _Rule(
+    _ErrorRule(r"datatype mismatch", errors.IntegrityError, "SQLITE_MISMATCH", 20),
+    _ErrorRule(r"^database schema has changed$", errors.OperationalError, "SQLITE_SCHEMA", 17),
+    _ErrorRule(r"string or blob too big", errors.DataError, "SQLITE_TOOBIG", 18),
+    _ErrorRule(
         rf"no such function: (?i:regexp|{_MATH})\b",
         errors.InvalidStatementError,
         "SQLITE_ERROR",
         1,
         _EXTENSION_HAS_IT,
     ),
-    _Rule(
+    _ErrorRule(
         r"no such (table|column|function|index|view|trigger|collation sequence|module|savepoint)\b",
         errors.InvalidStatementError,
         "SQLITE_ERROR",
         1,
     ),
-    _Rule(
+    _ErrorRule(
         r'near "%": syntax error',
         errors.InvalidStatementError,
         "SQLITE_ERROR",
         1,
         "for placeholders, write ? instead of %s, and :name instead of %(name)s",
     ),
-    _Rule(
+    _ErrorRule(
         r"syntax error|incomplete input|unrecognized token|ambiguous column name|already exists|"
         r"already another table or index|has no column named|has \d+ columns but \d+ values|"
         r"\d+ values for \d+ columns|wrong number of arguments|misuse of|"
@@ -92,24 +94,26 @@ _RULES = (
         "SQLITE_ERROR",
         1,
     ),
-    _Rule(
+    _ErrorRule(
         r"attempt to change database via query operation|attempt to write a readonly database",
         errors.InvalidStatementError,
         "SQLITE_READONLY",
         8,
     ),
-    _Rule(
+    _ErrorRule(
         r"disallowed pragma",
         errors.NotSupportedError,
         "SQLITE_AUTH",
         23,
         "rqlite manages its journal itself",
     ),
-    _Rule(r"(query|execute) timeout|interrupted", errors.OperationalError, "SQLITE_INTERRUPT", 9),
-    _Rule(r"database is locked", errors.OperationalError, "SQLITE_BUSY", 5),
-    _Rule(r"database or disk is full", errors.OperationalError, "SQLITE_FULL", 13),
-    _Rule(r"disk I/O error", errors.OperationalError, "SQLITE_IOERR", 10),
-    _Rule(r"database disk image is malformed", errors.DatabaseError, "SQLITE_CORRUPT", 11),
+    _ErrorRule(
+        r"(query|execute) timeout|interrupted", errors.OperationalError, "SQLITE_INTERRUPT", 9
+    ),
+    _ErrorRule(r"database is locked", errors.OperationalError, "SQLITE_BUSY", 5),
+    _ErrorRule(r"database or disk is full", errors.OperationalError, "SQLITE_FULL", 13),
+    _ErrorRule(r"disk I/O error", errors.OperationalError, "SQLITE_IOERR", 10),
+    _ErrorRule(r"database disk image is malformed", errors.DatabaseError, "SQLITE_CORRUPT", 11),
 )
 
 

@@ -22,13 +22,13 @@ from pyrqlite.errors import OperationalError
 _LARGE_RESPONSE = 1 << 20
 _LONG_TEXT = 1 << 10
 # So many bytes of a text are decoded at a time.
-_PIECE = 1 << 15
+_CHUNK_SIZE = 1 << 15
 # U+FFFD, as JSON may write it.
 _REPLACEMENTS = (b"\\ufffd", "\ufffd".encode())
 
 
 class SpooledStatement(list[Any]):
-    """A statement and its values, whose result may have a `LongText` in place of a text."""
+    """A statement and its values, whose result may have a `LongString` in place of a text."""
 
     def __init__(self, wire_statement: WireStatement) -> None:
         super().__init__([wire_statement] if isinstance(wire_statement, str) else wire_statement)
@@ -75,7 +75,7 @@ class ScratchFile:
 
 
 @dataclass(frozen=True)
-class LongText:
+class LongString:
     """A JSON string in a file, without its quotes."""
 
     file: ScratchFile
@@ -85,12 +85,14 @@ class LongText:
     def __len__(self) -> int:
         return len(self.span)
 
-    def pieces(self) -> Iterator[str]:
+    def chunks(self) -> Iterator[str]:
         """Yield the text in pieces."""
         waiting: list[bytes] = []
-        for start in range(0, len(self.span), _PIECE):
+        for start in range(0, len(self.span), _CHUNK_SIZE):
             # A comma is never a part of an escape or of another character.
-            head, comma, tail = self.file.read(self.span[start : start + _PIECE]).rpartition(b",")
+            head, comma, tail = self.file.read(self.span[start : start + _CHUNK_SIZE]).rpartition(
+                b","
+            )
             if comma:
                 yield loads(b"".join([b'"', *waiting, head, b',"']))
                 waiting = []
@@ -120,12 +122,12 @@ class Spool:
         self._has_replacement = False
         self._error: OperationalError | None = None
 
-    def write(self, piece: bytes, /) -> None:
+    def write(self, chunk: bytes, /) -> None:
         """Take the next bytes."""
         if self._error is not None:
             return
-        self.size += len(piece)
-        self._unread.append(piece)
+        self.size += len(chunk)
+        self._unread.append(chunk)
         if self.size > _LARGE_RESPONSE:
             data = b"".join(self._unread)
             complete = data.rstrip(b"\\")  # an escape may go on in the next piece
@@ -172,14 +174,14 @@ class Spool:
     def restore(
         self, wire_statements: Sequence[WireStatement], results: Sequence[WireResult]
     ) -> None:
-        """Put the long texts into the results of the outline: as a `LongText` for each `SpooledStatement`."""
+        """Put the long texts into the results of the outline: as a `LongString` for each `SpooledStatement`."""
         for wire_statement, result in zip(wire_statements, results, strict=False):
             for row in result.values:
                 for place, value in enumerate(row):
                     if isinstance(value, dict):
-                        text = LongText(self._file, range(*value["span"]), self._has_replacement)
+                        text = LongString(self._file, range(*value["span"]), self._has_replacement)
                         row[place] = (
                             text
                             if type(wire_statement) is SpooledStatement
-                            else "".join(text.pieces())
+                            else "".join(text.chunks())
                         )

@@ -8,7 +8,7 @@ To change what the replica may answer:
     which SQL          `eligibility.text_for_replica`; `replica_reads.replica_query` for what depends on the server
     which tables       also `replica_writer._drop_all_but`, which removes the others from the file, and
                        `_database/system_tables/capture_triggers.py`, whose triggers log their changes
-    how fresh          `replica_reads.least_time`, `ReplicaFreshness.is_fresh` and `log_applier.POLL_SECONDS`
+    how fresh          `replica_reads.required_time`, `ReplicaFreshness.is_fresh` and `log_applier.POLL_SECONDS`
     in a transaction   `optimistic_reads.read_replica`, and `read_waiting` while the transaction has only read
 
 `fast_path` bypasses the engine, so a new condition in the engine has to be repeated there.
@@ -46,7 +46,7 @@ class FileReplica:
     """Implement the core's `EngineReplica` protocol with a SQLite file."""
 
     read = staticmethod(replica_reads.read_in_autocommit)
-    read_now = staticmethod(fast_path.read_at_once)
+    read_now = staticmethod(fast_path.try_fast_read)
     options_for_node = staticmethod(replica_reads.options_after)
     offline_schema = staticmethod(replica_reads.schema_if_cut_off)
     offline_result = staticmethod(replica_reads.result_if_cut_off)

@@ -20,7 +20,7 @@ from pyrqlite._plan.binding.system_table_names import CHANGES, CREATE, VERSIONS,
 from pyrqlite._protocol.endpoints import QUERY
 from pyrqlite._replica.lock_file import open_private
 from pyrqlite._replica.offline_metadata import SERVER_QUERIES, metadata_of
-from pyrqlite._replica.replica_writer import Copy
+from pyrqlite._replica.replica_writer import DatabaseCopy
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.schema_queries import SIZE_OF_TABLES
 from pyrqlite._transport.sans_io import Flow, LocalFailure, Request, RequestKind
@@ -55,9 +55,9 @@ class _Sink:
             self._file.seek(0)
             self._file.truncate()
 
-    def write(self, piece: bytes, /) -> None:
+    def write(self, chunk: bytes, /) -> None:
         with _as_local():
-            self._file.write(piece)
+            self._file.write(chunk)
 
 
 @contextmanager
@@ -112,7 +112,7 @@ def _prepare_database(session: Session) -> Flow[Schema]:
     return schema
 
 
-def download(session: Session, path: str, addresses: Collection[str]) -> Flow[Copy | None]:
+def download(session: Session, path: str, addresses: Collection[str]) -> Flow[DatabaseCopy | None]:
     """Track all tables, and return a copy of the leader's database; None if the log has gone meanwhile.
 
     The backup resets `schema_version`. So we read the version first, and the first poll has to confirm it.
@@ -129,7 +129,7 @@ def download(session: Session, path: str, addresses: Collection[str]) -> Flow[Co
             raise DownloadLostError(f"{error.node}: {error.attempts[-1].cause}") from error
         file.seek(_WRITE_VERSION)
         is_own_file = file.read(1) == b"\x02"
-    copy = Copy(path)
+    copy = DatabaseCopy(path)
     with closing(copy.connection):
         # An old server knows no such format. It sends its own file, which may be older than the schema.
         version = copy.connection.pragma("schema_version") if is_own_file else schema.version
@@ -138,6 +138,6 @@ def download(session: Session, path: str, addresses: Collection[str]) -> Flow[Co
         is_compact = copy.compact_into(path + _COMPACT)
     if is_compact:
         os.replace(path + _COMPACT, path)
-    copy = Copy(path)
+    copy = DatabaseCopy(path)
     copy.skip_journal()
     return copy

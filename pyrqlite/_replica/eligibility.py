@@ -36,7 +36,7 @@ def text_for_replica(statement: Statement, schema: Schema) -> str:
         raise NeedsServer("the driver cannot read its syntax")
     for node in _with_definitions(query, schema):
         check_supported(node)
-        if any(call.function in CLOCK_KEYWORDS for call in node.walk(tree.Call)):
+        if any(call.function in CLOCK_KEYWORDS for call in node.walk(tree.FunctionCall)):
             raise NeedsServer("it reads the clock")
         if node is not query and any(True for _ in _matched(node)):
             raise NeedsServer("a view or a generated column has a pattern")
@@ -52,19 +52,20 @@ def text_for_replica(statement: Statement, schema: Schema) -> str:
 def counts_table(statement: Statement) -> bool:
     """Return whether a query may count all rows of a table. Nothing can interrupt that: it is one step."""
     return any(
-        select.where is None and any(call.function == "count" for call in select.walk(tree.Call))
+        select.where is None
+        and any(call.function == "count" for call in select.walk(tree.FunctionCall))
         for select in statement.tree.walk(tree.Select)
     )
 
 
-def _with_definitions(query: tree.Query, schema: Schema) -> Iterator[tree.Node]:
+def _with_definitions(query: tree.Query, schema: Schema) -> Iterator[tree.AstNode]:
     """Yield a query, its views and generated columns. Raises NeedsServer if the replica lacks a table."""
-    waiting: list[tree.Node] = [query]
+    waiting: list[tree.AstNode] = [query]
     seen: set[str] = set()
     while waiting:
         yield (node := waiting.pop())
         ctes = {each.name.folded for each in node.walk(tree.CTE)}
-        for each in node.walk(tree.Table):
+        for each in node.walk(tree.TableRef):
             name = each.name.folded
             table, view = schema.tables.get(name), schema.views.get(name)
             is_plain = table.kind == "table" if table else bool(view) or name in ctes
@@ -78,12 +79,12 @@ def _with_definitions(query: tree.Query, schema: Schema) -> Iterator[tree.Node]:
                     waiting += [*table.definition.walk(tree.Generated)] or [table.definition]
 
 
-def _matched(root: tree.Node) -> Iterator[tree.Node]:
+def _matched(root: tree.AstNode) -> Iterator[tree.AstNode]:
     """Yield the patterns of LIKE and GLOB, and the values that are matched against them."""
     for node in root.walk(tree.Expression):
-        operands: Sequence[tree.Node] = ()
+        operands: Sequence[tree.AstNode] = ()
         if isinstance(node, tree.Like):
             operands = node.operand, node.pattern
-        elif isinstance(node, tree.Call) and node.function in _PATTERN_FUNCTIONS:
+        elif isinstance(node, tree.FunctionCall) and node.function in _PATTERN_FUNCTIONS:
             operands = node.arguments[:2]
         yield from operands

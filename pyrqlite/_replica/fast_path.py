@@ -16,7 +16,7 @@ from pyrqlite._replica.freshness import ReplicaFreshness
 from pyrqlite._replica.optimistic_reads import read_waiting
 from pyrqlite._replica.replica_reads import read_replica
 from pyrqlite._sql.parameters import Parameters, are_bound
-from pyrqlite._sql.statement import Query
+from pyrqlite._sql.statement import ParameterizedStatement
 from pyrqlite._transaction.transaction import Transaction
 from pyrqlite.errors import ProgrammingError
 
@@ -24,7 +24,7 @@ from pyrqlite.errors import ProgrammingError
 _PLAIN = frozenset({tuple, list, dict, type(None)})
 
 
-def read_at_once(
+def try_fast_read(
     session: EngineSession, sql: str, parameters: Parameters | None, options: CallOptions
 ) -> CursorResult | None:
     """Return the result of a query from the replica; None if the engine has to run it, or to raise."""
@@ -45,7 +45,7 @@ def read_at_once(
         return None
     if not are_bound(values):
         return None
-    query = Query(statement, statement, [*values])
+    query = ParameterizedStatement(statement, statement, [*values])
     if transaction is None:
         if session.mode.autocommit or (transaction := session.for_statement(writes=False)) is None:
             return read_replica(session, replica, query, options)

@@ -21,7 +21,7 @@ from pyrqlite._logging import logger
 from pyrqlite._plan.conflicts.conflict_ranges import ConflictRange
 from pyrqlite._protocol.capabilities import CAPABILITIES_QUERY, Capabilities
 from pyrqlite._replica import replica_reader
-from pyrqlite._replica.lock_file import MARK, Progress, WriteMark
+from pyrqlite._replica.lock_file import MARK, SyncProgress, WriteMark
 from pyrqlite._replica.offline_metadata import StoredDatabase
 from pyrqlite.errors import Error
 
@@ -63,7 +63,7 @@ class ReplicaFreshness:
         # None unless the file is a replica of this cluster.
         self.stored: StoredDatabase | None = None
         # The poller has tried to load `stored` from the file.
-        self.has_looked = False
+        self.has_inspected = False
         # The latest own writes. The next poll asks for the rows of their tables at once.
         self.write_sets: deque[frozenset[ConflictRange]] = deque(maxlen=100)
         self._warned: set[str] = set()
@@ -158,7 +158,13 @@ class ReplicaFreshness:
         return self._polled_writes == self.untimed_writes
 
     def record_poll(
-        self, untimed_writes: int, progress: Progress, epoch: float, database: int, *, serves: bool
+        self,
+        untimed_writes: int,
+        progress: SyncProgress,
+        epoch: float,
+        database: int,
+        *,
+        serves: bool,
     ) -> None:
         """Record the last poll, which followed so many `untimed_writes`.
 

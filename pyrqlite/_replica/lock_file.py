@@ -28,7 +28,7 @@ MARK = slice(_FORMAT.size, _SIZE)
 _SAME_CLOCK_SECONDS = 0.05
 
 
-class Progress(NamedTuple):
+class SyncProgress(NamedTuple):
     """What the processes of a machine have done for a replica. Times are by monotonic()."""
 
     # The start of the last finished poll, and of the last one at the level linearizable.
@@ -36,7 +36,7 @@ class Progress(NamedTuple):
     confirmed_at: float = -inf
     # The end of the last attempt to download, and the seconds to pause after it.
     downloaded_at: float = -inf
-    pause: float = 0.0
+    backoff: float = 0.0
     # No poll can bring the replica up to date.
     needs_download: bool = False
     # The mark of the last write before the poll of `confirmed_at`.
@@ -64,7 +64,7 @@ def make_private(path: str) -> None:
 
 
 class LockFile:
-    """The lock of a replica, and its `Progress`. The system frees the lock if a process is killed."""
+    """The lock of a replica, and its `SyncProgress`. The system frees the lock if a process is killed."""
 
     _lock: Any
 
@@ -108,15 +108,15 @@ class LockFile:
         if descriptor is not None:
             os.close(descriptor)
 
-    def read(self) -> Progress:
+    def read(self) -> SyncProgress:
         """Return the progress. That needs no lock. What was written before the machine started does not count."""
         with suppress(OSError, struct.error), open(self._path, "rb", buffering=0) as file:
             epoch, *fields = _FORMAT.unpack(file.read(_FORMAT.size))
             if abs(epoch - clock_epoch()) < _SAME_CLOCK_SECONDS:
-                return Progress(*fields)
-        return Progress()
+                return SyncProgress(*fields)
+        return SyncProgress()
 
-    def write(self, **changes: Any) -> Progress:
+    def write(self, **changes: Any) -> SyncProgress:
         """Change the progress, and return it. The caller has the lock. Raises OSError."""
         assert self._descriptor is not None
         progress = self.read()._replace(**changes)

@@ -30,11 +30,17 @@ from pyrqlite._feed.log_reader import LogReader, NewSchemaError
 from pyrqlite._plan.conflicts.conflict_ranges import ConflictRange
 from pyrqlite._replica.download import DownloadLostError, download, leader_schema, temporary_path
 from pyrqlite._replica.freshness import NEEDS_DOWNLOAD, ReplicaFreshness
-from pyrqlite._replica.lock_file import LockFile, Progress, clock_epoch, slept_since
+from pyrqlite._replica.lock_file import LockFile, SyncProgress, clock_epoch, slept_since
 from pyrqlite._replica.offline_metadata import StoredDatabase
 from pyrqlite._replica.replica_reads import leader_clock
 from pyrqlite._replica.replica_snapshot import has_large_wal
-from pyrqlite._replica.replica_writer import Copy, CopyState, Origin, OtherFileError, ReplicaFile
+from pyrqlite._replica.replica_writer import (
+    CopyState,
+    DatabaseCopy,
+    Origin,
+    OtherFileError,
+    ReplicaFile,
+)
 from pyrqlite._transport.sans_io import Flow, LocalFailure, Sleep, TransportError
 from pyrqlite.errors import (
     AccessDeniedError,
@@ -52,13 +58,13 @@ RETRY_SECONDS = 0.5
 # A download waits until the schema has stayed the same for so long.
 STABLE_SCHEMA_SECONDS = 2.0
 # The pause after a download doubles, up to so many times its duration, or a second.
-_FIRST_PAUSE_SECONDS, _MOST_PAUSE_FACTOR = 0.1, 10
+_FIRST_DELAY_SECONDS, _MAX_BACKOFF_FACTOR = 0.1, 10
 # The longest pause after a download whose answer was lost.
-_MOST_LOST_SECONDS = 300.0
+_MAX_LOST_SECONDS = 300.0
 _BACKLOG_PAGES = 10
 # After so long without a download, the pauses begin anew.
 _QUIET_SECONDS = 10.0
-_LOOK_SECONDS = 0.05
+_CHECK_SECONDS = 0.05
 _NEW_DATABASE = -1
 _DAMAGE = (apsw.CorruptError, apsw.NotADBError)
 
@@ -117,7 +123,7 @@ class LogApplier:
             found = self._check(self._look())
             if found is not None and self._is_enough(progress, found, began, wanted):
                 return self._publish(progress, found, writes)
-            is_pausing = monotonic() < progress.downloaded_at + progress.pause
+            is_pausing = monotonic() < progress.downloaded_at + progress.backoff
             if not (progress.needs_download and is_pausing) and self._lock_file.try_lock():
                 try:
                     if progress == self._lock_file.read():  # else another process was just done
@@ -127,7 +133,7 @@ class LogApplier:
             elif progress.needs_download:
                 return self._wait_for_download()
             else:
-                yield Sleep(min(0.001 + (monotonic() - began) / 20, _LOOK_SECONDS / 2))
+                yield Sleep(min(0.001 + (monotonic() - began) / 20, _CHECK_SECONDS / 2))
         return 0.0
 
     def _ask_leader(self) -> Flow[None]:
@@ -154,7 +160,7 @@ class LogApplier:
         elif replica.stored is None:
             origin = self._origin
             replica.stored = StoredDatabase(found.database, origin.schema_texts, origin.metadata)
-        replica.has_looked = True
+        replica.has_inspected = True
         return found
 
     def _on_other_file(self) -> None:
@@ -180,7 +186,7 @@ class LogApplier:
         return found if found is not None and found.database == self._database else None
 
     def _is_enough(
-        self, progress: Progress, found: CopyState, began: float, wanted: int | None
+        self, progress: SyncProgress, found: CopyState, began: float, wanted: int | None
     ) -> bool:
         """Return whether the last poll makes a new one needless. `wanted` is the time that readers wait for."""
         if progress.needs_download or progress.polled_at <= began - POLL_SECONDS:
@@ -190,13 +196,13 @@ class LogApplier:
             return True
         return found.clock >= wanted and self._is_confirmed(progress)
 
-    def _is_confirmed(self, progress: Progress) -> bool:
+    def _is_confirmed(self, progress: SyncProgress) -> bool:
         """Return whether a linearizable poll has followed all commits that the readers of this round must see."""
         if progress.confirmed_at < max(self._writes_seen_at, self._wanted_poll):
             return False
         return progress.polled_mark == self._wanted_mark or progress.confirmed_at >= self._began
 
-    def _update(self, progress: Progress, writes: int, wanted: int) -> Flow[float]:
+    def _update(self, progress: SyncProgress, writes: int, wanted: int) -> Flow[float]:
         """Poll or download, and return the seconds until the next round. The caller holds the lock file."""
         # Only at this level does a poll show writes whose time is not known, also to other processes.
         level = "weak" if self._is_confirmed(progress) else "linearizable"
@@ -229,7 +235,7 @@ class LogApplier:
         return self._publish(progress, found, writes)
 
     def _catch_up(
-        self, copy: Copy, found: CopyState, level: str, backlog: float = inf
+        self, copy: DatabaseCopy, found: CopyState, level: str, backlog: float = inf
     ) -> Flow[float | None]:
         """Apply the log up to its end. Return when its last page was asked for; None if that needs a download."""
         if self._reader is None or self._reader[0] != found.download:
@@ -261,9 +267,9 @@ class LogApplier:
             copy.connection.execute("ROLLBACK")
         return None
 
-    def _may_download(self, progress: Progress, found: CopyState | None) -> Flow[bool]:
+    def _may_download(self, progress: SyncProgress, found: CopyState | None) -> Flow[bool]:
         """Return whether to begin the download that is due. `progress` is from before this round."""
-        if monotonic() < progress.downloaded_at + progress.pause:
+        if monotonic() < progress.downloaded_at + progress.backoff:
             return False
         version, has_tables = yield from leader_schema(self._session)
         if version != self._schema_version:
@@ -280,7 +286,7 @@ class LogApplier:
             self._replica.download_awaits_read = True
         return is_wanted
 
-    def _download(self, progress: Progress) -> Flow[float | None]:
+    def _download(self, progress: SyncProgress) -> Flow[float | None]:
         """Replace the file's content by a download. Return when its last poll began; None if it is unusable."""
         began, is_lost = monotonic(), False
         try:
@@ -304,12 +310,14 @@ class LogApplier:
             raise
         finally:
             now = monotonic()
-            is_first = began > progress.downloaded_at + progress.pause + _QUIET_SECONDS
-            most = max(1.0, _MOST_PAUSE_FACTOR * (now - began))
-            pause = max(_FIRST_PAUSE_SECONDS, 0.0 if is_first else min(2 * progress.pause, most))
+            is_first = began > progress.downloaded_at + progress.backoff + _QUIET_SECONDS
+            maximum = max(1.0, _MAX_BACKOFF_FACTOR * (now - began))
+            backoff = max(
+                _FIRST_DELAY_SECONDS, 0.0 if is_first else min(2 * progress.backoff, maximum)
+            )
             if is_lost:  # the node may still be making its copy
-                pause = max(pause, min(most, _MOST_LOST_SECONDS))
-            self._lock_file.write(downloaded_at=now, pause=pause)
+                backoff = max(backoff, min(maximum, _MAX_LOST_SECONDS))
+            self._lock_file.write(downloaded_at=now, backoff=backoff)
 
     def _wait_for_download(self) -> float:
         self._database = 0  # so each round shows whether the leader answers
@@ -317,7 +325,7 @@ class LogApplier:
         self._replica.report(f"{NEEDS_DOWNLOAD}: it {what}")
         return RETRY_SECONDS
 
-    def _publish(self, progress: Progress, found: CopyState, writes: int) -> float:
+    def _publish(self, progress: SyncProgress, found: CopyState, writes: int) -> float:
         """Tell the readers how fresh the file is."""
         replica = self._replica
         if found.clock < replica.time:
@@ -333,7 +341,7 @@ class LogApplier:
         is_behind = found.clock < min(self._missed_time, self._session.database.clock.latest)
         replica.report("looks old until the next write: a backup was loaded" if is_behind else None)
         # The others have to get the lock too, however long a poll takes.
-        return max(progress.polled_at + POLL_SECONDS - monotonic(), _LOOK_SECONDS)
+        return max(progress.polled_at + POLL_SECONDS - monotonic(), _CHECK_SECONDS)
 
     def fail(self, error: Exception) -> float:
         """Tell the readers why a round has failed. Return the seconds until the next one."""

@@ -40,7 +40,7 @@ from pyrqlite._replica.replica_reads import (
     take_snapshot,
 )
 from pyrqlite._replica.replica_snapshot import ReplicaSnapshot
-from pyrqlite._sql.statement import Query
+from pyrqlite._sql.statement import ParameterizedStatement
 from pyrqlite._transaction.log.digest import encode, size_of
 from pyrqlite._transaction.log.log_entries import LoggedStatement, repeated_rows
 from pyrqlite._transaction.log.statement_log import StatementLog
@@ -49,13 +49,13 @@ from pyrqlite._transaction.workspace.predicate_queries import FOR_ROW_CACHE
 from pyrqlite._transport.sans_io import Flow
 
 # To run more queries again takes longer than a probe at a near leader. So many steps or bytes count as one more.
-_MOST_QUERIES, _STEPS_OF_QUERY, _BYTES_OF_QUERY = 200, 500, 4096
+_MAX_QUERIES, _STEPS_OF_QUERY, _BYTES_PER_QUERY = 200, 500, 4096
 
 # A connection that only reads may never commit.
-_MOST_WAITING, _MOST_WAITING_BYTES = 20_000, 16 << 20
+_MAX_WAITING, _MAX_WAITING_BYTES = 20_000, 16 << 20
 
 
-_BYTES_OF_ROW = 100
+_BYTES_PER_ROW = 100
 
 
 @dataclass(slots=True)
@@ -85,7 +85,7 @@ class TransactionReads:
         session: Session,
         log: StatementLog,
         plan: ReadPlan,
-        query: Query,
+        query: ParameterizedStatement,
         rw_sets: ReadWriteSets,
         options: CallOptions,
         *,
@@ -112,7 +112,11 @@ class TransactionReads:
         return (yield from read_with_refresh(session, query, options, ask))
 
     def _kept_snapshot(
-        self, session: Session, log: StatementLog, query: Query, options: CallOptions
+        self,
+        session: Session,
+        log: StatementLog,
+        query: ParameterizedStatement,
+        options: CallOptions,
     ) -> Flow[ReplicaSnapshot | None]:
         """Return the transaction's snapshot if it can answer. Only a new one has to be fresh."""
         replica = freshness_of(session)
@@ -160,7 +164,7 @@ class TransactionReads:
     def add_waiting(self, read: ReplicaRead, rows: Rows, time: int) -> int:
         """Keep a deferred read. Return the approximate bytes of all deferred reads."""
         self.waiting.append((read, rows, time))
-        self._waiting_size += size_of(rows) + _BYTES_OF_ROW * len(rows)
+        self._waiting_size += size_of(rows) + _BYTES_PER_ROW * len(rows)
         return self._waiting_size
 
     def forget_waiting(self) -> None:
@@ -183,7 +187,7 @@ def read_replica(
     session: Session,
     log: StatementLog,
     plan: ReadPlan,
-    query: Query,
+    query: ParameterizedStatement,
     rw_sets: ReadWriteSets,
     options: CallOptions,
     snapshot: ReplicaSnapshot | None,
@@ -232,7 +236,9 @@ def read_replica(
     return CursorResult(planned.columns, rows, len(rows))
 
 
-def _whole_row_read(replica: ReplicaFreshness, plan: ReadPlan, query: Query) -> ReplicaRead | None:
+def _whole_row_read(
+    replica: ReplicaFreshness, plan: ReadPlan, query: ParameterizedStatement
+) -> ReplicaRead | None:
     """Return a query for all columns of the rows that `query` selects; None if the row cache cannot use one.
 
     A transaction that has written often changes what it reads next, and the sandbox then needs the whole row.
@@ -250,7 +256,7 @@ def read_waiting(
     session: Session,
     replica: ReplicaFreshness,
     log: StatementLog,
-    query: Query,
+    query: ParameterizedStatement,
     options: CallOptions,
 ) -> CursorResult | None:
     """Answer a query from the replica, and put off adding it to the read set.
@@ -276,9 +282,9 @@ def read_waiting(
             return None
         used.add_version(version)
     log.mark_deferred_read()
-    if own.add_waiting(read, rows, time) > _MOST_WAITING_BYTES:
+    if own.add_waiting(read, rows, time) > _MAX_WAITING_BYTES:
         log_waiting(session, log)
-    elif len(own.waiting) > _MOST_WAITING:
+    elif len(own.waiting) > _MAX_WAITING:
         _merge_waiting(log)
     return CursorResult(planned.columns, rows, len(rows))
 
@@ -424,8 +430,8 @@ def _remember(
         earlier.reads += reads
         earlier.results += results
         size = sum(map(size_of, results))
-        earlier.cost += len(reads) + vm_steps // _STEPS_OF_QUERY + size // _BYTES_OF_QUERY
-        if earlier.cost > _MOST_QUERIES:
+        earlier.cost += len(reads) + vm_steps // _STEPS_OF_QUERY + size // _BYTES_PER_QUERY
+        if earlier.cost > _MAX_QUERIES:
             own.stop_revalidating()
 
 

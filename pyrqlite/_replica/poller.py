@@ -54,12 +54,12 @@ def _follow(database: Database[Replica], replica: ReplicaFreshness, options: Opt
                 with fork_barrier():  # it may import the transport
                     send = database.cluster.open_transport().send
                 with fail_if_unreachable():  # readers wait for this round
-                    pause = run(on_one_cluster(session, applier.run_round()), send)
+                    delay = run(on_one_cluster(session, applier.run_round()), send)
             except Exception as error:  # the next round may succeed
                 with fork_barrier():
-                    pause = applier.fail(error)
+                    delay = applier.fail(error)
             if not replica.closed.is_set():
-                replica.wake.wait(pause)
+                replica.wake.wait(delay)
     finally:
         with fork_barrier():
             applier.close()

@@ -10,13 +10,13 @@ from pyrqlite._database.state.session import Session, call_options
 from pyrqlite._fork_safety import lock_owners
 from pyrqlite._replica.freshness import IS_LATE, ReplicaFreshness, freshness_of
 from pyrqlite._replica.poller import start_poller
-from pyrqlite._replica.replica_reads import least_time, wait_for_replica
+from pyrqlite._replica.replica_reads import required_time, wait_for_replica
 from pyrqlite._transport.sans_io import Flow, Sleep
 
 if TYPE_CHECKING:
     from pyrqlite._connection_base import BaseConnection
 
-_LOOK_SECONDS = 0.05
+_CHECK_SECONDS = 0.05
 
 
 class BaseReplicaStatus:
@@ -64,7 +64,7 @@ def _is_ready(session: Session, replica: ReplicaFreshness) -> bool:
         return True
     options = call_options(session.options)
     is_offline = replica.is_cut_off and options.allows_stale
-    return is_offline and least_time(session, replica, options) is not None
+    return is_offline and required_time(session, replica, options) is not None
 
 
 def wait_until_ready(session: Session, timeout: float | None) -> Flow[bool]:
@@ -79,7 +79,7 @@ def wait_until_ready(session: Session, timeout: float | None) -> Flow[bool]:
             return True
         if (left := end - monotonic()) <= 0:
             return False
-        yield Sleep(min(left, _LOOK_SECONDS), None if polled.done() else polled)
+        yield Sleep(min(left, _CHECK_SECONDS), None if polled.done() else polled)
 
 
 def replica_ages() -> dict[str, float]:

@@ -35,7 +35,7 @@ from pyrqlite._protocol.messages import Rows
 from pyrqlite._replica.eligibility import CHECKED_FUNCTIONS, counts_table, text_for_replica
 from pyrqlite._sql.schema import INTERNAL_PREFIX, Schema
 from pyrqlite._sql.schema_queries import SCHEMA_QUERIES, schema_from_rows
-from pyrqlite._sql.statement import Query, Statement
+from pyrqlite._sql.statement import ParameterizedStatement, Statement
 from pyrqlite.types import Value
 
 if TYPE_CHECKING:
@@ -45,7 +45,7 @@ T = TypeVar("T")
 # Names and declared types.
 Columns = list[tuple[str, str]]
 
-_MOST_SECONDS, _MOST_SECONDS_IN_LOOP = 0.05, 0.005
+_MAX_SECONDS, _MAX_SECONDS_IN_LOOP = 0.05, 0.005
 _PAUSE_SECONDS = 0.05
 # For so long the nodes answer a query that took too long, or had values that only they can compute with.
 _SLOW_SECONDS = 10.0
@@ -141,7 +141,7 @@ class ReplicaReader:
 
     # Reads. Each returns None if a node has to answer.
 
-    def query_for(self, query: Query) -> ReplicaQuery | None:
+    def query_for(self, query: ParameterizedStatement) -> ReplicaQuery | None:
         """Return the form in which the file runs a query of the program."""
         if query.statement is not query.original or query.original.locks:
             return None  # it has values or functions that only the server understands
@@ -253,7 +253,7 @@ class ReplicaReader:
     def _is_late(self) -> bool:
         """Return whether the running read has to end. Its time counts from the first call."""
         now = monotonic()
-        self._until = self._until or now + _most_seconds()
+        self._until = self._until or now + _max_seconds()
         return now > self._until
 
     def _on_tick(self) -> bool:
@@ -288,7 +288,7 @@ class ReplicaReader:
         After any other error the file is closed, and not opened again for 50 ms.
         """
         lock = self._lock
-        if not (lock.acquire(False) or lock.acquire(timeout=_most_seconds())):
+        if not (lock.acquire(False) or lock.acquire(timeout=_max_seconds())):
             return None
         try:
             connection = self._connection
@@ -422,13 +422,13 @@ def errors_of_files() -> tuple[type[Exception], ...]:
     return apsw.Error, OSError, UnicodeError
 
 
-def _most_seconds() -> float:
+def _max_seconds() -> float:
     """Return for how long a read may keep this thread."""
     if (asyncio := sys.modules.get("asyncio")) is not None:
         with suppress(RuntimeError):
             asyncio.get_running_loop()
-            return _MOST_SECONDS_IN_LOOP
-    return _MOST_SECONDS
+            return _MAX_SECONDS_IN_LOOP
+    return _MAX_SECONDS
 
 
 def _call(plain: apsw.Connection, function: str, *arguments: Any) -> Any:

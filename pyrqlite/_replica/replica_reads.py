@@ -32,7 +32,7 @@ from pyrqlite._replica.offline_metadata import SERVER_QUERIES, StoredDatabase
 from pyrqlite._replica.replica_reader import ReplicaQuery, ReplicaRead, ReplicaResult
 from pyrqlite._replica.replica_snapshot import ReplicaSnapshot
 from pyrqlite._sql.schema import Schema
-from pyrqlite._sql.statement import Query
+from pyrqlite._sql.statement import ParameterizedStatement
 from pyrqlite._transport.sans_io import (
     Flow,
     Sleep,
@@ -40,7 +40,7 @@ from pyrqlite._transport.sans_io import (
 
 # A read must not wait for a cluster without a leader, or for a large download.
 WAIT_SECONDS = 1.0
-_MOST_LOOKS = 50
+_MAX_CHECKS = 50
 _LEVEL_NONE = CallOptions(level="none")
 
 
@@ -67,8 +67,8 @@ def wait_for_replica(
     if awaited is not None:
         yield Sleep(WAIT_SECONDS, awaited)
         # On a busy machine the poller starts late. Wait until it has checked whether the file is usable offline.
-        for _ in range(_MOST_LOOKS):
-            if not (replica.has_looked or awaited.done()):
+        for _ in range(_MAX_CHECKS):
+            if not (replica.has_inspected or awaited.done()):
                 yield Sleep(WAIT_SECONDS / 10, awaited)
         replica.give_up(awaited)
     if (error := replica.error) is not None:
@@ -104,11 +104,11 @@ def _stored_if_cut_off(session: Session, level: str | None) -> Flow[StoredDataba
 
 
 def read_replica(
-    session: Session, replica: ReplicaFreshness, query: Query, options: CallOptions
+    session: Session, replica: ReplicaFreshness, query: ParameterizedStatement, options: CallOptions
 ) -> CursorResult | None:
     """Return the rows of a query from the replica; None if a node has to answer, or a poll is needed."""
     planned = replica_query(session, replica, query)
-    if planned is None or (time := least_time(session, replica, options)) is None:
+    if planned is None or (time := required_time(session, replica, options)) is None:
         return None
     rows = replica.reader.read(planned, query.values, replica.database, time)
     return None if rows is None else CursorResult(planned.columns, rows, len(rows))
@@ -117,14 +117,14 @@ def read_replica(
 def take_snapshot(session: Session, options: CallOptions) -> ReplicaSnapshot | None:
     """Return a snapshot of the replica, which the caller has to release; None if it cannot answer now."""
     replica = freshness_of(session)
-    if (time := least_time(session, replica, options)) is None:
+    if (time := required_time(session, replica, options)) is None:
         return None
     return ReplicaSnapshot.take(replica.reader, replica.database, time)
 
 
 def read_with_refresh(
     session: Session,
-    query: Query,
+    query: ParameterizedStatement,
     options: CallOptions,
     read: Callable[[CallOptions, ReplicaSnapshot | None], Flow[CursorResult | None]],
 ) -> Flow[CursorResult | None]:
@@ -140,7 +140,11 @@ def read_with_refresh(
         options = again
         cursor_result = yield from read(options, None)
     # At level "none" there may be no node to take over a long query. A snapshot has no time limit.
-    if cursor_result or options.read_kind.led or not (snapshot := take_snapshot(session, options)):
+    if (
+        cursor_result
+        or options.read_kind.needs_leader
+        or not (snapshot := take_snapshot(session, options))
+    ):
         return cursor_result
     try:
         return (yield from read(options, snapshot))
@@ -149,14 +153,17 @@ def read_with_refresh(
 
 
 def read_in_autocommit(
-    session: Session, query: Query, options: CallOptions
+    session: Session, query: ParameterizedStatement, options: CallOptions
 ) -> Flow[CursorResult | None]:
     """Run a query on the replica outside a transaction. Return None if it must go to a node."""
     return read_with_refresh(session, query, options, partial(_read_once, session, query))
 
 
 def _read_once(
-    session: Session, query: Query, options: CallOptions, snapshot: ReplicaSnapshot | None
+    session: Session,
+    query: ParameterizedStatement,
+    options: CallOptions,
+    snapshot: ReplicaSnapshot | None,
 ) -> Flow[CursorResult | None]:
     replica = freshness_of(session)
     if snapshot is None:
@@ -174,12 +181,12 @@ def read_together(
     session: Session, replica: ReplicaFreshness, reads: Sequence[ReplicaRead], options: CallOptions
 ) -> ReplicaResult | None:
     """Return the rows of several queries from one snapshot of the replica; None if it cannot answer now."""
-    if (time := least_time(session, replica, options)) is None:
+    if (time := required_time(session, replica, options)) is None:
         return None
     return replica.reader.read_together(reads, replica.database, time)
 
 
-def least_time(session: Session, replica: ReplicaFreshness, options: CallOptions) -> int | None:
+def required_time(session: Session, replica: ReplicaFreshness, options: CallOptions) -> int | None:
     """Return the time that the file has to have reached; None if that is not known."""
     if options.has_polled or (replica.is_cut_off and _takes_any_age(options)):
         time = 0
@@ -202,7 +209,7 @@ def _takes_any_age(options: CallOptions) -> bool:
 def replica_query(
     session: Session,
     replica: ReplicaFreshness,
-    query: Query,
+    query: ParameterizedStatement,
     snapshot: ReplicaSnapshot | None = None,
 ) -> ReplicaQuery | None:
     """Return the form in which the file runs a query; None if these servers might give another answer."""
@@ -226,7 +233,7 @@ def replica_query(
 def refresh_for(
     session: Session,
     replica: ReplicaFreshness,
-    query: Query | None,
+    query: ParameterizedStatement | None,
     options: CallOptions,
     *,
     for_snapshot: bool = False,
@@ -238,7 +245,7 @@ def refresh_for(
     """
     # A query that only a node can answer need not wait for a poll.
     waits = query is None or not replica.database or replica.reader.query_for(query) is not None
-    if query and not waits and (for_snapshot or not options.read_kind.led):
+    if query and not waits and (for_snapshot or not options.read_kind.needs_leader):
         # A snapshot also answers what the shared reader is too busy for, or has found too slow.
         waits = replica.reader.queries.get(query.original.text, query) is not None
     return wait_for_replica(session, replica, options, waits=waits)
@@ -263,7 +270,7 @@ def options_after(session: Session, options: CallOptions) -> CallOptions:
             clock.record(state.time)
         elif replica.reader.hits:  # nobody knows the latest time that the file has shown
             options = _linearizable(options)
-    if replaces_file or options.read_kind.led:
+    if replaces_file or options.read_kind.needs_leader:
         options = options.replace(at_least=max(clock.latest, options.at_least or 0))
     return options
 

@@ -33,9 +33,9 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-MOST_WAL_BYTES = 64 << 20
+MAX_WAL_BYTES = 64 << 20
 # Each connection takes two file descriptors, and up to 2 MB for its cache.
-_MOST_OPEN, _MOST_IDLE = 100, 16
+_MAX_OPEN, _MAX_IDLE = 100, 16
 # Each check whether to stop waits for Python's global lock, so a thread runs many instructions between two.
 _STEPS_IN_THREAD = 1_000_000
 _WAIT_SECONDS = 0.1
@@ -62,7 +62,7 @@ class ReplicaSnapshot(ReplicaReader):
             snapshot: ReplicaReader | None = shared.idle_snapshots.pop()
         except IndexError:
             with shared._lock:
-                if sum(each._connection is not None for each in shared.snapshots) >= _MOST_OPEN:
+                if sum(each._connection is not None for each in shared.snapshots) >= _MAX_OPEN:
                     return None
                 snapshot = shared._run(lambda _: cls(shared), opens=True)
         if not isinstance(snapshot, ReplicaSnapshot):
@@ -162,7 +162,7 @@ class ReplicaSnapshot(ReplicaReader):
     def release(self) -> None:
         """End the snapshot, and keep its connection for another one. The caller must not use it again."""
         idle = self._shared.idle_snapshots
-        if self._is_in_thread or len(idle) >= _MOST_IDLE or not self._run(self._become_idle):
+        if self._is_in_thread or len(idle) >= _MAX_IDLE or not self._run(self._become_idle):
             self.close()
 
     def _become_idle(self, connection: apsw.Connection) -> bool:
@@ -185,6 +185,6 @@ def _are_slow(reads: Sequence[ReplicaRead]) -> bool:
 def has_large_wal(path: str) -> bool:
     """Return whether the WAL of a replica has outgrown the bound for snapshots."""
     try:
-        return os.path.getsize(f"{path}-wal") > MOST_WAL_BYTES
+        return os.path.getsize(f"{path}-wal") > MAX_WAL_BYTES
     except OSError:
         return False

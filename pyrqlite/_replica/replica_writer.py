@@ -23,7 +23,7 @@ import apsw
 
 from pyrqlite._database.system_tables import version_table
 from pyrqlite._database.system_tables.capture_triggers import LoggedTable, logged_tables
-from pyrqlite._feed.log_reader import LAST_ROW, Page, Position
+from pyrqlite._feed.log_reader import LAST_ROW, LogPage, LogPosition
 from pyrqlite._fork_safety import before_fork, with_lock
 from pyrqlite._plan.binding.system_table_names import VERSIONS
 from pyrqlite._plan.conflicts.conflict_ranges import READS_ALL
@@ -37,13 +37,13 @@ from pyrqlite._sql.schema import INTERNAL_PREFIX
 from pyrqlite._sql.schema_queries import SCHEMA_QUERIES, schema_from_rows
 
 _ORIGIN = f"{INTERNAL_PREFIX}origin"
-_POSITION_COLUMNS = ", ".join(Position._fields)
-_POSITION_MARKS = ", ".join("?" for _ in Position._fields)
+_POSITION_COLUMNS = ", ".join(LogPosition._fields)
+_POSITION_MARKS = ", ".join("?" for _ in LogPosition._fields)
 _BUSY_MILLISECONDS = 5000
 # A read outside of a snapshot ends within this time.
 _READ_MILLISECONDS = 60
 # A download leaves a WAL of its own size.
-_MOST_WAL_BYTES = 1 << 22
+_MAX_WAL_BYTES = 1 << 22
 _Writer = Callable[[LoggedTable, Sequence[str]], str]
 
 
@@ -54,7 +54,7 @@ class OtherFileError(Exception):
 class CopyState(NamedTuple):
     """Where in the log a copy is."""
 
-    position: Position
+    position: LogPosition
     database: int  # its number
     clock: int
     download: int  # that of its `Origin`
@@ -71,7 +71,7 @@ class Origin(NamedTuple):
     tables: Mapping[str, LoggedTable]  # all that the copy has, by their folded names
 
 
-class Copy:
+class DatabaseCopy:
     """A SQLite file with the rows of the logged tables at one position of the log."""
 
     def __init__(self, path: str) -> None:
@@ -90,7 +90,7 @@ class Copy:
             *position, download, database, clock = self.connection.execute(query).get
         except apsw.SQLError:
             return None
-        return CopyState(Position(*position), database, clock, download)
+        return CopyState(LogPosition(*position), database, clock, download)
 
     def origin(self) -> Origin:
         """Return what was stored about the download."""
@@ -111,7 +111,7 @@ class Copy:
         texts = [connection.execute(text).get for text in SCHEMA_QUERIES]
         texts[1] = json.dumps([version, enforces_keys, *json.loads(texts[1])[2:]])
         try:
-            position = Position.at_end(connection.execute(LAST_ROW).get, version)
+            position = LogPosition.at_end(connection.execute(LAST_ROW).get, version)
         except apsw.SQLError:
             return False
         logged = logged_tables(schema_from_rows(texts))
@@ -169,7 +169,7 @@ class Copy:
             if name not in kept:
                 connection.execute(f"DROP TABLE {quote_name(name)}")
 
-    def apply(self, page: Page, tables: Mapping[str, LoggedTable]) -> None:
+    def apply(self, page: LogPage, tables: Mapping[str, LoggedTable]) -> None:
         """Apply a page of the log. Readers see it after the page that `is_end`."""
         connection = self.connection
         if not connection.in_transaction:
@@ -230,13 +230,13 @@ class ReplicaFile:
         """`on_other_file` is called before it opens a file that it has not had before."""
         self.path = path
         self._on_other_file = on_other_file
-        self._copy: Copy | None = None
+        self._copy: DatabaseCopy | None = None
         # The inodes of the file, and of its WAL and the index of that.
         self._inode: int | None = None
         self._wal_inodes: list[int | None] = []
         with_lock(self, ReplicaFile.close)  # it is still open if the fork has not run our hook
 
-    def open(self) -> Copy | None:
+    def open(self) -> DatabaseCopy | None:
         """Return the file; None if it is missing or empty. Raises OtherFileError, OSError or apsw.Error."""
         found = is_free(self.path)
         if not found:
@@ -256,10 +256,10 @@ class ReplicaFile:
             for path in _files_of(self.path):
                 with suppress(FileNotFoundError):
                     make_private(path)  # SQLite gives its other files the same mode
-            self._copy = Copy(self.path)
+            self._copy = DatabaseCopy(self.path)
             _open_files.add(self)
             self._copy.connection.execute(
-                f"PRAGMA synchronous = NORMAL; PRAGMA journal_size_limit = {_MOST_WAL_BYTES}"
+                f"PRAGMA synchronous = NORMAL; PRAGMA journal_size_limit = {_MAX_WAL_BYTES}"
             ).fetchall()
             self._wal_inodes = self._inodes()[1:]
         return self._copy
@@ -272,7 +272,7 @@ class ReplicaFile:
 
         return [*map(inode_of, _files_of(self.path)[:3])]
 
-    def replace_by(self, download: Copy) -> None:
+    def replace_by(self, download: DatabaseCopy) -> None:
         """Copy a download in. Readers keep their snapshot, and then see the new one."""
         page_size = download.connection.pragma("page_size")
         copy = self.open()
@@ -292,10 +292,10 @@ class ReplicaFile:
                 connection.wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_TRUNCATE)
             connection.set_busy_timeout(_BUSY_MILLISECONDS)
 
-    def _create(self, page_size: int) -> Copy:
+    def _create(self, page_size: int) -> DatabaseCopy:
         self.remove()
         os.close(open_private(self.path, os.O_EXCL))
-        connection = Copy(self.path).connection
+        connection = DatabaseCopy(self.path).connection
         try:
             # The header says from the first byte on that the file is ours.
             connection.execute(

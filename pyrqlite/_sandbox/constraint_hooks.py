@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 from pyrqlite._plan.binding.column_values import Operand
 from pyrqlite._plan.binding.where_terms import compare_like_parameter
-from pyrqlite._plan.conflicts.predicate import Layout
+from pyrqlite._plan.conflicts.predicate import TableLayout
 from pyrqlite._plan.fallback import NeedsServer
 from pyrqlite._plan.sandboxing.scans import Scan, Scans
 from pyrqlite._plan.sandboxing.supported_writes import (
@@ -25,11 +25,11 @@ from pyrqlite._plan.sandboxing.supported_writes import (
     is_search_index,
 )
 from pyrqlite._sql import tree
-from pyrqlite._sql.identifiers import fold, quote_name, quote_text
+from pyrqlite._sql.identifiers import fold, quote_name, quote_string
 from pyrqlite._sql.operator_chains import join_terms
 from pyrqlite._sql.schema import INTERNAL_PREFIX, ForeignKey, Index, Schema, Table, Trigger
 from pyrqlite._sql.text_edits import Edit, splice
-from pyrqlite._sql.volatile_functions import Source, sources_of
+from pyrqlite._sql.volatile_functions import Volatility, sources_of
 
 # The functions that the sandbox defines.
 NEED = f"{INTERNAL_PREFIX}need"  # (hook, arguments...)
@@ -49,7 +49,7 @@ class Hook(NamedTuple):
     is_check: bool  # they decide whether the write fails, but not what it writes
 
 
-class _Lookup(NamedTuple):
+class _HookCall(NamedTuple):
     """A hook, and the columns of the written row that are its arguments."""
 
     hook: Hook
@@ -60,13 +60,13 @@ class _Lookup(NamedTuple):
 class Hooks:
     """Writes the triggers for the tables of a schema."""
 
-    def __init__(self, schema: Schema, layout: Callable[[str], Layout]) -> None:
+    def __init__(self, schema: Schema, layout: Callable[[str], TableLayout]) -> None:
         self._schema, self._layout = schema, layout
         self.all: list[Hook] = []  # by the numbers in the calls
 
-    def triggers(self, layout: Layout) -> list[str]:
+    def triggers(self, layout: TableLayout) -> list[str]:
         """Return the DDL that prepares a table for writes. Raises NeedsServer if that is not possible."""
-        if any(sources_of(check) & Source.CLOCK for check in layout.table.checks):
+        if any(sources_of(check) & Volatility.CLOCK for check in layout.table.checks):
             # SQLite refuses date('now') there, but the date functions of the sandbox cannot tell.
             raise NeedsServer(f"a CHECK of {layout.name} reads the clock")
         statements = []
@@ -91,9 +91,9 @@ class Hooks:
 
     # Constraints
 
-    def _for_constraints(self, layout: Layout) -> Iterator[tuple[str, str]]:
+    def _for_constraints(self, layout: TableLayout) -> Iterator[tuple[str, str]]:
         """Yield the event of each trigger, and what it selects."""
-        table, name = layout.table, quote_text(layout.name)
+        table, name = layout.table, quote_string(layout.name)
         if rowid := layout.implicit_rowid:
             call = f"{NEW_ROWID}({name}, new.{rowid})"
             yield "AFTER INSERT", f"{call} WHERE new.{rowid} < {FIRST_NEW_ROWID}"
@@ -124,7 +124,7 @@ class Hooks:
             yield "BEFORE UPDATE", f"{body} AND NOT ({same})" if has_only_keys else body
 
     def _for_replaced_rows(
-        self, layout: Layout, related: Sequence[_Lookup], *, has_only_keys: bool
+        self, layout: TableLayout, related: Sequence[_HookCall], *, has_only_keys: bool
     ) -> str:
         """Return what a trigger selects to ask for the parents and children of rows that REPLACE deletes.
 
@@ -140,15 +140,15 @@ class Hooks:
         in_the_way = f"{quote_name(layout.name)} AS replaced WHERE ({join_terms(' OR ', keys)})"
         return f"{', '.join(calls)} FROM {in_the_way} AND {MAY_REPLACE}()"
 
-    def duplicates(self, layout: Layout) -> Iterator[_Lookup]:
+    def duplicates(self, layout: TableLayout) -> Iterator[_HookCall]:
         """Yield the lookups for rows that have one of a new row's unique values."""
         for key in layout.keys:
-            yield _Lookup(Hook([_scan_by(layout, key)], is_check=False), key)
+            yield _HookCall(Hook([_scan_by(layout, key)], is_check=False), key)
         for index in layout.table.unique_indexes:
             if layout.key_of(index) is None:
                 yield _index_lookup(layout, index)
 
-    def parents(self, child: Table) -> Iterator[_Lookup]:
+    def parents(self, child: Table) -> Iterator[_HookCall]:
         """Yield the lookups for the rows that a row refers to. The commit checks deferred keys."""
         for key in child.foreign_keys if self._schema.enforces_foreign_keys else ():
             if not key.is_deferred:
@@ -156,7 +156,7 @@ class Hooks:
                 scan = _scan_by(parent, _parent_columns(key, parent.table))
                 # If an UPDATE changes any key, SQLite looks for a parent in the same table too.
                 others = self._key_columns(child) if key.parent == fold(child.name) else ()
-                yield _Lookup(Hook([scan], is_check=True), key.columns, others)
+                yield _HookCall(Hook([scan], is_check=True), key.columns, others)
 
     def _key_columns(self, table: Table) -> list[str]:
         """Return the columns of a table's foreign keys, and those that foreign keys refer to."""
@@ -165,7 +165,7 @@ class Hooks:
             names += [name.folded for name in key.parent_columns]
         return [*names, *(fold(column.name) for column in table.primary_key)]
 
-    def children(self, parent: Table) -> Iterator[_Lookup]:
+    def children(self, parent: Table) -> Iterator[_HookCall]:
         """Yield the lookups for the rows that refer to a row."""
         if not self._schema.enforces_foreign_keys:
             return
@@ -177,7 +177,7 @@ class Hooks:
 
     # The table's own triggers
 
-    def _hooked(self, trigger: Trigger, layout: Layout) -> str:
+    def _hooked(self, trigger: Trigger, layout: TableLayout) -> str:
         definition = trigger.definition
         if isinstance(definition, tree.Unknown):
             raise NeedsServer(f"the driver cannot read the trigger {trigger.name}")
@@ -190,7 +190,7 @@ class Hooks:
             edits.append(Edit(step.start, step.stop, f"SELECT {call}; {text or 'SELECT NULL'}"))
         return splice(trigger.sql, edits)
 
-    def _part(self, node: tree.Node, trigger: Trigger, table: Table) -> tuple[str, str | None]:
+    def _part(self, node: tree.AstNode, trigger: Trigger, table: Table) -> tuple[str, str | None]:
         """Return the call to put before a part of a trigger, and its new text; None if it is left out."""
         if isinstance(node, tree.Write) and is_search_index(
             self._schema.table(node.target.name.folded)
@@ -213,7 +213,7 @@ class Hooks:
         return self._call(Hook(scans.all, is_check=False), scans.arguments), text
 
 
-def removal(layout: Layout, statements: Sequence[str]) -> Iterator[str]:
+def removal(layout: TableLayout, statements: Sequence[str]) -> Iterator[str]:
     """Yield the DDL that undoes these statements of `Hooks.triggers`."""
     own = layout.table.triggers
     for trigger in own:
@@ -222,11 +222,11 @@ def removal(layout: Layout, statements: Sequence[str]) -> Iterator[str]:
         yield f"DROP TRIGGER {_hook_name(layout, number)}"
 
 
-def _hook_name(layout: Layout, number: int) -> str:
+def _hook_name(layout: TableLayout, number: int) -> str:
     return quote_name(f"{INTERNAL_PREFIX}hook_{number}_{layout.name}")
 
 
-def can_make_keys(layout: Layout, *, is_new: bool) -> bool:
+def can_make_keys(layout: TableLayout, *, is_new: bool) -> bool:
     """Return whether an automatic key needs no more than the table's last row, or all rows if that `is_new`."""
     table = layout.table
     if any(layout.keys[0][0] in key.columns for key in table.foreign_keys):
@@ -245,10 +245,10 @@ def can_make_keys(layout: Layout, *, is_new: bool) -> bool:
 
 
 def _refusal(reason: str) -> str:
-    return f"{REFUSE}({quote_text(reason)})"
+    return f"{REFUSE}({quote_string(reason)})"
 
 
-def _scan_by(layout: Layout, columns: Sequence[str]) -> Scan:
+def _scan_by(layout: TableLayout, columns: Sequence[str]) -> Scan:
     return Scan(layout, {name: [Operand(number)] for number, name in enumerate(columns, 1)})
 
 
@@ -272,16 +272,16 @@ def _parent_columns(key: ForeignKey, parent: Table) -> Sequence[str]:
     return columns
 
 
-def _children_lookup(parent: Table, child: Layout, key: ForeignKey) -> _Lookup:
+def _children_lookup(parent: Table, child: TableLayout, key: ForeignKey) -> _HookCall:
     columns, scan = _parent_columns(key, parent), _scan_by(child, key.columns)
     for name, parent_name in zip(key.columns, columns, strict=True):
         own, other = child.table.column(name), parent.column(parent_name)
         if not (own and other and compare_like_parameter(child.table, own, parent, other)):
             scan.terms.pop(name, None)
-    return _Lookup(Hook([scan], is_check=not key.has_action), columns)
+    return _HookCall(Hook([scan], is_check=not key.has_action), columns)
 
 
-def _index_lookup(layout: Layout, index: Index) -> _Lookup:
+def _index_lookup(layout: TableLayout, index: Index) -> _HookCall:
     """Return the lookup for a unique index with expressions, other collations or a WHERE."""
     definition = index.definition
     if isinstance(definition, tree.Unknown):
@@ -309,14 +309,19 @@ def _index_lookup(layout: Layout, index: Index) -> _Lookup:
     conditions += [f"{number} IS {number}" for number in [*numbers.values()][-1:]]
     arguments = [Operand(number) for number in range(1, len(columns) + 1)]
     scan = Scan(layout, {}, f"WHERE {join_terms(' AND ', conditions) or 1}", arguments)
-    return _Lookup(Hook([scan], is_check=False), columns)
+    return _HookCall(Hook([scan], is_check=False), columns)
 
 
 def _ignores_affinity(expression: tree.Expression) -> bool:
     """Return whether an expression compares nothing, and so is the same with parameters in place of columns."""
     for each in expression.walk(tree.Expression):
         match each:
-            case tree.Call("min" | "max" | "nullif") | tree.In() | tree.Between() | tree.Case():
+            case (
+                tree.FunctionCall("min" | "max" | "nullif")
+                | tree.In()
+                | tree.Between()
+                | tree.Case()
+            ):
                 return False
             case tree.Binary(operator=operator) if operator not in (
                 "||",

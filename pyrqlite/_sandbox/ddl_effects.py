@@ -27,7 +27,7 @@ _IS_PARENT = """
 """
 
 
-class Effect(NamedTuple):
+class DdlEffect(NamedTuple):
     """What DDL has done to tables, by their folded names."""
 
     used: Set[str] = frozenset()
@@ -37,7 +37,7 @@ class Effect(NamedTuple):
 
 def run_ddl(
     sqlite: apsw.Connection, statement: Statement, whole: Set[str], *, is_accepted: bool
-) -> Effect:
+) -> DdlEffect:
     """Run DDL. `whole` are the tables all of whose rows are here. If it raises NeedsServer, nothing has changed.
 
     On other tables it runs only if no row can make it fail, or if it `is_accepted` already: CREATE UNIQUE INDEX
@@ -61,15 +61,15 @@ def run_ddl(
     except apsw.Error as error:
         raise NeedsServer(str(error)) from None
     if keeps_rows(node):
-        return Effect(used)
+        return DdlEffect(used)
     after = _tables(sqlite)
     if is_exact and not isinstance(node, tree.CreateVirtualTable):
-        return Effect(used, after - before, before - after)
+        return DdlEffect(used, after - before, before - after)
     only_reads = isinstance(node, tree.Create)
-    return Effect(used, stale=(after ^ before) | (set() if only_reads else used))
+    return DdlEffect(used, stale=(after ^ before) | (set() if only_reads else used))
 
 
-def _succeeds_for_any_rows(sqlite: apsw.Connection, ddl: tree.Node) -> bool:
+def _succeeds_for_any_rows(sqlite: apsw.Connection, ddl: tree.AstNode) -> bool:
     """Return whether the schema alone decides if DDL succeeds. These are the usual steps of a table's rebuild."""
     match ddl:
         case tree.CreateIndex(is_unique=False, where=None):

@@ -23,29 +23,29 @@ import apsw
 
 from pyrqlite._plan.binding.column_values import Operand
 from pyrqlite._plan.conflicts.predicate import (
-    Layout,
     Predicate,
     Row,
+    TableLayout,
     layouts_of,
     make_predicate,
     reduction,
 )
-from pyrqlite._plan.conflicts.predicate_ranges import MOST_KEYS
+from pyrqlite._plan.conflicts.predicate_ranges import MAX_KEYS
 from pyrqlite._plan.fallback import NeedsServer
-from pyrqlite._plan.keys.key_injection import LARGEST_KEY, SEQUENCES
+from pyrqlite._plan.keys.key_injection import MAX_KEY, SEQUENCES
 from pyrqlite._plan.sandboxing.first_rows import Prefix
 from pyrqlite._plan.sandboxing.scans import Link, Scan
-from pyrqlite._sandbox.ddl_effects import Effect
-from pyrqlite._sandbox.run_result import Attempt
+from pyrqlite._sandbox.ddl_effects import DdlEffect
+from pyrqlite._sandbox.run_result import SandboxRun
 from pyrqlite._sandbox.sandbox import Sandbox, truncate
 from pyrqlite._sql.identifiers import fold, quote_name
 from pyrqlite._sql.schema import Schema, Table
 from pyrqlite.types import Value
 
 # A scan by more values takes the whole table.
-_MOST_PREDICATES = 2000
-_FEWEST_FIRST_ROWS = 15  # by doubling, it comes close to the limit of a fetch
-_ROWS_AT_ONCE = 1000  # that are loaded
+_MAX_PREDICATES = 2000
+_MIN_FIRST_ROWS = 15  # by doubling, it comes close to the limit of a fetch
+_ROWS_PER_BATCH = 1000  # that are loaded
 
 # Tables that only the server has written, with the columns that it may have set; None for new rows.
 Stale = Mapping[str, frozenset[str] | None]
@@ -82,7 +82,7 @@ class LoadedPredicates:
         """Store the next batch of a predicate's rows, and return whether it was the last. Raises SandboxLost."""
         name, columns, _, condition, _ = predicate
         layout, held, start = self._layouts[name], self.held, self._progress.pop(predicate, 0)
-        stop = start + _ROWS_AT_ONCE
+        stop = start + _ROWS_PER_BATCH
         new = self._sandbox.load(layout, rows[start:stop], table)
         if columns or condition:  # a whole table includes all keys
             for row in new:
@@ -99,7 +99,9 @@ class LoadedPredicates:
             self._last_keys[name] = max(map(layout.identity, rows))[1] if rows else None
         return True
 
-    def look(self, attempt: Attempt, scans: Sequence[Scan], values: Row, tables: set[str]) -> None:
+    def look(
+        self, attempt: SandboxRun, scans: Sequence[Scan], values: Row, tables: set[str]
+    ) -> None:
         """Add the missing predicates of these scans to the attempt, and their tables to `tables`."""
         found: dict[Scan, list[Predicate]] = {}
         for scan in scans:
@@ -121,7 +123,7 @@ class LoadedPredicates:
                 return
 
     def _look_for_all(
-        self, attempt: Attempt, scan: Scan, values: Row, predicates: list[Predicate]
+        self, attempt: SandboxRun, scan: Scan, values: Row, predicates: list[Predicate]
     ) -> None:
         """Add the missing predicates of one scan to the attempt.
 
@@ -177,8 +179,10 @@ class LoadedPredicates:
         if not scan.first or not (is_exact or scan.is_followed):
             return None
         needed = (scan.first.needed(values) or 0) + self._changed.get(scan.layout.name, 0)
-        has_ranges = not scan.is_followed and scan.layout.shape(predicates[0].columns).entrances
-        length = MOST_KEYS + 1 if has_ranges else _FEWEST_FIRST_ROWS
+        has_ranges = (
+            not scan.is_followed and scan.layout.shape(predicates[0].columns).partition_entries
+        )
+        length = MAX_KEYS + 1 if has_ranges else _MIN_FIRST_ROWS
         while (
             length < needed
         ):  # so a loop over pages, or one that takes from a queue, seldom fetches
@@ -187,7 +191,7 @@ class LoadedPredicates:
             prefix.whole = predicates[0] if is_exact else None
         return prefix
 
-    def record_write(self, attempt: Attempt) -> None:
+    def record_write(self, attempt: SandboxRun) -> None:
         """Count the rows that a write may have changed."""
         plan = attempt.plan
         for layout in () if plan.only_inserts else plan.written:
@@ -215,11 +219,11 @@ class LoadedPredicates:
             if float in map(type, found) and scan.layout.is_text(column):
                 raise NeedsServer("it compares a text with a REAL")  # '1.0' is not '1'
             choices.append([value for value in dict.fromkeys(found) if value is not None])
-        if prod(map(len, choices)) > _MOST_PREDICATES:
+        if prod(map(len, choices)) > _MAX_PREDICATES:
             return [Predicate(name)]
         return [Predicate(name, columns, each) for each in itertools.product(*choices)]
 
-    def _added_columns(self, layout: Layout) -> list[str]:
+    def _added_columns(self, layout: TableLayout) -> list[str]:
         """Return the columns that the server does not have yet. No fetch can name them."""
         old = self._schema.tables.get(layout.name, layout.table)
         if old is layout.table:
@@ -231,7 +235,7 @@ class LoadedPredicates:
             query = f"SELECT {quote_name(column)} FROM {predicate.source}"
             yield from [value for (value,) in self._sandbox.sqlite.execute(query, predicate.values)]
 
-    def _holds(self, attempt: Attempt, layout: Layout, predicate: Predicate) -> bool:
+    def _holds(self, attempt: SandboxRun, layout: TableLayout, predicate: Predicate) -> bool:
         if attempt.reserved and _is_reserved(attempt, predicate):
             if predicate.table in self.stale and [
                 *self._values_in([predicate], predicate.columns[0])
@@ -250,7 +254,7 @@ class LoadedPredicates:
                 return True
         return False
 
-    def _check_unchanged(self, layout: Layout, predicate: Predicate) -> None:
+    def _check_unchanged(self, layout: TableLayout, predicate: Predicate) -> None:
         """Raise NeedsServer unless a predicate of a stale table is certainly still empty.
 
         It is if it has no rows here, and the server's write has neither added rows nor set its columns.
@@ -266,12 +270,12 @@ class LoadedPredicates:
                 f"only the server knows what an earlier write has done to {predicate.table}"
             )
 
-    def look_for_next_key(self, attempt: Attempt, layout: Layout) -> None:
+    def look_for_next_key(self, attempt: SandboxRun, layout: TableLayout) -> None:
         """Add the missing predicates with which SQLite makes the same rowid here as on the server."""
         name = layout.name
         key = quote_name(layout.implicit_rowid or layout.keys[0][0])
         largest = self._sandbox.sqlite.execute(f"SELECT max({key}) FROM {quote_name(name)}").get
-        if name in self.stale or SEQUENCES in self.stale or (largest or 0) >= LARGEST_KEY:
+        if name in self.stale or SEQUENCES in self.stale or (largest or 0) >= MAX_KEY:
             attempt.refusal = attempt.refusal or f"only the server knows the next key of {name}"
         elif name in self.made or Predicate(name) in self.held:
             return
@@ -288,7 +292,7 @@ class LoadedPredicates:
             stale[name] = None if before is None or columns is None else before | columns
         self.stale = stale
 
-    def follow_ddl(self, effect: Effect) -> None:
+    def follow_ddl(self, effect: DdlEffect) -> None:
         """Take account of DDL that has run here."""
         self.made = self.made - effect.stale | effect.made
         self.stale = {name: each for name, each in self.stale.items() if name not in effect.made}
@@ -313,7 +317,7 @@ def _with_condition(
     return Predicate(scan.layout.name, (), given, condition, tuple(map(type, given)))
 
 
-def _is_reserved(attempt: Attempt, predicate: Predicate) -> bool:
+def _is_reserved(attempt: SandboxRun, predicate: Predicate) -> bool:
     target = attempt.plan.target
     assert target is not None
     is_of_key = (predicate.table, predicate.columns) == (target.name, target.keys[0])

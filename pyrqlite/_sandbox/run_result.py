@@ -20,7 +20,7 @@ ClockReadings = dict[tuple[Value, ...], Value]
 _NO_TABLES = frozenset[str]()
 
 
-class Attempt:
+class SandboxRun:
     """One run of a statement. If predicates are `missing`, it was undone, and the other fields mean nothing."""
 
     def __init__(self, plan: SandboxPlan, reserved: range, readings: ClockReadings) -> None:

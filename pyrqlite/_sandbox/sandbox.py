@@ -17,7 +17,7 @@ from typing import Any
 import apsw
 
 from pyrqlite._plan.binding.schema_copy import SchemaCopy
-from pyrqlite._plan.conflicts.predicate import Layout, Row
+from pyrqlite._plan.conflicts.predicate import Row, TableLayout
 from pyrqlite._plan.fallback import NeedsServer, SandboxLost, SandboxStorageError
 from pyrqlite._sql.schema import Table
 from pyrqlite.types import Value
@@ -57,7 +57,9 @@ class Sandbox:
             cursor.execute(text, [None] * placeholders, can_cache=False)
         return columns
 
-    def load(self, layout: Layout, rows: Iterable[Row], table: Table | None = None) -> list[Row]:
+    def load(
+        self, layout: TableLayout, rows: Iterable[Row], table: Table | None = None
+    ) -> list[Row]:
         """Store rows of the server without their triggers and parents, and return those that are new.
 
         `table` is the definition here, if DDL has changed it. Raises SandboxLost if the rows do not fit.

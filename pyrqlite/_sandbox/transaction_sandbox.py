@@ -24,14 +24,14 @@ import apsw
 
 from pyrqlite._plan.binding.lazy_schema_copy import PLACEHOLDER, LazySchemaCopy
 from pyrqlite._plan.binding.schema_copy import empty_copy
-from pyrqlite._plan.conflicts.predicate import Layout, Predicate, Row, layouts_of
+from pyrqlite._plan.conflicts.predicate import Predicate, Row, TableLayout, layouts_of
 from pyrqlite._plan.fallback import NeedsServer, SandboxLost, SandboxStorageError
 from pyrqlite._plan.sandboxing import supported_sql
-from pyrqlite._plan.sandboxing.sandbox_plan import SandboxPlan, Shows
+from pyrqlite._plan.sandboxing.sandbox_plan import ResultScope, SandboxPlan
 from pyrqlite._sandbox import constraint_hooks
-from pyrqlite._sandbox.ddl_effects import Effect, run_ddl
+from pyrqlite._sandbox.ddl_effects import DdlEffect, run_ddl
 from pyrqlite._sandbox.loaded_predicates import Checkpoint, LoadedPredicates, Stale
-from pyrqlite._sandbox.run_result import Attempt, ClockReadings
+from pyrqlite._sandbox.run_result import ClockReadings, SandboxRun
 from pyrqlite._sandbox.sandbox import STORAGE_ERRORS, Sandbox
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.planner_statistics import STATISTICS_TABLES, Statistics
@@ -40,9 +40,9 @@ from pyrqlite._sql.schema_queries import SCHEMA_QUERIES, schema_from_rows
 from pyrqlite._sql.statement import Statement
 
 # A longer statement is the server's work: it would hold up the event loop, and no timeout would end it.
-_MOST_TICKS, _INSTRUCTIONS_PER_TICK = 50, 100_000
+_MAX_TICKS, _INSTRUCTIONS_PER_TICK = 50, 100_000
 _NO_ROWID = -(2**63)
-_EXISTENCE = Shows.EXISTENCE
+_EXISTENCE = ResultScope.EXISTENCE
 # A longer statement is usually a list of values, and takes up to a megabyte when compiled.
 _MAX_CACHED_LENGTH = 2000
 _numbers = itertools.count()
@@ -88,7 +88,7 @@ class TransactionSandbox:
         self._sandbox, self._sqlite = Sandbox(copy), copy.connection
         self._definitions = self._committed = _Definitions(schema)
         self._cursor = self._sqlite.cursor()  # for statements that do not run inside of others
-        self._attempt: Attempt | None = None
+        self._attempt: SandboxRun | None = None
         # So many tables were made, and prepared for writes, outside of a transaction.
         self._lasting_tables = self._lasting_hooks = 0
         self._lost = ""  # why it does not have the schema of the transaction
@@ -137,7 +137,7 @@ class TransactionSandbox:
         self._definitions, self._lost = self._committed, ""
         counts = len(self._parts.made), len(self._definitions.hooked)
         if counts != (self._lasting_tables, self._lasting_hooks):
-            self._make_again(self._lasting_tables, self._lasting_hooks)
+            self._recreate(self._lasting_tables, self._lasting_hooks)
             self._lasting_tables, self._lasting_hooks = counts
         self._sandbox.loaded, self._savepoints = {}, []
         self._predicates = LoadedPredicates(self._sandbox, self._committed.schema, self._incomplete)
@@ -169,15 +169,15 @@ class TransactionSandbox:
             self._incomplete = dict.fromkeys(fold(each.table) for each in missing)
             self.mark_stale(self._incomplete)
 
-    def _make_again(self, made: int, hooked: int) -> None:
+    def _recreate(self, made: int, hooked: int) -> None:
         """Recreate what a rollback has removed: the tables after the first `made`, the hooks after `hooked`."""
-        self._parts.make_again(made)
+        self._parts.recreate(made)
         for statements in [*self._definitions.hooked.values()][hooked:]:
             self._sqlite.execute(";".join(statements))
 
     # DDL
 
-    def define(self, statement: Statement, *, is_accepted: bool) -> Effect:
+    def define(self, statement: Statement, *, is_accepted: bool) -> DdlEffect:
         """Run DDL. Raises NeedsServer unless it `is_accepted`: part of the transaction, whatever happens here."""
         try:
             self._parts.allow_ddl(statement.tree)
@@ -190,7 +190,7 @@ class TransactionSandbox:
             if not is_accepted:
                 raise
             self._lost = self._lost or f"only the server can run earlier DDL ({reason})"
-            return Effect()
+            return DdlEffect()
         self._predicates.follow_ddl(effect)
         return effect
 
@@ -239,7 +239,7 @@ class TransactionSandbox:
         reserved: range,
         readings: ClockReadings,
         take_if_empty: Callable[[Predicate], bool] = lambda _: False,
-    ) -> Attempt:
+    ) -> SandboxRun:
         """Run a statement once for each row of values: all or nothing. Raises NeedsServer.
 
         If `take_if_empty` says that the server has no rows for a missing predicate, that counts as loaded.
@@ -250,7 +250,7 @@ class TransactionSandbox:
             self._use(plan.schema)
         if not plan.uses <= self._definitions.ready:
             self._prepare(plan)
-        attempt = Attempt(plan, reserved, readings)
+        attempt = SandboxRun(plan, reserved, readings)
         for values in rows if plan.scans else ():
             self._predicates.look(attempt, plan.scans, values, attempt.read)
         if attempt.missing and plan.shows is _EXISTENCE and len(rows) == len(plan.scans) == 1:
@@ -266,7 +266,7 @@ class TransactionSandbox:
         return attempt
 
     def _write(
-        self, attempt: Attempt, rows: Sequence[Row], take_if_empty: Callable[[Predicate], bool]
+        self, attempt: SandboxRun, rows: Sequence[Row], take_if_empty: Callable[[Predicate], bool]
     ) -> None:
         sqlite, execute = self._sqlite, self._cursor.execute
         execute("SAVEPOINT attempt")
@@ -299,7 +299,7 @@ class TransactionSandbox:
         if attempt.new_rowids:
             self._move_new_rows(attempt.new_rowids)
 
-    def _execute(self, attempt: Attempt, rows: Sequence[Row]) -> None:
+    def _execute(self, attempt: SandboxRun, rows: Sequence[Row]) -> None:
         plan = attempt.plan
         text = self._definitions.prefix + plan.text
         can_cache = len(text) <= _MAX_CACHED_LENGTH or len(rows) > 1
@@ -333,7 +333,7 @@ class TransactionSandbox:
         if not self._sqlite.in_transaction:  # SQLite rolls all back if a write is interrupted
             raise SandboxLost(attempt.refusal)
 
-    def _add_hooks(self, layout: Layout) -> None:
+    def _add_hooks(self, layout: TableLayout) -> None:
         if layout.name in self._incomplete:
             raise NeedsServer(f"the client's SQLite cannot read all definitions of {layout.name}")
         statements = self._definitions.hooks.triggers(layout)
@@ -409,7 +409,7 @@ class TransactionSandbox:
         elif name not in self._predicates.stale or (target and target.name == name):
             self._need_next_key(attempt, self._definitions.layouts[name])
 
-    def _need_next_key(self, attempt: Attempt, layout: Layout) -> None:
+    def _need_next_key(self, attempt: SandboxRun, layout: TableLayout) -> None:
         """Ask for the rows with which SQLite makes the same rowid here as on the server."""
         name, target = layout.name, attempt.plan.target
         attempt.read.add(name)
@@ -420,7 +420,7 @@ class TransactionSandbox:
         if self._attempt is None:
             return False
         self._attempt.ticks += 1
-        if self._attempt.ticks <= _MOST_TICKS:
+        if self._attempt.ticks <= _MAX_TICKS:
             return False
         self._refuse("it takes long")
         return True
@@ -471,7 +471,7 @@ class TransactionSandbox:
         del self._savepoints[depth + 1 :]
         predicates, made, hooked, self._definitions, self._lost = self._savepoints[depth]
         self._predicates.restore(predicates)
-        self._make_again(made, hooked)
+        self._recreate(made, hooked)
         self._mark_incomplete()
 
 

@@ -9,7 +9,7 @@ A tree is never printed. To rewrite a statement, `text_edits` changes its text a
 To add a clause of SQL:
 
 1. In `tree.py`, give its node a field, or add a class of nodes. Keep the fields in the order of the text. A field
-   that holds a node or a list of nodes is found by `Node.walk`, with the calls and subqueries in it.
+   that holds a node or a list of nodes is found by `AstNode.walk`, with the calls and subqueries in it.
 2. In `grammar/`, read it in the method of its rule: `queries.py` for SELECT, `dml.py` for INSERT, UPDATE and
    DELETE, `ddl.py` for CREATE, ALTER and DROP, `expressions.py` for operators and calls, `parser.py` for the rest.
 3. If some supported rqlite lacks it, give it a `case` in `feature_versions._feature_of`. Add the class of its

@@ -15,7 +15,7 @@ from typing import NamedTuple
 from pyrqlite._sql import tree
 
 
-class Release(NamedTuple):
+class RqliteRelease(NamedTuple):
     """The first rqlite with a version of SQLite."""
 
     rqlite: tuple[int, ...]
@@ -25,14 +25,14 @@ class Release(NamedTuple):
 class Feature(NamedTuple):
     """A part of SQL, and the release that has brought it."""
 
-    since: Release
+    since: RqliteRelease
     name: str
 
 
-_SQLITE_3_49 = Release((8, 36, 17), (3, 49))
-_SQLITE_3_50 = Release((8, 42, 0), (3, 50))
-_SQLITE_3_51 = Release((9, 3, 7), (3, 51))
-_SQLITE_3_53 = Release((10, 0, 1), (3, 53))
+_SQLITE_3_49 = RqliteRelease((8, 36, 17), (3, 49))
+_SQLITE_3_50 = RqliteRelease((8, 42, 0), (3, 50))
+_SQLITE_3_51 = RqliteRelease((9, 3, 7), (3, 51))
+_SQLITE_3_53 = RqliteRelease((10, 0, 1), (3, 53))
 _FUNCTIONS = {
     **dict.fromkeys(("if", "fts5_locale", "fts5_get_locale", "fts5_insttoken"), _SQLITE_3_49),
     **dict.fromkeys(("unistr", "unistr_quote"), _SQLITE_3_50),
@@ -41,26 +41,26 @@ _FUNCTIONS = {
 _TABLES = dict.fromkeys(("jsonb_each", "jsonb_tree"), _SQLITE_3_51)
 _FTS5_OPTIONS = dict.fromkeys(("locale", "contentless_unindexed"), _SQLITE_3_49)
 _ALTERATIONS = ("ADD CONSTRAINT", "DROP CONSTRAINT", "SET NOT NULL", "DROP NOT NULL")
-_MOST_ARGUMENTS = 127  # before SQLite 3.48
-_KINDS = (tree.Call, tree.Table, tree.Raise)
+_MAX_ARGUMENTS = 127  # before SQLite 3.48
+_KINDS = (tree.FunctionCall, tree.TableRef, tree.Raise)
 
 
-def newest_feature(root: tree.Node, text: str) -> Feature | None:
+def newest_feature(root: tree.AstNode, text: str) -> Feature | None:
     """Return the newest feature in the tree of this text; None if all supported servers can compile it."""
-    inner = (node for node in root.walk(tree.Node) if isinstance(node, _KINDS))
+    inner = (node for node in root.walk(tree.AstNode) if isinstance(node, _KINDS))
     found = (_feature_of(node, text) for node in (root, *inner))
     return max(filter(None, found), default=None)
 
 
-def _feature_of(node: tree.Node, text: str) -> Feature | None:
+def _feature_of(node: tree.AstNode, text: str) -> Feature | None:
     match node:
-        case tree.Call(function) if function in _FUNCTIONS:
+        case tree.FunctionCall(function) if function in _FUNCTIONS:
             return Feature(_FUNCTIONS[function], f"{function}()")
-        case tree.Call(function, arguments=arguments):
+        case tree.FunctionCall(function, arguments=arguments):
             count = len(arguments)
-            if count > _MOST_ARGUMENTS or (function == "iif" and count != 3):
+            if count > _MAX_ARGUMENTS or (function == "iif" and count != 3):
                 return Feature(_SQLITE_3_49, f"{function}() with {count} arguments")
-        case tree.Table(name, tree.Parentheses()) if name.folded in _TABLES:
+        case tree.TableRef(name, tree.Parentheses()) if name.folded in _TABLES:
             return Feature(_TABLES[name.folded], f"{name.folded}()")
         case tree.AlterTable(action=action) if action in _ALTERATIONS:
             return Feature(_SQLITE_3_53, f"ALTER TABLE with {action}")

@@ -23,7 +23,7 @@ def quote_name(name: str) -> str:
     return '"' + name.replace('"', '""') + '"'
 
 
-def quote_text(text: str) -> str:
+def quote_string(text: str) -> str:
     """Return `text` as an SQL string literal. SQL text cannot contain a NUL: the caller binds such values."""
     return "'" + text.replace("'", "''") + "'"
 

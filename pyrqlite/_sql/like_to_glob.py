@@ -12,7 +12,7 @@ import re
 
 from pyrqlite._cache import sized_cache
 from pyrqlite._sql import tree
-from pyrqlite._sql.identifiers import quote_text
+from pyrqlite._sql.identifiers import quote_string
 from pyrqlite._sql.statement import Statement, StatementKind, parse
 from pyrqlite._sql.text_edits import Edit, splice
 from pyrqlite.errors import NotSupportedError
@@ -27,11 +27,13 @@ def with_case_sensitive_like(statement: Statement) -> Statement:
     return _rewrite_cached(statement) if statement.recurs else _rewrite(statement)
 
 
-def depends_on_case(definition: tree.Node) -> bool:
+def depends_on_case(definition: tree.AstNode) -> bool:
     """Return whether a definition has a LIKE whose pattern may contain an ASCII letter; only these have a case."""
-    for node in definition.walk(tree.Node):
+    for node in definition.walk(tree.AstNode):
         match node:
-            case tree.Like(_, _, "LIKE", pattern) | tree.Call("like", arguments=[pattern, *_]):
+            case tree.Like(_, _, "LIKE", pattern) | tree.FunctionCall(
+                "like", arguments=[pattern, *_]
+            ):
                 if not isinstance(pattern, tree.Literal) or _LETTER.search(str(pattern.value)):
                     return True
             case tree.Unknown(_, names) if any(name.folded == "like" for name in names):
@@ -42,14 +44,14 @@ def depends_on_case(definition: tree.Node) -> bool:
 def _rewrite(statement: Statement) -> Statement:
     if statement.kind not in (StatementKind.READ, StatementKind.WRITE):
         return statement
-    edits = [edit for node in statement.tree.walk(tree.Node) for edit in _edits(node)]
+    edits = [edit for node in statement.tree.walk(tree.AstNode) for edit in _edits(node)]
     return parse(splice(statement.text, edits)) if edits else statement
 
 
 _rewrite_cached = sized_cache(_rewrite)
 
 
-def _edits(node: tree.Node) -> list[Edit]:
+def _edits(node: tree.AstNode) -> list[Edit]:
     """Return the changes for one node, without those for the nodes inside it."""
     match node:
         case tree.Like(operand, is_negated, "LIKE", pattern, escape):
@@ -59,7 +61,7 @@ def _edits(node: tree.Node) -> list[Edit]:
                 Edit(operand.stop, pattern.start, f" {operator} {before}"),
                 Edit(pattern.stop, node.stop, after),
             ]
-        case tree.Call("like", arguments=[pattern, operand, *rest]) if len(rest) < 2:
+        case tree.FunctionCall("like", arguments=[pattern, operand, *rest]) if len(rest) < 2:
             before, after = _around_pattern(rest[0] if rest else None)
             return [
                 Edit(node.start, pattern.start, f" glob({before}"),
@@ -75,7 +77,7 @@ def _edits(node: tree.Node) -> list[Edit]:
 
 def _around_pattern(escape: tree.Expression | None) -> tuple[str, str]:
     """Return the SQL before and after a pattern of LIKE that makes it one of GLOB."""
-    signs = [(quote_text(sign), quote_text(other)) for sign, other in _SIGNS]
+    signs = [(quote_string(sign), quote_string(other)) for sign, other in _SIGNS]
     match escape:
         case tree.Literal(str(character)):
             signs = _with_escape(character, signs)
@@ -92,8 +94,8 @@ def _with_escape(escape: str, signs: list[tuple[str, str]]) -> list[tuple[str, s
     An escape character at the end of the pattern is dropped. In SQLite, such a pattern matches nothing.
     """
     kept = [
-        (quote_text(escape + sign), f"char({n})") for n, sign in enumerate((escape, "%", "_"), 1)
+        (quote_string(escape + sign), f"char({n})") for n, sign in enumerate((escape, "%", "_"), 1)
     ]
-    alone = (quote_text(escape), "''")
+    alone = (quote_string(escape), "''")
     back = [("char(2)", "'%'"), ("char(3)", "'_'")]
-    return [*kept, alone, ("char(1)", quote_text(escape)), *signs, *back]
+    return [*kept, alone, ("char(1)", quote_string(escape)), *signs, *back]

@@ -9,7 +9,7 @@ import itertools
 import math
 from fractions import Fraction
 
-from pyrqlite._sql.identifiers import quote_text
+from pyrqlite._sql.identifiers import quote_string
 
 _SCALE = 1 << 62
 
@@ -29,11 +29,11 @@ def real_literal(value: float) -> str:
     return repr(value) if is_safe else f"{value:.16e}"
 
 
-def text_literal(text: str) -> str:
+def string_literal(text: str) -> str:
     """Return SQL for a text. The SQL contains no NUL, which would end it, and no CR, which shells drop."""
     for special in "\0\r":
         if special in text:
             unused = next(c for c in map(chr, itertools.count(0xE000)) if c not in text)
-            inner = text_literal(text.replace(special, unused))
+            inner = string_literal(text.replace(special, unused))
             return f"replace({inner},char({ord(unused)}),char({ord(special)}))"
-    return quote_text(text)
+    return quote_string(text)

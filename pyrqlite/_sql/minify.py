@@ -7,11 +7,11 @@ from pyrqlite._sql.tokenizer import significant
 
 def one_line(sql: str) -> str:
     """Return SQL without its comments, line breaks and indentation. Quoted names and texts stay as they are."""
-    pieces: list[str] = []
+    fragments: list[str] = []
     end = 0
     for token in significant(sql):
-        if pieces and token.start > end and pieces[-1] != "(" and token.text != ")":
-            pieces.append(" ")
-        pieces.append(token.text)
+        if fragments and token.start > end and fragments[-1] != "(" and token.text != ")":
+            fragments.append(" ")
+        fragments.append(token.text)
         end = token.end
-    return "".join(pieces)
+    return "".join(fragments)

@@ -20,7 +20,7 @@ from typing import Any, NamedTuple
 
 from pyrqlite._sql.text_edits import Edit, splice
 from pyrqlite.errors import DataError, InvalidStatementError, ProgrammingError
-from pyrqlite.types import AS_THEY_ARE, IN_LIST_ADVICE, Value
+from pyrqlite.types import IN_LIST_ADVICE, NATIVE_TYPES, Value
 
 Parameters = Sequence[object] | Mapping[str, object]
 Adapt = Callable[[object], Value]
@@ -155,7 +155,7 @@ def _wrong_count(wanted: int, supplied: int, sql: str) -> ProgrammingError:
 
 
 @dataclass(slots=True)
-class Bound:
+class BoundParameters:
     """The values of one statement, adapted and checked, and how their placeholders have to be written.
 
     `templates` maps the number of a placeholder to the SQL that must replace it, for values that
@@ -183,12 +183,12 @@ def are_bound(values: Sequence[Any]) -> bool:
                 return False
         elif kind is float and not math.isfinite(value):
             return False
-        if kind not in AS_THEY_ARE:
+        if kind not in NATIVE_TYPES:
             return False
     return True
 
 
-def bind(values: Sequence[object], adapt: Adapt) -> Bound:
+def bind(values: Sequence[object], adapt: Adapt) -> BoundParameters:
     """Adapt and check `values`, given in the order of their numbers.
 
     Raises OverflowError for an int beyond 64 bits, DataError for NaN, ProgrammingError for a type without
@@ -197,7 +197,7 @@ def bind(values: Sequence[object], adapt: Adapt) -> Bound:
     bound: list[Value] = []
     templates: dict[int, str] = {}
     for value in values:
-        fit: Value = value if type(value) in AS_THEY_ARE else adapt(value)  # type: ignore[assignment]
+        fit: Value = value if type(value) in NATIVE_TYPES else adapt(value)  # type: ignore[assignment]
         if type(fit) is str:
             if not fit.isascii():
                 fit.encode()  # raises UnicodeEncodeError now, not at the commit
@@ -211,21 +211,21 @@ def bind(values: Sequence[object], adapt: Adapt) -> Bound:
             fit = 1 if checked(fit, adapt) == math.inf else -1
             templates[len(bound) + 1] = _TIMES_INFINITY
         bound.append(fit)
-    return Bound(bound, templates)
+    return BoundParameters(bound, templates)
 
 
-def bind_stored(values: Sequence[Value]) -> Bound:
+def bind_stored(values: Sequence[Value]) -> BoundParameters:
     """Bind values that came from the database: no adapter of the application changes them."""
-    return bind(values, _as_it_is)
+    return bind(values, _unchanged)
 
 
-def _as_it_is(value: object) -> Value:
+def _unchanged(value: object) -> Value:
     return value  # type: ignore[return-value]  # it came from SQLite
 
 
 def checked(value: object, adapt: Adapt) -> Value:
     """Return `value` as one of SQLite's types. Raises DataError for NaN, which SQLite does not have."""
-    fit: Value = value if type(value) in AS_THEY_ARE else adapt(value)  # type: ignore[assignment]
+    fit: Value = value if type(value) in NATIVE_TYPES else adapt(value)  # type: ignore[assignment]
     if fit != fit:
         raise DataError("SQLite cannot store NaN: bind None for NULL")
     return fit

@@ -44,5 +44,5 @@ def first_row(sql: str, parameters: Any) -> Statement | None:
     return None
 
 
-def _is_plain_column(entry: tree.Node) -> bool:
+def _is_plain_column(entry: tree.AstNode) -> bool:
     return not isinstance(entry, tree.ResultColumn) or isinstance(entry.value, tree.Reference)

@@ -23,10 +23,10 @@ from pyrqlite._sql import tree
 from pyrqlite._sql.grammar.parser import parse_default, parse_definition
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.statement import Statement
-from pyrqlite._sql.volatile_functions import Source, sources_of
+from pyrqlite._sql.volatile_functions import Volatility, sources_of
 
 T = TypeVar("T")
-N = TypeVar("N", bound=tree.Node)
+N = TypeVar("N", bound=tree.AstNode)
 
 # What the driver itself keeps in the user's database: its tables, and the triggers of tracked tables.
 INTERNAL_PREFIX = "_pyrqlite_"
@@ -61,7 +61,7 @@ def reachable(start: Iterable[T], neighbours: Callable[[T], Iterable[T]]) -> lis
     return found
 
 
-def _names_in(node: tree.Node) -> frozenset[str]:
+def _names_in(node: tree.AstNode) -> frozenset[str]:
     return frozenset(name.folded for name in node.walk(tree.Name))
 
 
@@ -108,9 +108,9 @@ class Column:
         return affinity_of(self.declared_type)
 
     @cached_property
-    def default_source(self) -> Source:
+    def default_source(self) -> Volatility:
         """The volatile inputs of its DEFAULT, such as the clock."""
-        return sources_of(self.default) if self.default is not None else Source.NONE
+        return sources_of(self.default) if self.default is not None else Volatility.NONE
 
 
 @dataclass(frozen=True)
@@ -121,7 +121,7 @@ class ForeignKey:
     parent: str
     is_deferred: bool  # it is only enforced at the end of a transaction
     parent_columns: tuple[str, ...] = ()  # none for its primary key
-    on_delete: str = ""  # as in `tree.ForeignKey`; empty if it is not known
+    on_delete: str = ""  # as in `tree.ForeignKeyClause`; empty if it is not known
     on_update: str = ""
 
     @property
@@ -150,9 +150,9 @@ class Index:
     @cached_property
     def can_refuse_values(self) -> bool:
         """Whether an error in one of its expressions can refuse a row: a function's, or of malformed JSON."""
-        for node in () if self.definition is None else self.definition.walk(tree.Node):
+        for node in () if self.definition is None else self.definition.walk(tree.AstNode):
             match node:
-                case tree.Call() | tree.Binary(operator="->" | "->>") | tree.Unknown():
+                case tree.FunctionCall() | tree.Binary(operator="->" | "->>") | tree.Unknown():
                     return True
         return False
 
@@ -201,7 +201,7 @@ class Trigger:
         return any(each.resolution == "IGNORE" for each in self.definition.walk(tree.Raise))
 
     @cached_property
-    def sources(self) -> Source:
+    def sources(self) -> Volatility:
         """The volatile inputs of its definition, such as the clock."""
         return sources_of(self.definition)
 
@@ -219,7 +219,7 @@ class View:
         return parse_definition(self.sql, tree.CreateView)
 
     @cached_property
-    def sources(self) -> Source:
+    def sources(self) -> Volatility:
         """The volatile inputs of its query, such as the clock."""
         return sources_of(self.definition)
 
@@ -254,9 +254,11 @@ class Table:
         return fold(self.sql)
 
     @cached_property
-    def key_clauses(self) -> Sequence[tree.ForeignKey]:
+    def key_clauses(self) -> Sequence[tree.ForeignKeyClause]:
         """The trees of its REFERENCES clauses."""
-        return [*self.definition.walk(tree.ForeignKey)] if "references" in self.lower_sql else ()
+        return (
+            [*self.definition.walk(tree.ForeignKeyClause)] if "references" in self.lower_sql else ()
+        )
 
     @cached_property
     def _columns(self) -> Mapping[str, Column]:
@@ -311,7 +313,7 @@ class Table:
                 for word, parent in pairwise(self.definition.names)
                 if word.folded == "references"
             ]
-        on_column = {key: (column,) for column, key in self._of_columns(tree.ForeignKey)}
+        on_column = {key: (column,) for column, key in self._of_columns(tree.ForeignKeyClause)}
         return [
             ForeignKey(
                 on_column.get(key) or tuple(name.folded for name in key.columns),
@@ -382,9 +384,9 @@ class Table:
         )
 
     @cached_property
-    def check_sources(self) -> Source:
+    def check_sources(self) -> Volatility:
         """The volatile inputs of its CHECKs, such as the clock."""
-        found = Source.NONE
+        found = Volatility.NONE
         for check in self.checks:
             found |= sources_of(check)
         return found
@@ -394,7 +396,7 @@ class Table:
         """The functions in its CHECKs, generated columns and indexes, where SQLite does not allow 'now'."""
         indexes = filter(None, (index.definition for index in self.indexes))
         nodes = (*self.checks, *self.definition.walk(tree.Generated), *indexes)
-        return frozenset(call.function for node in nodes for call in node.walk(tree.Call))
+        return frozenset(call.function for node in nodes for call in node.walk(tree.FunctionCall))
 
     @cached_property
     def unique_indexes(self) -> tuple[Index, ...]:
@@ -484,7 +486,7 @@ class Schema:
     @cached_property
     def user_objects(self) -> Objects:
         """`objects` without the tables of SQLite and of the driver."""
-        return of_user(self.objects)
+        return filter_user_objects(self.objects)
 
     @cached_property
     def owners(self) -> Mapping[str, str]:
@@ -509,7 +511,7 @@ class Schema:
         return self._texts.get(name, ())
 
     @cached_property
-    def references(self) -> Mapping[str, Sequence[tuple[str, tree.ForeignKey]]]:
+    def references(self) -> Mapping[str, Sequence[tuple[str, tree.ForeignKeyClause]]]:
         """For each parent table, the foreign keys that refer to it, with their tables. Names are folded."""
         return _References(self.tables)
 
@@ -531,15 +533,15 @@ def _naming(tables: Mapping[str, Table], name: str) -> Iterator[tuple[str, Table
     return (each for each in tables.items() if word in each[1].lower_sql)
 
 
-class _References(Mapping[str, Sequence[tuple[str, tree.ForeignKey]]]):
+class _References(Mapping[str, Sequence[tuple[str, tree.ForeignKeyClause]]]):
     """`Schema.references`. It looks for the keys of a parent when they are first asked for."""
 
     def __init__(self, tables: Mapping[str, Table]) -> None:
         self._tables = tables
         self._has_any = any(table.key_clauses for table in tables.values())
-        self._found: dict[str, list[tuple[str, tree.ForeignKey]]] = {}
+        self._found: dict[str, list[tuple[str, tree.ForeignKeyClause]]] = {}
 
-    def __getitem__(self, parent: str) -> Sequence[tuple[str, tree.ForeignKey]]:
+    def __getitem__(self, parent: str) -> Sequence[tuple[str, tree.ForeignKeyClause]]:
         found = self._found.get(parent)
         if found is None:
             named = _naming(self._tables, parent)
@@ -573,7 +575,7 @@ def written_table(statement: Statement, schema: Schema | None) -> Table | None:
     return schema.tables.get(statement.tree.target.name.folded)
 
 
-def of_user(objects: Objects) -> Objects:
+def filter_user_objects(objects: Objects) -> Objects:
     """Return the objects of all tables and views but those of SQLite and of the driver."""
     own = (INTERNAL_PREFIX, "sqlite_")
     return {name: each for name, each in objects.items() if not name.startswith(own)}

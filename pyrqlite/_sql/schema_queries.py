@@ -1,6 +1,7 @@
 """The queries that describe a schema, and the code that builds a `Schema` from their results.
 
-`SCHEMA_QUERIES` fetch everything. `Changes` sends a checksum for each table that the driver knows, and gets only
+`SCHEMA_QUERIES` fetch everything. `SchemaDiffQuery` sends a checksum for each table that the
+driver knows, and gets only
 the tables that differ. Without it, each step of a migration would transfer and parse the whole schema again.
 """
 
@@ -86,14 +87,14 @@ SCHEMA_QUERIES = tuple(
 )
 
 # SQLite has no hash function. This one takes 7 bytes of a text as a number, which JSON5 reads in hexadecimal.
-_PRIME, _FACTOR, _BYTES_AT_ONCE = 2**47 - 115, 46_337, 56
+_PRIME, _FACTOR, _BYTES_PER_CHUNK = 2**47 - 115, 46_337, 56
 # Each step copies the rest of the text. So the checksum is only of its start, and a longer text is always sent.
-_MOST_BYTES = 32_768
+_MAX_BYTES = 32_768
 
 
 def _next_checksum() -> str:
     value = "v"
-    for start in range(1, _BYTES_AT_ONCE, 7):
+    for start in range(1, _BYTES_PER_CHUNK, 7):
         value = f"({value}*{_FACTOR}+(('0x0'||hex(substr(rest,{start},7)))->>'$'))%{_PRIME}"
     return value
 
@@ -112,12 +113,12 @@ def _changes_query() -> str:
     )
     return one_line(f"""
         WITH RECURSIVE _pyrqlite_steps (owner, place, rest, v) AS (
-            SELECT tbl_name, rowid, substr(CAST(sql AS BLOB), 1, {_MOST_BYTES}),
+            SELECT tbl_name, rowid, substr(CAST(sql AS BLOB), 1, {_MAX_BYTES}),
                 -- Its tables are described in another way if an extension has replaced NOCASE.
                 2 * octet_length(sql) + (char(228) = char(196) COLLATE NOCASE)
             FROM main.sqlite_schema WHERE sql NOT NULL
             UNION ALL
-            SELECT owner, place, substr(rest, {_BYTES_AT_ONCE + 1}), {_next_checksum()}
+            SELECT owner, place, substr(rest, {_BYTES_PER_CHUNK + 1}), {_next_checksum()}
             FROM _pyrqlite_steps WHERE length(rest)
         ),
         _pyrqlite_sums AS MATERIALIZED (
@@ -139,7 +140,7 @@ _MAX_SMALL_SCHEMA = 16
 _FULL_QUERY = f"SELECT {', '.join(f'({each})' for each in SCHEMA_QUERIES)}, ?1"
 
 
-class Changes:
+class SchemaDiffQuery:
     """A query for the tables and views that differ from a `known` schema, with their indexes and triggers."""
 
     def __init__(self, known: Schema | None) -> None:
@@ -149,7 +150,7 @@ class Changes:
             name: own[0].checksum
             for name, own in (known.objects.items() if known else ())
             if own[0].checksum is not None
-            and all(4 * len(each.sql or "") <= _MOST_BYTES for each in own)
+            and all(4 * len(each.sql or "") <= _MAX_BYTES for each in own)
         }
 
     @property

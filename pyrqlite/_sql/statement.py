@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from itertools import pairwise
 from weakref import WeakValueDictionary
 
-from pyrqlite._cache import MAX_BYTES, Shared, sized_cache
+from pyrqlite._cache import MAX_BYTES, SharedObject, sized_cache
 from pyrqlite._fork_safety import cached_property
 from pyrqlite._sql import tree
 from pyrqlite._sql.feature_versions import Feature, newest_feature
@@ -25,7 +25,7 @@ from pyrqlite._sql.locking_clause import NO_CLAUSE, LockingClause, cut_locking_c
 from pyrqlite._sql.parameters import Placeholders, apply_templates, are_bound, bind
 from pyrqlite._sql.text_edits import Edit, splice
 from pyrqlite._sql.tokenizer import Token, TokenKind, significant
-from pyrqlite._sql.tree import Node
+from pyrqlite._sql.tree import AstNode
 from pyrqlite._sql.writing_functions import is_writing_function
 from pyrqlite.errors import ProgrammingError
 from pyrqlite.types import Value, adapt
@@ -83,7 +83,7 @@ _CACHED_LENGTH = 16_384
 
 
 @dataclass(frozen=True, eq=False)  # compared by identity: parse() gives one object for one text
-class Statement(Shared):
+class Statement(SharedObject):
     """One SQL statement, without the blanks, comments and semicolons around it."""
 
     text: str
@@ -103,7 +103,7 @@ class Statement(Shared):
     estimated_bytes: int = 0  # with its tree and the rewritten texts of its plan
 
     @cached_property
-    def tree(self) -> Node:
+    def tree(self) -> AstNode:
         """Its syntax tree, with spans in `text`; `tree.Unknown` if the grammar does not know it."""
         numbers = {each.start: each.number for each in self.placeholders.all}
         return parse_tokens(self.text, self.tokens, numbers)
@@ -126,7 +126,7 @@ class Statement(Shared):
         return _STATISTICS.intersection(name.folded for name in self.tree.walk(tree.Name))
 
     @cached_property
-    def suits_all_nodes(self) -> bool:
+    def is_version_independent(self) -> bool:
         """Whether every node can compile it if one can."""
         return not (self.feature or self.statistics or isinstance(self.tree, tree.Unknown))
 
@@ -148,19 +148,19 @@ class Statement(Shared):
         """Parse a rewritten form of this statement. It is cached only if this statement `recurs`."""
         return parse(text) if self.recurs else parse_once(text)
 
-    def text_of(self, node: Node) -> str:
+    def text_of(self, node: AstNode) -> str:
         """Return a node of the tree as it was written."""
         return self.text[node.start : node.stop]
 
-    def bind(self, values: Sequence[object]) -> Query:
+    def bind(self, values: Sequence[object]) -> ParameterizedStatement:
         """Return the statement with these values, which are in the order of their numbers."""
         if are_bound(values):
-            return Query(self, self, [*values])  # type: ignore[list-item]
+            return ParameterizedStatement(self, self, [*values])  # type: ignore[list-item]
         bound = bind(values, adapt)
         if not bound.templates:
-            return Query(self, self, bound.values)
+            return ParameterizedStatement(self, self, bound.values)
         text = apply_templates(self.text, self.placeholders, bound.templates)
-        return Query(self, self.variant(text), bound.values)
+        return ParameterizedStatement(self, self.variant(text), bound.values)
 
     @cached_property
     def has_returning(self) -> bool:
@@ -178,7 +178,7 @@ class Statement(Shared):
 
 
 @dataclass(slots=True)
-class Query:
+class ParameterizedStatement:
     """A statement with its values.
 
     `statement` has its placeholders in the form that `values` need. `original` has them as they were written, which
@@ -362,7 +362,7 @@ def _is_temporary(statement: Statement) -> bool:
         case tree.Unknown():  # `temp.x` may be a column, but nothing says so
             names = [fold(token.name) for token in statement.tokens]
             return not _TEMPORARY.isdisjoint(pairwise(names))
-    functions = {table.name for table in statement.tree.walk(tree.Table) if table.arguments}
+    functions = {table.name for table in statement.tree.walk(tree.TableRef) if table.arguments}
     schemas = (
         name.schema for name in statement.tree.walk(tree.ObjectName) if name not in functions
     )

@@ -23,7 +23,9 @@ class TableClauses:
     autoincrement: bool = False
     collations: dict[str, str] = field(default_factory=dict)
     unique: list[list[str]] = field(default_factory=list)
-    foreign_keys: dict[tuple[tuple[str, ...], str], tree.ForeignKey] = field(default_factory=dict)
+    foreign_keys: dict[tuple[tuple[str, ...], str], tree.ForeignKeyClause] = field(
+        default_factory=dict
+    )
     others: list[str] = field(default_factory=list)
 
 
@@ -42,7 +44,7 @@ def parse_clauses(sql: str) -> TableClauses:
         elif isinstance(clause, tree.Unique):
             listed = [names[each.folded] for each in clause.walk(tree.Name) if each.folded in names]
             found.unique.append(owner or listed)
-        elif isinstance(clause, tree.ForeignKey):
+        elif isinstance(clause, tree.ForeignKeyClause):
             columns = owner or [names[each.folded] for each in clause.columns]
             found.foreign_keys[tuple(columns), clause.parent.text.lower()] = clause
         if isinstance(clause, tree.PrimaryKey | tree.Unique | tree.NotNull) and (

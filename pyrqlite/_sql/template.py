@@ -40,19 +40,19 @@ def bind_template(template: Template, parameters: object = None) -> tuple[str, l
         raise TypeError(f"a statement is a str, not {type(template).__name__}")
     if parameters is not None:
         raise ProgrammingError("a template has its values in braces: pass no parameters")
-    pieces: list[str] = []
+    fragments: list[str] = []
     inserted: list[tuple[int, str]] = []
     expressions: list[str] = []
     values: list[object] = []
     length = 0
-    for text, expression, more in _pieces(template):
+    for text, expression, more in _fragments(template):
         if expression is not None:
             inserted.append((length, text))
             expressions.append(expression)
-        pieces.append(text)
+        fragments.append(text)
         values += more
         length += len(text)
-    sql = "".join(pieces)
+    sql = "".join(fragments)
     misplaced = _first_misplaced(sql, tuple(inserted))
     if misplaced is not None:
         raise ProgrammingError(
@@ -64,7 +64,7 @@ def bind_template(template: Template, parameters: object = None) -> tuple[str, l
     return sql, values
 
 
-def _pieces(template: Template) -> Iterator[tuple[str, str | None, list[object]]]:
+def _fragments(template: Template) -> Iterator[tuple[str, str | None, list[object]]]:
     """Yield the pieces of the SQL, each with the expression that it stands for, if any, and its values."""
     strings = template.strings
     yield strings[0], None, []
@@ -75,7 +75,7 @@ def _pieces(template: Template) -> Iterator[tuple[str, str | None, list[object]]
                 f"{{{each.expression}!{each.conversion}}}: a statement has no conversions; convert the value before"
             )
         if each.format_spec == "q" and is_template(value):
-            yield from _pieces(value)
+            yield from _fragments(value)
         elif each.format_spec == "q" or is_template(value):
             raise ProgrammingError(
                 f"{written}: the format q is for a template string, and no other is"

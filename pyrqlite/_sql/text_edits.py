@@ -20,16 +20,16 @@ class Edit(NamedTuple):
 
 def splice(text: str, edits: Iterable[Edit]) -> str:
     """Return `text` with these edits, which must not overlap; those at one place keep their order."""
-    pieces: list[str] = []
+    fragments: list[str] = []
     end = 0
     for edit in sorted(edits, key=lambda edit: (edit.start, edit.stop)):
-        pieces += (text[end : edit.start], edit.text)
+        fragments += (text[end : edit.start], edit.text)
         end = edit.stop
     found: list[str] = []
-    for piece in filter(None, (*pieces, text[end:])):
-        if found and _can_join(found[-1][-1]) and _can_join(piece[0]):
+    for fragment in filter(None, (*fragments, text[end:])):
+        if found and _can_join(found[-1][-1]) and _can_join(fragment[0]):
             found.append(" ")
-        found.append(piece)
+        found.append(fragment)
     return "".join(found)
 
 

@@ -12,27 +12,27 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import ClassVar, TypeVar, dataclass_transform
 
-N = TypeVar("N", bound="Node")
+N = TypeVar("N", bound="AstNode")
 
 # The functions that are called without parentheses.
 CLOCK_KEYWORDS = ("CURRENT_DATE", "CURRENT_TIME", "CURRENT_TIMESTAMP")
 
 
-class Node:
+class AstNode:
     """A part of a statement: `text[start:stop]`, without the blanks and comments around it."""
 
     __match_args__: ClassVar[tuple[str, ...]]
     start: int
     stop: int
     # All nodes inside it, cached by the first walk: planning a statement takes dozens of walks.
-    _inner: list[Node] | None = None
+    _inner: list[AstNode] | None = None
 
-    def children(self) -> list[Node]:
+    def children(self) -> list[AstNode]:
         """Return the nodes directly inside this one."""
-        found: list[Node] = []
+        found: list[AstNode] = []
         for field in self.__match_args__:
             value = getattr(self, field)
-            if isinstance(value, Node):
+            if isinstance(value, AstNode):
                 found.append(value)
             elif isinstance(value, list):
                 found += value
@@ -48,7 +48,7 @@ class Node:
             self._inner = inner
         return (node for node in (self, *self._inner) if isinstance(node, kind))
 
-    def has(self, kind: type[Node]) -> bool:
+    def has(self, kind: type[AstNode]) -> bool:
         """Return whether this node, or one inside it, is of this class."""
         return any(self.walk(kind))
 
@@ -67,7 +67,7 @@ def _node(cls: type[N]) -> type[N]:
 
 
 @_node
-class Name(Node):
+class Name(AstNode):
     """An identifier."""
 
     text: str  # without its quotes
@@ -76,7 +76,7 @@ class Name(Node):
 
 
 @_node
-class NameList(Node):
+class NameList(AstNode):
     """Names of columns in parentheses."""
 
     names: list[Name]
@@ -88,7 +88,7 @@ class NameList(Node):
 
 
 @_node
-class ObjectName(Node):
+class ObjectName(AstNode):
     """The name of a table, view, index, trigger or pragma."""
 
     schema: Name | None
@@ -101,7 +101,7 @@ class ObjectName(Node):
 
 
 @_node
-class TypeName(Node):
+class TypeName(AstNode):
     """A declared type, such as VARCHAR(10)."""
 
     words: str  # without the size
@@ -110,7 +110,7 @@ class TypeName(Node):
 # Expressions
 
 
-class Expression(Node):
+class Expression(AstNode):
     """Anything that has a value."""
 
 
@@ -138,7 +138,7 @@ class Reference(Expression):
 
 
 @_node
-class Call(Expression):
+class FunctionCall(Expression):
     """A call of a function. CURRENT_TIMESTAMP and its like are calls without parentheses."""
 
     function: str  # folded
@@ -193,7 +193,7 @@ class In(Expression):
 
     operand: Expression
     is_negated: bool
-    among: Parentheses | Subquery | Table
+    among: Parentheses | Subquery | TableRef
 
 
 @_node
@@ -213,7 +213,7 @@ class Cast(Expression):
 
 
 @_node
-class When(Node):
+class When(AstNode):
     """A branch of CASE."""
 
     condition: Expression
@@ -280,7 +280,7 @@ def conjuncts(condition: Expression | None) -> Iterator[Expression]:
 
 
 @_node
-class OrderingTerm(Node):
+class OrderingTerm(AstNode):
     """An entry of ORDER BY, or a column of an index."""
 
     value: Expression
@@ -289,7 +289,7 @@ class OrderingTerm(Node):
 
 
 @_node
-class Window(Node):
+class Window(AstNode):
     """The definition of a window, in parentheses."""
 
     base: Name | None
@@ -299,7 +299,7 @@ class Window(Node):
 
 
 @_node
-class NamedWindow(Node):
+class NamedWindow(AstNode):
     """An entry of WINDOW."""
 
     name: Name
@@ -307,14 +307,14 @@ class NamedWindow(Node):
 
 
 @_node
-class Star(Node):
+class Star(AstNode):
     """All columns, as an entry of SELECT or RETURNING."""
 
     table: Name | None
 
 
 @_node
-class ResultColumn(Node):
+class ResultColumn(AstNode):
     """An entry of SELECT or RETURNING that is not a `*`."""
 
     value: Expression
@@ -323,7 +323,7 @@ class ResultColumn(Node):
 
 
 @_node
-class Table(Node):
+class TableRef(AstNode):
     """A table, view or common table by its name; with arguments, a table-valued function."""
 
     name: ObjectName
@@ -331,18 +331,18 @@ class Table(Node):
 
 
 @_node
-class IndexHint(Node):
+class IndexHint(AstNode):
     """INDEXED BY; without a name, NOT INDEXED."""
 
     index: Name | None
 
 
 @_node
-class Source(Node):
+class Source(AstNode):
     """An entry of FROM. Its span begins after the join operator."""
 
     join: tuple[str, ...]  # such as ("LEFT", "JOIN") or (",",); empty for the first entry
-    relation: Table | Subquery | From
+    relation: TableRef | Subquery | From
     alias: Name | None
     hint: IndexHint | None
     on: Expression | None
@@ -350,14 +350,14 @@ class Source(Node):
 
 
 @_node
-class From(Node):
+class From(AstNode):
     """A FROM clause with its keyword, or a join with the parentheses around it."""
 
     sources: list[Source]
 
 
 @_node
-class Select(Node):
+class Select(AstNode):
     """One SELECT of a query."""
 
     is_distinct: bool
@@ -370,14 +370,14 @@ class Select(Node):
 
 
 @_node
-class Values(Node):
+class Values(AstNode):
     """One VALUES of a query."""
 
     rows: list[Parentheses]
 
 
 @_node
-class CTE(Node):
+class CTE(AstNode):
     """An entry of WITH."""
 
     name: Name
@@ -387,14 +387,14 @@ class CTE(Node):
 
 
 @_node
-class With(Node):
+class With(AstNode):
     """A WITH clause, with its keyword."""
 
     tables: list[CTE]
 
 
 @_node
-class Limit(Node):
+class Limit(AstNode):
     """A LIMIT clause, with its keyword."""
 
     operands: list[Expression]
@@ -412,7 +412,7 @@ class Limit(Node):
 
 
 @_node
-class Query(Node):
+class Query(AstNode):
     """A complete query."""
 
     with_: With | None
@@ -432,7 +432,7 @@ class Query(Node):
 
 
 @_node
-class Target(Node):
+class Target(AstNode):
     """The table or view that a statement writes."""
 
     name: ObjectName
@@ -441,7 +441,7 @@ class Target(Node):
 
 
 @_node
-class Assignment(Node):
+class Assignment(AstNode):
     """An entry of SET."""
 
     columns: list[Name]
@@ -449,7 +449,7 @@ class Assignment(Node):
 
 
 @_node
-class Upsert(Node):
+class Upsert(AstNode):
     """An ON CONFLICT clause."""
 
     index: list[OrderingTerm]
@@ -459,19 +459,19 @@ class Upsert(Node):
 
 
 @_node
-class Returning(Node):
+class Returning(AstNode):
     """A RETURNING clause, with its keyword."""
 
     columns: list[ResultColumn | Star]
 
 
 @_node
-class DefaultValues(Node):
+class DefaultValues(AstNode):
     """DEFAULT VALUES in an INSERT."""
 
 
 @_node
-class Insert(Node):
+class Insert(AstNode):
     """INSERT or REPLACE."""
 
     with_: With | None
@@ -502,7 +502,7 @@ class Insert(Node):
 
 
 @_node
-class Update(Node):
+class Update(AstNode):
     """UPDATE."""
 
     with_: With | None
@@ -517,7 +517,7 @@ class Update(Node):
 
 
 @_node
-class Delete(Node):
+class Delete(AstNode):
     """DELETE."""
 
     resolution: ClassVar[str] = ""
@@ -536,7 +536,7 @@ Write = Insert | Update | Delete
 # Constraints. On a column, their lists of columns are empty. `resolution` is the word after ON CONFLICT, or empty.
 
 
-class Constraint(Node):
+class Constraint(AstNode):
     """A clause of a column or a table."""
 
 
@@ -602,7 +602,7 @@ class Generated(Constraint):
 
 
 @_node
-class ForeignKey(Constraint):
+class ForeignKeyClause(Constraint):
     """REFERENCES, on a table with FOREIGN KEY before it."""
 
     columns: list[Name]
@@ -614,7 +614,7 @@ class ForeignKey(Constraint):
 
 
 @_node
-class ColumnDefinition(Node):
+class ColumnDefinition(AstNode):
     """A column in CREATE TABLE or ALTER TABLE."""
 
     name: Name
@@ -626,7 +626,7 @@ class ColumnDefinition(Node):
 
 
 @_node
-class Create(Node):
+class Create(AstNode):
     """What all forms of CREATE have."""
 
     is_temporary: bool  # by the keyword; the schema in the name may say so too
@@ -690,7 +690,7 @@ class CreateTrigger(Create):
 
 
 @_node
-class Drop(Node):
+class Drop(AstNode):
     """DROP."""
 
     kind: str  # as in sqlite_schema: table, index, view, trigger
@@ -699,7 +699,7 @@ class Drop(Node):
 
 
 @_node
-class AlterTable(Node):
+class AlterTable(AstNode):
     """ALTER TABLE."""
 
     name: ObjectName
@@ -717,40 +717,40 @@ DDLStatement = Create | Drop | AlterTable
 
 
 @_node
-class Begin(Node):
+class Begin(AstNode):
     """BEGIN."""
 
     behavior: str  # DEFERRED, IMMEDIATE, EXCLUSIVE
 
 
 @_node
-class Commit(Node):
+class Commit(AstNode):
     """COMMIT or END."""
 
 
 @_node
-class Rollback(Node):
+class Rollback(AstNode):
     """ROLLBACK; with a savepoint, ROLLBACK TO."""
 
     savepoint: Name | None
 
 
 @_node
-class Savepoint(Node):
+class Savepoint(AstNode):
     """SAVEPOINT."""
 
     name: Name
 
 
 @_node
-class Release(Node):
+class Release(AstNode):
     """RELEASE."""
 
     name: Name
 
 
 @_node
-class Pragma(Node):
+class Pragma(AstNode):
     """PRAGMA."""
 
     name: ObjectName
@@ -758,7 +758,7 @@ class Pragma(Node):
 
 
 @_node
-class Maintenance(Node):
+class Maintenance(AstNode):
     """ANALYZE, REINDEX or VACUUM."""
 
     verb: str
@@ -767,7 +767,7 @@ class Maintenance(Node):
 
 
 @_node
-class Attachment(Node):
+class Attachment(AstNode):
     """ATTACH or DETACH."""
 
     verb: str
@@ -775,14 +775,14 @@ class Attachment(Node):
 
 
 @_node
-class Explain(Node):
+class Explain(AstNode):
     """EXPLAIN or EXPLAIN QUERY PLAN."""
 
-    statement: Node
+    statement: AstNode
 
 
 @_node
-class Unknown(Node):
+class Unknown(AstNode):
     """A statement that is not valid, newer than the grammar, or nested too deeply. The server says which."""
 
     reason: str  # in SQLite's words for a syntax error

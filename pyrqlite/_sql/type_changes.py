@@ -8,7 +8,7 @@ the new type cannot represent it.
 from __future__ import annotations
 
 from pyrqlite._protocol.sql_errors import fail_with_value
-from pyrqlite._sql.identifiers import quote_text
+from pyrqlite._sql.identifiers import quote_string
 
 _NUMBER = "CAST({0} AS NUMERIC)"
 # The comparison applies numeric affinity, which converts only strings that are entirely a number.
@@ -101,6 +101,6 @@ def conversion_sql(
     if condition:
         value = f"CASE WHEN {condition} THEN {value} END"
     # The driver maps this message to DataError.
-    message = quote_text(f"cannot convert {label} to its new type: ")
+    message = quote_string(f"cannot convert {label} to its new type: ")
     error = fail_with_value(f"{message} || substr(quote({column}), 1, 60)")
     return f"CASE WHEN {column} IS NOT NULL THEN coalesce({value}, {error}) END"

@@ -19,7 +19,7 @@ from pyrqlite._sql.statement import STATE_FUNCTIONS
 from pyrqlite.types import Value
 
 
-class Source(enum.Flag):
+class Volatility(enum.Flag):
     """What a value depends on beside the data."""
 
     NONE = 0
@@ -29,7 +29,7 @@ class Source(enum.Flag):
     ZONE = enum.auto()  # the time zone of the node
 
 
-class Meaning(enum.Enum):
+class TimeArgument(enum.Enum):
     """What an argument means to a date function."""
 
     NOW = enum.auto()
@@ -38,13 +38,13 @@ class Meaning(enum.Enum):
     OTHER = enum.auto()
 
 
-CURRENT_TIME = (Meaning.NOW, Meaning.SUBSECOND)
+CURRENT_TIME = (TimeArgument.NOW, TimeArgument.SUBSECOND)
 _MEANINGS = {
-    "now": Meaning.NOW,
-    "subsec": Meaning.SUBSECOND,
-    "subsecond": Meaning.SUBSECOND,
-    "localtime": Meaning.ZONE,
-    "utc": Meaning.ZONE,
+    "now": TimeArgument.NOW,
+    "subsec": TimeArgument.SUBSECOND,
+    "subsecond": TimeArgument.SUBSECOND,
+    "localtime": TimeArgument.ZONE,
+    "utc": TimeArgument.ZONE,
 }
 
 # The date functions, and which of their arguments are times. Modifiers follow these.
@@ -59,10 +59,10 @@ JSON_TABLES = ("json_each", "json_tree")
 EXTENSION_RANDOMS = frozenset({"uuid", "uuid4", "uuid7", "gen_random_uuid"})
 EXTENSION_CLOCKS = frozenset({"now", "time_now", "time_since", "time_until"})
 _CLOCKS = frozenset({"current_timestamp", "current_date", "current_time", *DATE_FUNCTIONS})
-_SOURCES: Mapping[str, Source] = {
-    **dict.fromkeys(_CLOCKS | EXTENSION_CLOCKS, Source.CLOCK),
-    **dict.fromkeys(("random", "randomblob", *EXTENSION_RANDOMS), Source.RANDOM),
-    **dict.fromkeys(STATE_FUNCTIONS, Source.STATE),
+_SOURCES: Mapping[str, Volatility] = {
+    **dict.fromkeys(_CLOCKS | EXTENSION_CLOCKS, Volatility.CLOCK),
+    **dict.fromkeys(("random", "randomblob", *EXTENSION_RANDOMS), Volatility.RANDOM),
+    **dict.fromkeys(STATE_FUNCTIONS, Volatility.STATE),
 }
 _HINT = re.compile(r"(?<!up)date|time|now|julianday|unixepoch|random|insert_rowid|changes|uuid")
 
@@ -72,32 +72,32 @@ def may_have_calls(sql: str) -> bool:
     return _HINT.search(sql.lower()) is not None
 
 
-def sources_of(node: tree.Node) -> Source:
+def sources_of(node: tree.AstNode) -> Volatility:
     """Return all that an expression, a statement or a definition may depend on."""
-    found = Source.NONE
+    found = Volatility.NONE
     if isinstance(node, tree.Unknown):
         for name in node.names:
             if name.quote != "'":  # a text never names a function
-                found |= _SOURCES.get(name.folded, Source.NONE)
-    for call in node.walk(tree.Call):
+                found |= _SOURCES.get(name.folded, Volatility.NONE)
+    for call in node.walk(tree.FunctionCall):
         found |= source_of_call(call)
     return found
 
 
-def source_of_call(call: tree.Call) -> Source:
+def source_of_call(call: tree.FunctionCall) -> Volatility:
     """Return what one call may depend on, without the calls in its arguments."""
     if call.function in DATE_FUNCTIONS:
         is_now = omits_time(call) or any(_may_mean(t, *CURRENT_TIME) for t in times_of(call))
-        has_zone = any(_may_mean(modifier, Meaning.ZONE) for modifier in modifiers_of(call))
-        clock = Source.CLOCK if is_now else Source.NONE
-        return clock | Source.ZONE if has_zone else clock
+        has_zone = any(_may_mean(modifier, TimeArgument.ZONE) for modifier in modifiers_of(call))
+        clock = Volatility.CLOCK if is_now else Volatility.NONE
+        return clock | Volatility.ZONE if has_zone else clock
     is_extension = call.function in EXTENSION_RANDOMS or call.function in EXTENSION_CLOCKS
     if not is_extension and len(call.arguments) != (1 if call.function == "randomblob" else 0):
-        return Source.NONE  # SQLite refuses the call
-    return _SOURCES.get(call.function, Source.NONE)
+        return Volatility.NONE  # SQLite refuses the call
+    return _SOURCES.get(call.function, Volatility.NONE)
 
 
-def blob_size(call: tree.Call) -> float | None:
+def blob_size(call: tree.FunctionCall) -> float | None:
     """Return how many bytes a call of randomblob asks for; None if that is not a literal."""
     match tree.unwrap(call.arguments[0]):
         case tree.Literal(int(size) | float(size)) | tree.Unary("+", tree.Literal(int(size))):
@@ -110,19 +110,19 @@ def blob_size(call: tree.Call) -> float | None:
 # The arguments of date functions
 
 
-def times_of(call: tree.Call) -> list[tree.Expression]:
+def times_of(call: tree.FunctionCall) -> list[tree.Expression]:
     """Return the arguments that are times; none for a function that is not a date function."""
     places = DATE_FUNCTIONS.get(call.function)
     return call.arguments[places] if places else []
 
 
-def modifiers_of(call: tree.Call) -> list[tree.Expression]:
+def modifiers_of(call: tree.FunctionCall) -> list[tree.Expression]:
     """Return the arguments that are modifiers; none for a function that is not a date function."""
     places = DATE_FUNCTIONS.get(call.function)
     return call.arguments[places.stop :] if places else []
 
 
-def omits_time(call: tree.Call) -> bool:
+def omits_time(call: tree.FunctionCall) -> bool:
     """Return whether a date function has no time, which means now."""
     places = DATE_FUNCTIONS.get(call.function)
     return places is not None and len(call.arguments) == places.start
@@ -138,15 +138,15 @@ def bare(argument: tree.Expression) -> tree.Expression:
                 return argument
 
 
-def meaning_of(value: Value) -> Meaning:
+def meaning_of(value: Value) -> TimeArgument:
     """Return what a value means to a date function. SQLite reads a blob as a text, and both up to the first NUL."""
     text = value.decode("latin-1") if isinstance(value, bytes) else value
     if not isinstance(text, str):
-        return Meaning.OTHER
-    return _MEANINGS.get(fold(text).partition("\0")[0], Meaning.OTHER)
+        return TimeArgument.OTHER
+    return _MEANINGS.get(fold(text).partition("\0")[0], TimeArgument.OTHER)
 
 
-def known_meaning(argument: tree.Expression, values: Sequence[Value] = ()) -> Meaning:
+def known_meaning(argument: tree.Expression, values: Sequence[Value] = ()) -> TimeArgument:
     """Return what a literal means, or a placeholder if `values` are given. All else is OTHER."""
     match bare(argument):
         case tree.Literal(value):
@@ -155,14 +155,14 @@ def known_meaning(argument: tree.Expression, values: Sequence[Value] = ()) -> Me
             return meaning_of(text)
         case tree.Parameter(number) if values:
             return meaning_of(values[number - 1])
-    return Meaning.OTHER
+    return TimeArgument.OTHER
 
 
 def is_computed(argument: tree.Expression) -> bool:
     """Return whether only the server can tell if an argument is a word such as 'now'."""
     return not (
         isinstance(bare(argument), (tree.Literal, tree.Parameter))
-        or known_meaning(argument) is not Meaning.OTHER
+        or known_meaning(argument) is not TimeArgument.OTHER
         or _begins_with_number(argument)
     )
 
@@ -182,21 +182,21 @@ def _begins_with_number(expression: tree.Expression) -> bool:
             return operator not in ("->", "->>")
         case tree.Cast(type=tree.TypeName(words)):
             return fold(words) in ("int", "integer", "real", "numeric")
-        case tree.Literal(str(text)) | tree.Call(
+        case tree.Literal(str(text)) | tree.FunctionCall(
             "strftime" | "printf" | "format", arguments=[tree.Literal(str(text)), *_]
         ):
             return _NUMBER.match(text) is not None
-        case tree.Call("substr", arguments=[text, tree.Literal(1), tree.Literal(int())]):
+        case tree.FunctionCall("substr", arguments=[text, tree.Literal(1), tree.Literal(int())]):
             return _begins_with_number(text)
         case tree.Case(_, branches, otherwise):
             results = filter(None, [*(each.result for each in branches), otherwise])
             return all(map(_begins_with_number, results))
-        case tree.Call(function) if function != "strftime":
+        case tree.FunctionCall(function) if function != "strftime":
             return function in _CLOCKS or function in ("abs", "round", "random")
     return False
 
 
-def _may_mean(argument: tree.Expression, *meanings: Meaning) -> bool:
+def _may_mean(argument: tree.Expression, *meanings: TimeArgument) -> bool:
     """Return whether the SQL or its values may give an argument such a meaning. Stored texts do not count."""
     if not is_computed(argument):
         return isinstance(bare(argument), tree.Parameter) or known_meaning(argument) in meanings

@@ -14,10 +14,10 @@ from pyrqlite._transaction.log.log_entries import Write
 from pyrqlite.errors import PerformanceWarning, warn
 
 # The unit of cost is the time that it takes to fetch one row. These are estimates.
-_COST_OF_REQUEST, _COST_OF_WRITE = 1000, 20
+_REQUEST_COST, _WRITE_COST = 1000, 20
 _BYTES_FOR_ONE_UNIT = 128  # through the Raft log
 # The warning comes after so many dry runs. By then the workspace has tried its largest fetches.
-_MOST_DRY_RUNS = 100
+_MAX_DRY_RUNS = 100
 
 
 class DryRunCost:
@@ -45,9 +45,9 @@ class DryRunCost:
 
     def add(self, writes: Sequence[Write]) -> None:
         """Count a dry run that is about to repeat these writes."""
-        self.rows += _COST_OF_REQUEST + sum(_COST_OF_WRITE + write.rowcount for write in writes)
+        self.rows += _REQUEST_COST + sum(_WRITE_COST + write.rowcount for write in writes)
         self.count += 1
-        if self.count == _MOST_DRY_RUNS:
+        if self.count == _MAX_DRY_RUNS:
             warn(
                 f"this transaction gets slower with each statement: it has needed {self.count} dry runs, and "
                 f"each sends all its earlier writes again. {self._cause}. Commit more often, or use executemany "

@@ -48,18 +48,18 @@ def can_reflect(
     node = prepared.frozen.tree
     if isinstance(node, tree.Pragma):
         return node.name.folded in _PRAGMAS
-    tables = {each.name.folded for each in node.walk(tree.Table)}
+    tables = {each.name.folded for each in node.walk(tree.TableRef)}
     return (
         prepared.original.kind is StatementKind.READ
         and bool(tables)
         and tables <= _TABLES
-        and not (prepared.original.locks or node.has(tree.Call))
+        and not (prepared.original.locks or node.has(tree.FunctionCall))
         and all(isinstance(value, str) for value in prepared.rows[0])
         and operations_in(node).isdisjoint(capabilities.overridden)
     )
 
 
-class Reflection:
+class ReflectionCache:
     """The copy of sqlite_master that one transaction has."""
 
     def __init__(self) -> None:

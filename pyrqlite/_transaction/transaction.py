@@ -57,8 +57,8 @@ from pyrqlite._transaction.log.version_probe import take_probe
 from pyrqlite._transaction.migration_lock import Migration
 from pyrqlite._transaction.pending_schema import PendingSchema
 from pyrqlite._transaction.read_policy import ReadPolicy
-from pyrqlite._transaction.reflection_cache import Reflection
-from pyrqlite._transaction.validation.commit import Commit
+from pyrqlite._transaction.reflection_cache import ReflectionCache
+from pyrqlite._transaction.validation.commit import Committer
 from pyrqlite._transaction.validation.validate import has_possibly_stale, validate
 from pyrqlite._transaction.workspace.workspace import Workspace
 from pyrqlite._transport.sans_io import Flow
@@ -147,9 +147,9 @@ class Transaction:
         self._is_block = is_block
 
     @cached_property
-    def reflection(self) -> Reflection:
+    def reflection(self) -> ReflectionCache:
         """What answers questions about the schema after its own DDL."""
-        return Reflection()
+        return ReflectionCache()
 
     @cached_property
     def key_checks(self) -> KeyChecks:
@@ -254,7 +254,7 @@ class Transaction:
             self.discard()
 
     def _commit(self) -> Flow[None]:
-        commit = Commit(self._session, self.log, self.workspace, self.lock)
+        commit = Committer(self._session, self.log, self.workspace, self.lock)
         self._leave(COMMITTING)
         is_lost = False
         try:
@@ -274,7 +274,7 @@ class Transaction:
             record_commit(self.conflicts)
         self._session.retry_hints.clear_conflict()
 
-    def _commit_both(self, commit: Commit, sandbox: Participant) -> Flow[None]:
+    def _commit_both(self, commit: Committer, sandbox: Participant) -> Flow[None]:
         """Commit the cluster's writes, and then the private ones. A crash between the two loses the latter."""
         try:
             sandbox.prepare_commit()
@@ -327,7 +327,7 @@ class Transaction:
         if workspace is not None:
             workspace.close()
 
-    def begin_again(self) -> None:
+    def restart_first_statement(self) -> None:
         """Forget the first statement, whose result the program has not seen. Locks and savepoints stay."""
         self._end_snapshot()
         self._close_workspace()

@@ -28,7 +28,7 @@ from dataclasses import dataclass, field
 from functools import lru_cache
 from typing import TYPE_CHECKING, Protocol
 
-from pyrqlite._transport.sans_io import HandshakeCut, NotSent, Request, Response
+from pyrqlite._transport.sans_io import HandshakeAborted, NotSent, Request, Response
 from pyrqlite.errors import InterfaceError
 from pyrqlite.node import Node
 
@@ -175,7 +175,7 @@ def connect_error(error: BaseException, seconds: float | None = None) -> NotSent
     import ssl
 
     is_cut = isinstance(innermost(error), (ConnectionResetError, ssl.SSLEOFError))
-    return (HandshakeCut if is_cut else NotSent)(reason(error, "connection", seconds))
+    return (HandshakeAborted if is_cut else NotSent)(reason(error, "connection", seconds))
 
 
 def innermost(error: BaseException) -> BaseException:

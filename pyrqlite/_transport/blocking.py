@@ -39,7 +39,7 @@ from pyrqlite._transport import (
 )
 from pyrqlite._transport.http1 import InvalidResponse, ResponseParser
 from pyrqlite._transport.sans_io import (
-    PIECE,
+    CHUNK_SIZE,
     Address,
     NodeUnresponsive,
     Request,
@@ -52,11 +52,11 @@ from pyrqlite.node import Node
 _SENT_AT_ONCE = 1 << 18
 # An idle connection takes so many bytes without waiting.
 _SMALL = 1 << 13
-_MOST_IDLE = 64  # for each node
+_MAX_IDLE = 64  # for each node
 _CANCEL_INTERVAL = 0.01  # seconds
 
 
-class _Connection:
+class _NodeConnection:
     """A connection to a node, and the headers that all its requests share."""
 
     def __init__(self, connection: HTTPConnection, node: Node, options: TransportOptions) -> None:
@@ -110,26 +110,26 @@ class _Connection:
 
     def send(self, request: Request) -> Response:
         """Send a request and return the response; raises OSError or InvalidResponse."""
-        pause = timeout = request.timeout
+        delay = timeout = request.timeout
         if request.watch is not None and not (timeout and timeout < _transport.PROBE_INTERVAL):
-            pause = _transport.PROBE_INTERVAL
-        if pause != self._timeout:
-            self.sock.settimeout(pause)
-            self._timeout = pause
-        self._began, self._expected = time.perf_counter(), pause
+            delay = _transport.PROBE_INTERVAL
+        if delay != self._timeout:
+            self.sock.settimeout(delay)
+            self._timeout = delay
+        self._began, self._expected = time.perf_counter(), delay
         try:
             if self._has_tls or len(request.body or b"") >= _SMALL:
-                self._write_in_pieces(request)
+                self._write_in_chunks(request)
             else:
                 self.sock.sendall(self._message(request, self._host))
         except (BrokenPipeError, ConnectionResetError):
             # If a node refuses a request, it answers before it has read all of it. Then the response counts.
-            self._expect_timeout(pause)
+            self._expect_timeout(delay)
         if request.is_cancelled is not None:
             self._expect_timeout(timeout)
             is_ready = partial(_unless_cancelled, self.is_readable, request.is_cancelled)
             wait_watched(is_ready, 0.0, timeout, request.watch or (lambda: True))
-            self._expect_timeout(pause)
+            self._expect_timeout(delay)
         return self._read(request)
 
     def _read(self, request: Request) -> Response:
@@ -138,7 +138,7 @@ class _Connection:
         parser.download = request.download
         while True:
             try:
-                piece = self.sock.recv(PIECE)
+                chunk = self.sock.recv(CHUNK_SIZE)
             except TimeoutError as error:
                 self._wait(self.is_readable, request, error)
             except ConnectionResetError:
@@ -146,7 +146,7 @@ class _Connection:
                     raise
                 return parser.end()
             else:
-                if (response := parser.feed(piece) if piece else parser.end()) is not None:
+                if (response := parser.feed(chunk) if chunk else parser.end()) is not None:
                     return response
             self._expect_timeout(self._timeout)
 
@@ -172,7 +172,7 @@ class _Connection:
         # If the tests of a program have frozen the clock, it tells nothing.
         return is_timeout(error) and self._began < time.perf_counter() < due
 
-    def _write_in_pieces(self, request: Request) -> None:
+    def _write_in_chunks(self, request: Request) -> None:
         unsent = memoryview(self._message(request, self._host))
         while unsent:
             try:
@@ -202,7 +202,7 @@ def _unless_cancelled(
     return True
 
 
-class Urllib3Transport:
+class BlockingTransport:
     """Keeps connections open, and gives each to one thread at a time."""
 
     _lock: Any
@@ -210,11 +210,11 @@ class Urllib3Transport:
     def __init__(self, options: TransportOptions) -> None:
         self._options = options
         # The connection that was used last is taken first.
-        self._idle = defaultdict[Node, list[_Connection]](list)
+        self._idle = defaultdict[Node, list[_NodeConnection]](list)
         self._closed = False
         self._answered_at = -math.inf
         # A forked process closes its copies. That sends nothing, so the parent can go on.
-        with_lock(self, Urllib3Transport._close_idle)
+        with_lock(self, BlockingTransport._close_idle)
 
     def send(self, node: Node, request: Request) -> Response:
         if request.is_transfer():
@@ -243,7 +243,7 @@ class Urllib3Transport:
         if response.status == 200 and request.body:  # a node without a leader still answers probes
             self._answered_at = _monotonic.now()
         idle = self._idle[node]
-        is_needed = not (request.has_own_socket or self._closed) and len(idle) < _MOST_IDLE
+        is_needed = not (request.has_own_socket or self._closed) and len(idle) < _MAX_IDLE
         if not (is_needed and response.reusable):
             connection.close()
         else:
@@ -253,7 +253,7 @@ class Urllib3Transport:
 
     def _take_idle(
         self, node: Node, addresses: tuple[Address, ...] | None = None
-    ) -> _Connection | None:
+    ) -> _NodeConnection | None:
         """Return an idle connection that the node has not closed, or None."""
         idle = self._idle[node]
         while idle:
@@ -285,8 +285,8 @@ class Urllib3Transport:
             for connection in connections:
                 connection.close()
 
-    def _connect(self, node: Node, request: Request) -> _Connection:
-        return _Connection(open_connection(self._options, node, request), node, self._options)
+    def _connect(self, node: Node, request: Request) -> _NodeConnection:
+        return _NodeConnection(open_connection(self._options, node, request), node, self._options)
 
     def close(self) -> None:
         self._closed = True

@@ -1,7 +1,7 @@
 """Look up the addresses of a host in a background thread.
 
 `socket.getaddrinfo` has no time-out. Called directly, a slow resolver would hold a request beyond its deadline,
-or block an event loop. Callers wait for `Lookup.done` only as long as they can afford.
+or block an event loop. Callers wait for `DnsLookup.done` only as long as they can afford.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ def has_name(node: Node) -> bool:
     return node.host not in ("", "localhost")
 
 
-class Lookup:
+class DnsLookup:
     """One question to the resolver. When it is `done`, it has `addresses` or an `error`."""
 
     def __init__(self, node: Node) -> None:
@@ -66,16 +66,16 @@ class _Lookups:
     _lock: Any
 
     def __init__(self) -> None:
-        self._running: dict[Node, Lookup] = {}
+        self._running: dict[Node, DnsLookup] = {}
         with_lock(self, lambda lookups: lookups._running.clear())
 
-    def start(self, node: Node) -> Lookup:
+    def start(self, node: Node) -> DnsLookup:
         """Return the running lookup of this node, or start one."""
         with self._lock:
             lookup = self._running.get(node)
             if lookup is not None and not lookup.done.done():
                 return lookup
-            lookup = self._running[node] = Lookup(node)
+            lookup = self._running[node] = DnsLookup(node)
         if not start_thread("pyrqlite lookup", lookup.run):
             lookup.run()
         return lookup

@@ -29,10 +29,10 @@ from pyrqlite.errors import InterfaceError, NotSupportedError, OperationalError
 from pyrqlite.node import Node, node_from_url
 
 # Seconds for another process to open the file, and between two attempts.
-_PATIENCE, _PAUSE = 30.0, 0.002
+_OPEN_TIMEOUT, _RETRY_DELAY = 30.0, 0.002
 
 
-class Handler(Protocol):
+class EmbeddedHandler(Protocol):
     """The embedded server: each call is one HTTP request."""
 
     def stream(
@@ -50,11 +50,11 @@ class Handler(Protocol):
         """Close the database."""
 
 
-def _take(pieces: Iterable[bytes], download: Download) -> None:
+def _take(chunks: Iterable[bytes], download: Download) -> None:
     download.begin(None)
     try:
-        for piece in pieces:
-            download.write(piece)
+        for chunk in chunks:
+            download.write(chunk)
     except LocalFailure:
         raise
     except Exception as error:  # any error of a damaged database
@@ -66,11 +66,11 @@ class _OtherProcess:
 
     def __init__(self, options: TransportOptions, url: str, password: str) -> None:
         with fork_barrier():
-            from pyrqlite._transport.blocking import Urllib3Transport
+            from pyrqlite._transport.blocking import BlockingTransport
 
         pair = base64.b64encode(f"process:{password}".encode()).decode()
         headers = {**options.headers, "Authorization": f"Basic {pair}"}
-        self._transport = Urllib3Transport(replace(options, headers=headers))
+        self._transport = BlockingTransport(replace(options, headers=headers))
         self._address = node_from_url(url)
         self.close = self._transport.close
 
@@ -79,8 +79,8 @@ class _OtherProcess:
         response = self._transport.send(self._address, request._replace(watch=None))
         is_closing = response.status == 503 and response.body.startswith(b"leader not found")
         # If it has ended, another program may have its port.
-        is_stranger = response.status == 401 or not response.headers.get("x-rqlite-version", "")
-        if is_closing or is_stranger:
+        is_other_server = response.status == 401 or not response.headers.get("x-rqlite-version", "")
+        if is_closing or is_other_server:
             raise NotSent("the process that has the file open is closing it: try again")
         return response._replace(node=node)
 
@@ -88,7 +88,7 @@ class _OtherProcess:
 class _ThisProcess:
     """The embedded server's handler."""
 
-    def __init__(self, options: TransportOptions, handler: Handler) -> None:
+    def __init__(self, options: TransportOptions, handler: EmbeddedHandler) -> None:
         self._headers = options.headers
         self._handler = handler
         self.close = handler.close
@@ -97,7 +97,7 @@ class _ThisProcess:
         if request.upload is not None:
             request.upload.begin()
         try:
-            status, headers, pieces = self._handler.stream(
+            status, headers, chunks = self._handler.stream(
                 request.method,
                 request.target,
                 self._headers,
@@ -112,11 +112,11 @@ class _ThisProcess:
                 f"the database cannot be used: {reason(error)}; check the file, or restore a backup"
             ) from error
         body = b""
-        with closing(pieces):
+        with closing(chunks):
             if request.download is None or status != 200:
-                body = b"".join(pieces)
+                body = b"".join(chunks)
             else:
-                _take(pieces, request.download)
+                _take(chunks, request.download)
         return Response(status, {name.lower(): headers[name] for name in headers}, body, node)
 
 
@@ -138,7 +138,7 @@ class EmbeddedTransport:
 
     def send(self, node: Node, request: Request) -> Response:
         """Return the response. If another process ended before it ran the request, send it again."""
-        end = time.monotonic() + _PATIENCE if request.until is None else request.until
+        end = time.monotonic() + _OPEN_TIMEOUT if request.until is None else request.until
         while True:
             server = self._server or self._replace(None)
             try:
@@ -149,7 +149,7 @@ class EmbeddedTransport:
                     raise
                 if time.monotonic() > end:
                     raise
-            time.sleep(_PAUSE)
+            time.sleep(_RETRY_DELAY)
             self._replace(server)
 
     def _replace(self, server: _OtherProcess | None) -> _ThisProcess | _OtherProcess:

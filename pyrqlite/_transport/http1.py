@@ -22,7 +22,7 @@ _MAX_OVERHEAD = 1 << 16
 _MAX_DIGITS = 20  # of a length without padding
 # From this status on, a socket is not used again. A load balancer may tie it to one node. If that is cut off from
 # the others, a new socket finds another.
-_UNWELL = 500
+_SERVER_ERROR_STATUS = 500
 _DATE = re.compile(rb"\r\nDate: [\w ,:]{29}(?=\r\n)")
 
 
@@ -76,7 +76,7 @@ class ResponseParser:
                 status, headers, _ = parsed
                 if status == 200 and start.endswith(b"\r\nContent-Length: "):
                     self._start, self._last_headers = start, headers
-                return Response(status, headers, body, self._node, status < _UNWELL)
+                return Response(status, headers, body, self._node, status < _SERVER_ERROR_STATUS)
         return self._feed(data)
 
     def _feed(self, data: bytes) -> Response | None:
@@ -118,7 +118,7 @@ class ResponseParser:
         return self._collect(reusable=False)
 
     def _collect(self, *, reusable: bool) -> Response:
-        body, reusable = b"".join(self._body), reusable and self._status < _UNWELL
+        body, reusable = b"".join(self._body), reusable and self._status < _SERVER_ERROR_STATUS
         response = Response(self._status, _decoded(self._headers), body, self._node, reusable)
         self.download = None
         self._overhead = 0

@@ -19,7 +19,14 @@ from urllib3.exceptions import (
 )
 
 from pyrqlite._transport import TransportOptions, innermost, reason
-from pyrqlite._transport.sans_io import PIECE, NotSent, Request, Response, Upload, sending_error
+from pyrqlite._transport.sans_io import (
+    CHUNK_SIZE,
+    NotSent,
+    Request,
+    Response,
+    Upload,
+    sending_error,
+)
 from pyrqlite.errors import InterfaceError, hides_locals
 from pyrqlite.node import Node
 
@@ -109,8 +116,8 @@ def _read(response: requests.Response, request: Request) -> bytes:
     with response:
         length = response.headers.get("Content-Length", "")
         request.download.begin(int(length) if length.isdecimal() else None)
-        for piece in response.iter_content(PIECE):
-            request.download.write(piece)
+        for chunk in response.iter_content(CHUNK_SIZE):
+            request.download.write(chunk)
     return b""
 
 

@@ -21,13 +21,14 @@ from urllib.parse import quote
 
 from pyrqlite.node import Node
 
-PIECE = 1 << 16
+CHUNK_SIZE = 1 << 16
 
 
 class RequestKind(enum.Enum):
     """What a request is for. That decides which node is asked, and what a failure means.
 
-    `repeatable`: it may be sent again without harm, even if it arrived. `led`: only the leader can answer it.
+    `repeatable`: it may be sent again without harm, even if it arrived. `needs_leader`: only the
+    leader can answer it.
     """
 
     READ = ("a read that the leader answers", True, True)
@@ -37,10 +38,10 @@ class RequestKind(enum.Enum):
     WRITE = ("a write, a script, a commit", False, True)
     ADMIN = ("a question about nodes, statements or the schema", True, True)
 
-    def __init__(self, meaning: str, repeatable: bool, led: bool) -> None:
+    def __init__(self, meaning: str, repeatable: bool, needs_leader: bool) -> None:
         self.meaning = meaning
         self.repeatable = repeatable
-        self.led = led
+        self.needs_leader = needs_leader
 
 
 class LocalFailure(Exception):
@@ -61,7 +62,7 @@ class Upload(Protocol):
     def begin(self) -> None:
         """Go to the first byte. A request may be sent more than once."""
 
-    def read(self, most: int = PIECE, /) -> bytes:
+    def read(self, maximum: int = CHUNK_SIZE, /) -> bytes:
         """Return the next bytes; raises LocalFailure."""
 
 
@@ -74,11 +75,11 @@ class Download(Protocol):
     def begin(self, length: int | None) -> None:
         """Start, or start again; raises LocalFailure."""
 
-    def write(self, piece: bytes, /) -> None:
+    def write(self, chunk: bytes, /) -> None:
         """Take the next bytes; raises LocalFailure."""
 
 
-class Part(Protocol):
+class MergeablePart(Protocol):
     """A request's share of a merged request (`_database/group_commit.py`). Only parts of one `kind` are merged.
 
     The kind has to tell clusters and users apart. The node and the target of the requests are compared anyway.
@@ -86,12 +87,12 @@ class Part(Protocol):
 
     kind: Hashable
 
-    def merge(self, parts: Sequence[Any], request: Request) -> tuple[Request, Split]:
+    def merge(self, parts: Sequence[Any], request: Request) -> tuple[Request, ResponseSplitter]:
         """Return one request for several parts, and how to split its response. `request` is that of the first."""
 
 
 # Returns the response that each part would have got alone; None for one that was not run, and has to go alone.
-Split = Callable[["Response"], Sequence["Response | None"]]
+ResponseSplitter = Callable[["Response"], Sequence["Response | None"]]
 # The query parameters of a URL. True is a flag without a value; False and None are left out.
 Parameters = Mapping[str, str | bool | None]
 # Where a socket connects to, as `socket.getaddrinfo` gives it.
@@ -148,7 +149,7 @@ class Request(_Record):
     # It goes to one of these addresses of the node. If this is None, the transport looks the host up.
     addresses: tuple[Address, ...] | None = None
     # Set if the request may be merged with concurrent ones.
-    part: Part | None = None
+    part: MergeablePart | None = None
     # Runners set it. While the node does not answer, a transport calls it from time to time (event loops await it),
     # and raises NodeUnresponsive if it returns False.
     watch: Watch | None = field(default=None, compare=False)
@@ -265,7 +266,7 @@ class NotSent(TransportError):
     sent = False
 
 
-class HandshakeCut(NotSent):
+class HandshakeAborted(NotSent):
     """The address accepted a connection, and ended it during the handshake of TLS."""
 
 

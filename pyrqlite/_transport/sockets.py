@@ -113,10 +113,10 @@ def wait_watched(
     """Wait until a socket is ready, after `waited` seconds in vain; raises TimeoutError or NodeUnresponsive."""
     began = time.monotonic() - waited
     while True:
-        pause = next_probe_delay(waited, timeout)
+        delay = next_probe_delay(waited, timeout)
         if waited and not watch() and not is_ready(0.0):
             raise NodeUnresponsive
         # The time that the watch took is part of the pause.
-        if is_ready(max(0.0, began + waited + pause - time.monotonic())):
+        if is_ready(max(0.0, began + waited + delay - time.monotonic())):
             return
         waited = time.monotonic() - began

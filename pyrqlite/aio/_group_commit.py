@@ -13,8 +13,8 @@ from functools import partial
 
 from pyrqlite._database.group_commit import (
     Group,
+    GroupMember,
     GroupQueues,
-    Member,
     NextGroup,
     dismiss,
     may_wait,
@@ -37,7 +37,7 @@ async def send_in_group(
     queues: GroupQueues | None = vars(loop).get("_pyrqlite_queues")
     if queues is None:
         queues = vars(loop)["_pyrqlite_queues"] = GroupQueues(partial(_start_task, loop, set()))
-    member = Member(node, request, send)
+    member = GroupMember(node, request, send)
     try:
         is_read = request.kind in _READS
         if is_read:

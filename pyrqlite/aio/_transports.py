@@ -14,7 +14,7 @@ from contextlib import contextmanager, suppress
 from typing import Protocol
 
 from pyrqlite._cluster.cluster import Cluster
-from pyrqlite._cluster.reference_counting import Shared
+from pyrqlite._cluster.reference_counting import RefCountedRegistry
 from pyrqlite._transport import Transport
 from pyrqlite._transport.event_loop import AsyncioTransport
 from pyrqlite._transport.sans_io import NotSent, Request, Response
@@ -33,7 +33,7 @@ class AsyncTransport(Protocol):
         """Close all sockets."""
 
 
-class _LoopTransports(Shared[AsyncioTransport]):
+class _LoopTransports(RefCountedRegistry[AsyncioTransport]):
     """The transports of one event loop, by cluster. Their sockets stay open until the loop is closed.
 
     asyncio has no hook for that moment, and afterwards it cannot close a socket. So this wraps the loop's `close`.

@@ -357,7 +357,7 @@ class AsyncConnection(BaseConnection[R]):
 
         At its end it raises the errors of `commit`.
         """
-        return _AsyncTransaction(self)
+        return _AsyncTransactionBlock(self)
 
     def pipeline(self) -> AbstractAsyncContextManager[None]:
         """Return a block in which writes wait for the commit: they have no results, and their errors come then.
@@ -411,7 +411,7 @@ calls.add(AsyncConnection._run.__code__)
 
 # The context managers below are classes, not asynchronous generators: a loop that ends closes all generators at
 # once, and the outer ones first.
-class _AsyncTransaction(AbstractAsyncContextManager[None]):
+class _AsyncTransactionBlock(AbstractAsyncContextManager[None]):
     """A transaction block."""
 
     _savepoint: str | None
@@ -530,8 +530,8 @@ async def call_with_retry(policy: tenacity.Retrying, attempt: Callable[[], Await
     """Await `attempt()`, again after each error that `policy` repeats, and return its result."""
     retries = Retries(policy)
     while True:
-        for pause in retries.next():  # raises the last error if no attempt is left
-            await asyncio.sleep(pause.seconds)
+        for delay in retries.next():  # raises the last error if no attempt is left
+            await asyncio.sleep(delay.seconds)
         try:
             return await attempt()
         except Exception as error:

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 __all__ = ["AsyncCursor", "AsyncStream"]
 
 # A read from the replica waits for nothing. So one statement in 64 lets other tasks run, and can be cancelled.
-_lets_others_run = cycle([False] * 63 + [True])
+_should_yield = cycle([False] * 63 + [True])
 
 
 class AsyncCursor(BaseCursor[R]):
@@ -58,7 +58,7 @@ class AsyncCursor(BaseCursor[R]):
         has to run again.
         """
         connection = self._connection
-        if connection._has_replica and next(_lets_others_run):
+        if connection._has_replica and next(_should_yield):
             await asyncio.sleep(0)
         if connection._has_replica and not (options or self._closed):
             cursor_result = connection._read_from_replica(operation, parameters, self._defaults)

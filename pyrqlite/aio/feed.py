@@ -46,9 +46,9 @@ class AsyncFeed(BaseFeed):
         After None, `position` is up to date and safe to save. With 0 it asks the leader, but does not wait for
         a change; with None it waits without a limit. The connection's own `timeout` limits each request.
         """
-        for pause in self._pauses(timeout):
+        for delay in self._delays(timeout):
             session = self._connection._session
-            await self._run(session, self._read(session, pause))
+            await self._run(session, self._read(session, delay))
         return self._take()
 
     async def aclose(self) -> None:

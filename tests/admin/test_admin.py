@@ -27,10 +27,10 @@ from pyrqlite import (
 )
 from pyrqlite.admin._backup.integrity import SqliteCheck, check_complete, database_size
 from tests.support.connections import Connect
+from tests.support.io_modes import ASYNCIO, SYNC, IOMode
 from tests.support.restarts import NO_RETRY
 from tests.support.rqlited import RqlitedCluster, RqlitedNode, wait_until
 from tests.support.servers import ClusterFactory, NodeFactory, RunningServer, fresh
-from tests.support.worlds import ASYNCIO, SYNC, World
 
 MEGABYTE = 1_000_000
 
@@ -71,21 +71,23 @@ def names(folder: Path) -> list[str]:
 @pytest.fixture(params=["urllib3", "requests", "asyncio", "in process", "in a thread"])
 def carried(request: pytest.FixtureRequest, connect: Connect) -> Iterator[Connection]:
     """A connection to the real server by each transport, and to the embedded one in this process."""
-    world = ASYNCIO if request.param in ("asyncio", "in a thread") else SYNC
+    io_mode = ASYNCIO if request.param in ("asyncio", "in a thread") else SYNC
     if request.param.startswith("in "):
-        yield connect(":memory:", world=world)
+        yield connect(":memory:", io_mode=io_mode)
         return
     node: RqlitedNode = request.getfixturevalue("rqlited_node")
     fresh(node.url)
     with requests.Session() as session:
         options = {"session": session} if request.param == "requests" else {}
-        yield connect(node.url, world=world, **options)
+        yield connect(node.url, io_mode=io_mode, **options)
 
 
 class TestNodes:
     @pytest.mark.since(8, 43, reason="8.31 lacks /leader")
-    def test_of_a_single_node(self, server: RunningServer, connect: Connect, world: World) -> None:
-        admin = connect(server.url, world=world).admin
+    def test_of_a_single_node(
+        self, server: RunningServer, connect: Connect, io_mode: IOMode
+    ) -> None:
+        admin = connect(server.url, io_mode=io_mode).admin
         (node,) = admin.nodes()
         assert (node.api_address, node.leader, node.voter, node.reachable) == (
             server.url,
@@ -231,17 +233,19 @@ class TestBackups:
         carried.admin.backup(tmp_path / "copy")
 
     @pytest.mark.slow
-    @pytest.mark.parametrize(("world", "compress"), [(SYNC, False), (SYNC, True), (ASYNCIO, False)])
+    @pytest.mark.parametrize(
+        ("io_mode", "compress"), [(SYNC, False), (SYNC, True), (ASYNCIO, False)]
+    )
     def test_node_that_dies_in_the_middle(
         self,
         rqlited_factory: NodeFactory,
         connect: Connect,
-        world: World,
+        io_mode: IOMode,
         tmp_path: Path,
         compress: bool,
     ) -> None:
         node = rqlited_factory()
-        connection = connect(node.url, world=world, retry=NO_RETRY)
+        connection = connect(node.url, io_mode=io_mode, retry=NO_RETRY)
         connection.admin.load(large(tmp_path / "given", 20))
 
         def kill(done: int, total: int | None) -> None:
@@ -319,9 +323,9 @@ class TestLoads:
         with pytest.raises(ProgrammingError, match=r"no such table: nope.*nothing was applied"):
             connection.admin.load(io.BytesIO(whole))
         assert connection.execute("SELECT * FROM t").fetchall() == []
-        pieces = b"INSERT INTO t VALUES (1); INSERT INTO nope VALUES (1);"
+        chunks = b"INSERT INTO t VALUES (1); INSERT INTO nope VALUES (1);"
         with pytest.raises(ProgrammingError, match="may have been applied"):
-            connection.admin.load(io.BytesIO(pieces))
+            connection.admin.load(io.BytesIO(chunks))
         with pytest.raises(ProgrammingError, match="does not end it"):
             connection.admin.load(io.BytesIO(b"BEGIN; INSERT INTO t VALUES (1);"))
         with connection.transaction():

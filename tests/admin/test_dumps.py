@@ -17,9 +17,9 @@ import pytest
 import pyrqlite.sqlite3
 from pyrqlite import Connection, IntegrityError, NotSupportedError, ProgrammingError, aio
 from tests.support.connections import Connect
+from tests.support.io_modes import IOMode
 from tests.support.rqlited import NodeOptions, version_of, wait_until
 from tests.support.servers import ClusterFactory, NodeFactory, RunningServer, fresh
-from tests.support.worlds import World
 
 SCHEMA = f"""
 PRAGMA user_version = 7;
@@ -82,9 +82,9 @@ def load(connection: Connection, script: str) -> None:
 
 @pytest.mark.parametrize("page_size", [512, 4096])
 def test_restores_equal_data(
-    server: RunningServer, connect: Connect, world: World, page_size: int
+    server: RunningServer, connect: Connect, io_mode: IOMode, page_size: int
 ) -> None:
-    connection = connect(server.url, world=world)
+    connection = connect(server.url, io_mode=io_mode)
     oracle = given(connection, f"PRAGMA page_size = {page_size}; {SCHEMA}")
     script = dumped(connection)
     fresh(server.url)
@@ -193,8 +193,8 @@ def load_twice(connection: Connection) -> None:
 
 
 @pytest.mark.parametrize("fk", [False, True])
-def test_foreign_keys_stay_as_they_were(connect: Connect, world: World, fk: bool) -> None:
-    connection = connect(":memory:", embedded={"fk": fk}, world=world)
+def test_foreign_keys_stay_as_they_were(connect: Connect, io_mode: IOMode, fk: bool) -> None:
+    connection = connect(":memory:", embedded={"fk": fk}, io_mode=io_mode)
     load_twice(connection)
     assert connection.execute("SELECT count(*) FROM child").fetchone() == (1 if fk else 3,)
 

@@ -27,11 +27,11 @@ ROWS = 'SELECT * FROM "a ""line" JOIN sale ON id = sale ORDER BY id'
 
 
 @pytest.fixture
-def url(enforcing: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
+def url(fk_server: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
     """A server with -fk. After the test it must enforce the keys as before."""
     monkeypatch.chdir(tmp_path)
-    yield enforcing
-    with closing(pyrqlite.connect(enforcing, autocommit=True)) as connection:
+    yield fk_server
+    with closing(pyrqlite.connect(fk_server, autocommit=True)) as connection:
         connection.execute("CREATE TABLE tree (id INTEGER PRIMARY KEY, up REFERENCES tree)")
         with pytest.raises(pyrqlite.IntegrityError):
             connection.execute("INSERT INTO tree VALUES (1, 2)")
@@ -96,14 +96,14 @@ def test_a_replay_of_the_load_keeps_a_new_fk(
         assert len(tables(node.url)) == 3  # with an index
 
 
-def test_ctrl_c_before_the_last_piece(url: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_ctrl_c_before_the_last_chunk(url: str, monkeypatch: pytest.MonkeyPatch) -> None:
     original = StatementsUpload.read
 
-    def read(self: StatementsUpload, *most: int) -> bytes:
-        piece = original(self, *most)
+    def read(self: StatementsUpload, *maximum: int) -> bytes:
+        chunk = original(self, *maximum)
         if not self.left:
             raise KeyboardInterrupt
-        return piece
+        return chunk
 
     monkeypatch.setattr(StatementsUpload, "read", read)
     assert load(url, dump(SHOP)) == 130
@@ -130,7 +130,7 @@ def test_other_scripts_keep_their_actions(url: str, change: str) -> None:
 
 
 @pytest.mark.parametrize(
-    "enforcing", [pytest.param("rqlited", marks=pytest.mark.rqlited)], indirect=True
+    "fk_server", [pytest.param("rqlited", marks=pytest.mark.rqlited)], indirect=True
 )
 def test_a_dump_of_the_shell_with_a_full_text_index(url: str) -> None:
     """The shell writes a virtual table into `sqlite_schema`. Only rqlited allows that."""

@@ -179,7 +179,7 @@ class TestUse:
 
         asyncio.run(main())
 
-    def test_names_and_texts_are_those_of_the_other_world(self) -> None:
+    def test_names_and_docstrings_match_the_sync_api(self) -> None:
         for ours, theirs in (
             (AsyncConnection, pyrqlite.Connection),
             (AsyncCursor, pyrqlite.Cursor),
@@ -358,7 +358,7 @@ class TestSharing:
             asyncio.run(main(f"http://127.0.0.1:{server.port}?{ONE_REQUEST}"))
             assert server.opened == 1
 
-    def test_what_is_known_is_shared_with_the_other_world(self, url: str) -> None:
+    def test_what_is_known_is_shared_with_the_other_io_mode(self, url: str) -> None:
         async def main() -> None:
             async with aio.connect(url) as connection:
                 assert connection._session.cluster is blocking._session.cluster
@@ -368,7 +368,7 @@ class TestSharing:
             assert blocking.execute("SELECT count(*) FROM t").fetchone() == (1,)
         blocking.close()
 
-    def test_both_worlds_at_once(self, url: str) -> None:
+    def test_both_io_modes_at_once(self, url: str) -> None:
         """A transaction of each side sees what the other does."""
 
         async def main() -> None:
@@ -402,7 +402,7 @@ class TestInProcess:
 
         asyncio.run(main())
 
-    def test_one_file_for_both_worlds(self, tmp_path: Path) -> None:
+    def test_one_file_for_both_io_modes(self, tmp_path: Path) -> None:
         async def main() -> None:
             async with aio.connect(target) as first, aio.connect(target) as second:
                 await first.execute("INSERT INTO t VALUES (1)")

@@ -17,9 +17,9 @@ import pytest
 import pyrqlite
 from pyrqlite import OperationalError, ProgrammingError, aio
 from pyrqlite._database import group_commit
-from pyrqlite._database.reads.query import MOST_ALONE
+from pyrqlite._database.reads.query import MAX_UNMERGED_READS
 from pyrqlite._database.state import read_your_writes
-from pyrqlite._transport.blocking import Urllib3Transport
+from pyrqlite._transport.blocking import BlockingTransport
 from pyrqlite._transport.event_loop import AsyncioTransport
 from pyrqlite._transport.sans_io import Request, Response, ResponseLost
 from pyrqlite.node import Node
@@ -97,8 +97,8 @@ async def rows(connection: aio.AsyncConnection, sql: str, values: Any, **options
 
 async def at_once(connection: aio.AsyncConnection, *reads: Awaitable[Any]) -> list[Any]:
     """Return the outcomes of reads that begin while others use up the requests that go alone."""
-    first = [rows(connection, BY_ID, [1]) for _ in range(MOST_ALONE)]
-    return (await asyncio.gather(*first, *reads, return_exceptions=True))[MOST_ALONE:]
+    first = [rows(connection, BY_ID, [1]) for _ in range(MAX_UNMERGED_READS)]
+    return (await asyncio.gather(*first, *reads, return_exceptions=True))[MAX_UNMERGED_READS:]
 
 
 def test_each_gets_the_rows_of_sqlite(run: Callable[[Test], None], wire: Wire) -> None:
@@ -121,7 +121,7 @@ def test_each_gets_the_rows_of_sqlite(run: Callable[[Test], None], wire: Wire) -
                 cursors = await at_once(
                     connection, *[connection.execute(sql, values(key)) for key in KEYS]
                 )
-                assert len(wire.requests) == MOST_ALONE + 1, sql
+                assert len(wire.requests) == MAX_UNMERGED_READS + 1, sql
                 for key, cursor in zip(KEYS, cursors, strict=True):
                     expected = oracle.execute(sql, values(key)).fetchall()
                     assert repr(await cursor.fetchall()) == repr(expected), (sql, key)
@@ -146,7 +146,7 @@ def test_what_may_be_slow_goes_alone(run: Callable[[Test], None], wire: Wire) ->
             wire.requests.clear()
             found = await at_once(connection, *[rows(connection, sql, [1]) for _ in range(3)])
             assert all(isinstance(each, list) for each in found)
-            assert len(wire.requests) == MOST_ALONE + 3, sql
+            assert len(wire.requests) == MAX_UNMERGED_READS + 3, sql
 
     run(test)
 
@@ -164,7 +164,7 @@ def test_only_equal_options_and_users_share(
             *[rows(each, BY_ID, [1]) for each in (connection, same)],
             *[rows(connection, BY_ID, [1], level="strong") for _ in range(3)],
             *[rows(connection, BY_ID, [1], timeout=7) for _ in range(5)],
-            *[rows(other, BY_ID, [1]) for _ in range(MOST_ALONE + 6)],
+            *[rows(other, BY_ID, [1]) for _ in range(MAX_UNMERGED_READS + 6)],
         )
         shared = {
             count: (request.parameters.get("level") == "strong", request.timeout == 7)
@@ -202,7 +202,7 @@ def test_reads_that_ask_for_the_clock_share_too(
         monkeypatch.setattr(read_your_writes, "_RESTART_SECONDS", -math.inf)
         found = await at_once(connection, *[rows(connection, BY_ID, [n]) for n in (2, 9, 1)])
         assert found == [[("2",)], [], [("Ada",)]]
-        assert wire.members[MOST_ALONE:] == [3]
+        assert wire.members[MAX_UNMERGED_READS:] == [3]
         assert len(json.loads(wire.requests[-1].body or b"")) == 2
 
     run(test)
@@ -270,16 +270,16 @@ def test_a_cancellation_ends_no_other_read(
     async def test(connection: aio.AsyncConnection) -> None:
         async def cancel() -> None:
             flushers = [each for each in asyncio.all_tasks() if "groups" in each.get_name()]
-            (flushers if "flusher" in victim else tasks[MOST_ALONE:])[0].cancel()
+            (flushers if "flusher" in victim else tasks[MAX_UNMERGED_READS:])[0].cancel()
             await asyncio.sleep(0)
 
-        keys = [1] * (MOST_ALONE + 1) + [2, 9]
+        keys = [1] * (MAX_UNMERGED_READS + 1) + [2, 9]
         tasks = [asyncio.create_task(rows(connection, BY_ID, [key])) for key in keys]
         if " " in victim:
             await asyncio.create_task(cancel())
         else:
             wire.before = cancel
-        first, *others = (await asyncio.gather(*tasks, return_exceptions=True))[MOST_ALONE:]
+        first, *others = (await asyncio.gather(*tasks, return_exceptions=True))[MAX_UNMERGED_READS:]
         assert others == [[("2",)], []]
         assert isinstance(first, list if "flusher" in victim else asyncio.CancelledError)
 
@@ -290,14 +290,16 @@ def test_a_deadline_ends_no_other_read(
     run: Callable[[Test], None], wire: Wire, server: RunningServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def test(connection: aio.AsyncConnection) -> None:
-        monkeypatch.setattr(group_commit, "_SHORTEST_TIMEOUT", 0.0)
+        monkeypatch.setattr(group_commit, "_MIN_TIMEOUT", 0.0)
         hasty = await aio.connect(server.url, autocommit=True, deadline=2)
-        first = [asyncio.create_task(rows(connection, BY_ID, [1])) for _ in range(MOST_ALONE)]
+        first = [
+            asyncio.create_task(rows(connection, BY_ID, [1])) for _ in range(MAX_UNMERGED_READS)
+        ]
         late = asyncio.create_task(rows(hasty, BY_ID, [1]))
         wire.before = lambda: asyncio.wait([late])
         assert await asyncio.create_task(rows(connection, BY_ID, [2])) == [("2",)]
         assert isinstance(late.exception(), OperationalError)
-        assert wire.members[MOST_ALONE] == 2
+        assert wire.members[MAX_UNMERGED_READS] == 2
         await asyncio.gather(*first, hasty.close())
 
     run(test)
@@ -318,16 +320,16 @@ def test_only_equal_timeouts_share_a_load_of_the_schema(
 
 def test_threads_share_a_request(server: RunningServer, monkeypatch: pytest.MonkeyPatch) -> None:
     waiting, gate, bodies = threading.Semaphore(0), threading.Event(), list[bytes]()
-    send, join = Urllib3Transport.send, group_commit.GroupQueues.join
+    send, join = BlockingTransport.send, group_commit.GroupQueues.join
 
-    def held(transport: Urllib3Transport, node: Node, request: Request) -> Response:
+    def held(transport: BlockingTransport, node: Node, request: Request) -> Response:
         if request.path == "/db/query":
             bodies.append(request.body or b"")
             waiting.release()
             assert gate.wait(SECONDS)
         return send(transport, node, request)
 
-    def counted(queues: group_commit.GroupQueues, member: group_commit.Member) -> bool:
+    def counted(queues: group_commit.GroupQueues, member: group_commit.GroupMember) -> bool:
         if not (has_turn := join(queues, member)):
             waiting.release()
         return has_turn
@@ -335,11 +337,11 @@ def test_threads_share_a_request(server: RunningServer, monkeypatch: pytest.Monk
     def read(key: int) -> Sequence[Any]:
         return connection.execute(BY_ID, [key]).fetchall()
 
-    keys = [1] * (MOST_ALONE + 1) + [2, 9, 1]
+    keys = [1] * (MAX_UNMERGED_READS + 1) + [2, 9, 1]
     with closing(pyrqlite.connect(server.url, autocommit=True)) as connection:
         connection.executescript(SCRIPT)
         expected = [*map(read, keys)]
-        monkeypatch.setattr(Urllib3Transport, "send", held)
+        monkeypatch.setattr(BlockingTransport, "send", held)
         monkeypatch.setattr(group_commit.GroupQueues, "join", counted)
         monkeypatch.setattr(group_commit._Queue, "is_slow", lambda _: False)
         with ThreadPoolExecutor(len(keys)) as pool:
@@ -349,4 +351,4 @@ def test_threads_share_a_request(server: RunningServer, monkeypatch: pytest.Monk
                 assert waiting.acquire(timeout=SECONDS)
             gate.set()
             assert [each.result(SECONDS) for each in results] == expected
-    assert [json.loads(body)[-1][1:] for body in bodies[MOST_ALONE:]] == [[1], [2, 9, 1]]
+    assert [json.loads(body)[-1][1:] for body in bodies[MAX_UNMERGED_READS:]] == [[1], [2, 9, 1]]

@@ -50,7 +50,7 @@ async def fill(url: str, count: int) -> None:
         await connection.executemany("INSERT INTO t VALUES (?, ?)", rows)
 
 
-def test_storm_of_cancellations(url: str) -> None:
+def test_many_cancellations(url: str) -> None:
     """Whoever was not told otherwise knows what became of his writes, and the sum of all never changes."""
     accounts, clients, rounds = 12, 8, 15
     told = {"done": 0, "cancelled": 0, "found": 0}
@@ -112,7 +112,7 @@ def test_many_tasks(tasks: int, url: str) -> None:
         async with aio.connect(url, autocommit=True) as connection:
             await connection.execute("INSERT INTO t VALUES (?, ?)", (number, number))
             cursor = await connection.execute("SELECT n FROM t WHERE id = ?", (number,))
-            most.append(open_sockets())
+            maximum.append(open_sockets())
             return int((await cursor.fetchone())[0])
 
     async def main() -> None:
@@ -120,17 +120,17 @@ def test_many_tasks(tasks: int, url: str) -> None:
             numbers = range(10, 10 + tasks)
             assert await asyncio.gather(*map(work, numbers)) == list(numbers)
 
-    most: list[int] = []
+    maximum: list[int] = []
     gc.collect()
     before = open_sockets()
     asyncio.run(main())
     gc.collect()
     # The embedded server, which is in this process, has the other ends.
-    assert max(most) - before < 2 * MAX_CONNECTIONS + 50
+    assert max(maximum) - before < 2 * MAX_CONNECTIONS + 50
     wait_until(lambda: open_sockets() - before < 10, what="the sockets are closed")
 
 
-def test_both_worlds_at_once(url: str) -> None:
+def test_both_io_modes_at_once(url: str) -> None:
     """Tasks and threads move money between the same accounts."""
     accounts = 4
 

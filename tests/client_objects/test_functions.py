@@ -12,7 +12,7 @@ import pytest
 
 import pyrqlite
 from pyrqlite import sqlite3
-from pyrqlite._plan.conflicts.predicate import Limits
+from pyrqlite._plan.conflicts.predicate import FetchLimits
 from tests.facade.conftest import Compare
 from tests.support.servers import RunningServer
 from tests.support.write_queue import write_by_queue
@@ -184,7 +184,7 @@ def test_only_the_needed_rows_are_fetched(
     connection: sqlite3.Connection, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(
-        "pyrqlite._transaction.workspace.predicate_queries.LARGEST_LIMITS", Limits(2, 1000)
+        "pyrqlite._transaction.workspace.predicate_queries.MAX_LIMITS", FetchLimits(2, 1000)
     )
     for narrow in (
         "SELECT DISTINCT shout(name), number FROM customer JOIN sale ON customer = id WHERE id = '6f1e'",

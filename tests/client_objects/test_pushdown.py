@@ -11,7 +11,7 @@ import pytest
 import pyrqlite
 from pyrqlite import sqlite3
 from pyrqlite._client_objects.inlined_tables import inline_tables
-from pyrqlite._plan.conflicts.predicate import Limits
+from pyrqlite._plan.conflicts.predicate import FetchLimits
 from tests.client_objects.test_functions import define
 from tests.facade.conftest import Compare
 from tests.support.servers import RunningServer
@@ -99,7 +99,7 @@ def _stock(compare: Compare) -> None:
 @pytest.fixture
 def _few_rows(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(
-        "pyrqlite._transaction.workspace.predicate_queries.LARGEST_LIMITS", Limits(3, 1000)
+        "pyrqlite._transaction.workspace.predicate_queries.MAX_LIMITS", FetchLimits(3, 1000)
     )
 
 

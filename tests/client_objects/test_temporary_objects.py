@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from pyrqlite import sqlite3
-from pyrqlite._plan.conflicts.predicate import Limits
+from pyrqlite._plan.conflicts.predicate import FetchLimits
 from tests.facade.conftest import Compare
 from tests.transactions.clients import counting
 
@@ -179,7 +179,7 @@ def test_only_the_rows_of_its_keys_are_fetched(
     connection: sqlite3.Connection, monkeypatch: pytest.MonkeyPatch, others: int
 ) -> None:
     monkeypatch.setattr(
-        "pyrqlite._transaction.workspace.predicate_queries.LARGEST_LIMITS", Limits(2, 1000)
+        "pyrqlite._transaction.workspace.predicate_queries.MAX_LIMITS", FetchLimits(2, 1000)
     )
     connection.executescript(PICKED)
     connection.executemany(

@@ -312,7 +312,7 @@ class TestTLS:
         context.load_cert_chain(files.client)
         assert connect(mutual.url, ssl_context=context).execute("SELECT 1").fetchone() == (1,)
 
-    @pytest.mark.parametrize("certificate", ["none", "stranger"])
+    @pytest.mark.parametrize("certificate", ["none", "untrusted"])
     def test_client_that_is_not_known(
         self,
         mutual: RqlitedNode,
@@ -321,7 +321,7 @@ class TestTLS:
         transport: dict[str, Any],
         certificate: str,
     ) -> None:
-        client = files.stranger if certificate == "stranger" else None
+        client = files.untrusted if certificate == "untrusted" else None
         connection = connect(mutual.url, ca_cert=files.ca, client_cert=client, **transport)
         with pytest.raises(OperationalError):
             connection.execute("SELECT 1")

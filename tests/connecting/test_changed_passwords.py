@@ -17,8 +17,8 @@ import tests.django  # noqa: F401  (it configures Django)
 from django_rqlite.base import DatabaseWrapper
 from pyrqlite import AccessDeniedError, InterfaceError
 from tests.support.connections import Connect
+from tests.support.io_modes import IOMode
 from tests.support.rqlited import NodeOptions, RqlitedNode, User, running_node
-from tests.support.worlds import World
 
 ONE = sqlalchemy.text("SELECT 1")
 
@@ -58,10 +58,10 @@ def vault(rqlited_binary: Path, tmp_path_factory: pytest.TempPathFactory) -> Ite
 
 
 def test_function_is_asked_again(
-    vault: Vault, connect: Connect, world: World, transport: dict[str, Any]
+    vault: Vault, connect: Connect, io_mode: IOMode, transport: dict[str, Any]
 ) -> None:
-    options = transport if world.name != "asyncio" else {}
-    one = connect(vault.node.url, user="app", password=vault, world=world, **options)
+    options = transport if io_mode.name != "asyncio" else {}
+    one = connect(vault.node.url, user="app", password=vault, io_mode=io_mode, **options)
     one.execute("DELETE FROM t")
     with one.transaction():
         one.execute("INSERT INTO t (a) VALUES (1)")

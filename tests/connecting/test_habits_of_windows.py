@@ -16,7 +16,7 @@ from typing import Any
 import pytest
 
 import pyrqlite
-from pyrqlite._facade.placeholder_file import shell_word
+from pyrqlite._facade.placeholder_file import shell_quote
 from pyrqlite.sqlite3 import redirect
 from rqlite_embedded import EmbeddedServer
 from tests.support.servers import RunningServer
@@ -89,7 +89,7 @@ def test_paths_have_a_drive_and_no_case(
 def test_the_shell_has_only_double_quotes(monkeypatch: pytest.MonkeyPatch) -> None:
     with monkeypatch.context() as patch:
         patch.setattr(sys, "platform", "win32")
-        assert shell_word(r"C:\my data\app.db") == r'"C:\my data\app.db"'
+        assert shell_quote(r"C:\my data\app.db") == r'"C:\my data\app.db"'
 
 
 @pytest.mark.slow

@@ -14,7 +14,7 @@ import pyrqlite
 from pyrqlite._transport.embedded import EmbeddedTransport
 from rqlite_embedded import EmbeddedServer
 from tests.support.connections import Connect
-from tests.support.worlds import ASYNCIO, SYNC, World
+from tests.support.io_modes import ASYNCIO, SYNC, IOMode
 
 
 def test_memory_is_ones_own(connect: Connect) -> None:
@@ -107,7 +107,7 @@ def test_file_of_a_server(connect: Connect, tmp_path: Path) -> None:
     connect(target).execute("SELECT 1")
 
 
-@pytest.mark.parametrize("world", [SYNC, ASYNCIO], ids=["sync", "asyncio"])
+@pytest.mark.parametrize("io_mode", [SYNC, ASYNCIO], ids=["sync", "asyncio"])
 @pytest.mark.parametrize(
     ("name", "why"),
     [
@@ -117,12 +117,12 @@ def test_file_of_a_server(connect: Connect, tmp_path: Path) -> None:
     ],
 )
 def test_file_that_cannot_be_opened(
-    connect: Connect, tmp_path: Path, world: World, name: str, why: str
+    connect: Connect, tmp_path: Path, io_mode: IOMode, name: str, why: str
 ) -> None:
     (tmp_path / "text").write_text("This is a text. " * 100)
     (tmp_path / "folder").mkdir()
     with pytest.raises(pyrqlite.OperationalError) as caught:
-        connect(f"file:{tmp_path / name}", world=world).execute("SELECT 1")
+        connect(f"file:{tmp_path / name}", io_mode=io_mode).execute("SELECT 1")
     assert f"{tmp_path / name} ({why})" in str(caught.value)
 
 

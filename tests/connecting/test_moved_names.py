@@ -14,7 +14,7 @@ import pytest
 
 import pyrqlite
 from pyrqlite import aio
-from pyrqlite._transport.blocking import Urllib3Transport
+from pyrqlite._transport.blocking import BlockingTransport
 from pyrqlite._transport.sans_io import Request, Response, ResponseLost
 from pyrqlite.node import Node
 from rqlite_embedded import EmbeddedServer
@@ -139,9 +139,9 @@ def test_a_reader_goes_on_without_a_rollback(dns: Dns, blue: str, green: str) ->
 def test_a_lost_write_is_not_sent_to_a_copy(
     dns: Dns, blue: str, green: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    real, writes = Urllib3Transport.send, []
+    real, writes = BlockingTransport.send, []
 
-    def send(transport: Urllib3Transport, node: Node, request: Request) -> Response:
+    def send(transport: BlockingTransport, node: Node, request: Request) -> Response:
         response = real(transport, node, request)
         if b"4242424242]" in (request.body or b""):
             writes.append(request)
@@ -152,10 +152,10 @@ def test_a_lost_write_is_not_sent_to_a_copy(
 
     with closing(pyrqlite.connect(URL, autocommit=True, exactly_once=True)) as connection:
         connection.execute(INSERT, [1])
-        monkeypatch.setattr(Urllib3Transport, "send", send)
+        monkeypatch.setattr(BlockingTransport, "send", send)
         with pytest.raises(pyrqlite.OutcomeUnknownError):
             connection.execute(INSERT, [4242424242])
-        monkeypatch.setattr(Urllib3Transport, "send", real)
+        monkeypatch.setattr(BlockingTransport, "send", real)
     assert (len(writes), sales(blue), sales(green)) == (1, [1, 4242424242], [])
 
 

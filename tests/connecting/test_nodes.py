@@ -16,10 +16,10 @@ from pyrqlite import (
     UnreachableError,
 )
 from tests.support.connections import Connect, Files, tls_options
+from tests.support.io_modes import ASYNCIO, SYNC, IOMode
 from tests.support.restarts import NO_RETRY
 from tests.support.rqlited import NodeOptions, RqlitedCluster, RqlitedNode, wait_until
 from tests.support.servers import ClusterFactory, NodeFactory, fresh
-from tests.support.worlds import ASYNCIO, SYNC, World
 from tests.support.write_queue import write_by_queue
 
 
@@ -76,9 +76,9 @@ class TestSilence:
 
 
 class TestWrongAddresses:
-    @pytest.mark.parametrize("world", [SYNC, ASYNCIO], ids=["sync", "asyncio"])
+    @pytest.mark.parametrize("io_mode", [SYNC, ASYNCIO], ids=["sync", "asyncio"])
     def test_http_and_https(
-        self, rqlited_factory: NodeFactory, connect: Connect, files: Files, world: World
+        self, rqlited_factory: NodeFactory, connect: Connect, files: Files, io_mode: IOMode
     ) -> None:
         plain, secured = rqlited_factory(), rqlited_factory(tls_options(files, verify_client=False))
         for url, text in (
@@ -86,7 +86,7 @@ class TestWrongAddresses:
             (f"http://{secured.http_address}", "takes only HTTPS: write https://"),
         ):
             with pytest.raises(OperationalError, match=text):
-                connect(url, world=world).execute("SELECT 1")
+                connect(url, io_mode=io_mode).execute("SELECT 1")
 
 
 class TestRestarts:

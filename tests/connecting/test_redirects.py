@@ -14,14 +14,14 @@ import requests
 
 import pyrqlite
 from tests.support.connections import Connect
+from tests.support.io_modes import ASYNCIO, SYNC
 from tests.support.rqlited import NodeOptions, RqlitedCluster, User, running_cluster, running_node
-from tests.support.worlds import ASYNCIO, SYNC
 
 pytestmark = pytest.mark.cluster
 LOGIN: dict[str, Any] = {"user": "app", "password": "secret"}
 
 
-class Stranger(HTTPServer):
+class ForeignServer(HTTPServer):
     """Notes each request, and answers it with the status of a real node; with 401 if it is locked."""
 
     def __init__(self, status: bytes) -> None:
@@ -31,7 +31,7 @@ class Stranger(HTTPServer):
 
 
 class Handler(BaseHTTPRequestHandler):
-    server: Stranger
+    server: ForeignServer
 
     def do_GET(self) -> None:
         self.server.seen.append((self.path, self.headers["Authorization"]))
@@ -45,10 +45,12 @@ class Handler(BaseHTTPRequestHandler):
 
 
 @pytest.fixture(scope="module")
-def stranger(rqlited_binary: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Stranger]:
+def foreign_server(
+    rqlited_binary: Path, tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[ForeignServer]:
     with running_node(rqlited_binary, tmp_path_factory.mktemp("stranger")) as node:
         status = requests.get(f"{node.url}/status?key=store", timeout=10).content
-    with Stranger(status) as server:
+    with ForeignServer(status) as server:
         threading.Thread(target=server.serve_forever, args=(0.01,)).start()
         yield server
         server.shutdown()
@@ -56,13 +58,13 @@ def stranger(rqlited_binary: Path, tmp_path_factory: pytest.TempPathFactory) -> 
 
 @pytest.fixture(scope="module")
 def tunnelled(
-    rqlited_binary: Path, tmp_path_factory: pytest.TempPathFactory, stranger: Stranger
+    rqlited_binary: Path, tmp_path_factory: pytest.TempPathFactory, foreign_server: ForeignServer
 ) -> Iterator[RqlitedCluster]:
     options = NodeOptions(
         foreign_keys=True,
         users=(User("app", "secret", ("all",)),),
         raft_timeout="1s",
-        extra=("-join-as", "app", "-http-adv-addr", f"127.0.0.1:{stranger.server_port}"),
+        extra=("-join-as", "app", "-http-adv-addr", f"127.0.0.1:{foreign_server.server_port}"),
     )
     with running_cluster(
         rqlited_binary, tmp_path_factory.mktemp("own"), options=options
@@ -77,30 +79,30 @@ def tunnelled(
 @pytest.mark.parametrize("client", ["sync", "async", "session"])
 @pytest.mark.parametrize(("discovery", "is_locked"), [(True, False), (True, True), (False, False)])
 @pytest.mark.since(8, 43, reason="a follower of 8.31 does not forward this load")
-def test_stranger_gets_no_write_and_no_password(
+def test_foreign_server_gets_no_write_and_no_password(
     tunnelled: RqlitedCluster,
-    stranger: Stranger,
+    foreign_server: ForeignServer,
     connect: Connect,
     tmp_path: Path,
     client: str,
     discovery: bool,
     is_locked: bool,
 ) -> None:
-    stranger.seen, stranger.is_locked = [], is_locked
+    foreign_server.seen, foreign_server.is_locked = [], is_locked
     with requests.Session() as session:
         session.auth = ("app", "secret")
         login: dict[str, Any] = {"session": session} if client == "session" else LOGIN
-        world = ASYNCIO if client == "async" else SYNC
+        io_mode = ASYNCIO if client == "async" else SYNC
         connection = connect(
-            tunnelled.followers()[0].url, world=world, discovery=discovery, **login
+            tunnelled.followers()[0].url, io_mode=io_mode, discovery=discovery, **login
         )
         connection.execute("DELETE FROM t")
         connection.execute("INSERT INTO t VALUES (1)")
         assert connection.execute("SELECT a FROM t").fetchall() == [(1,)]
-        if world is SYNC:
+        if io_mode is SYNC:
             connection.admin.backup(tmp_path / "copy")
             connection.admin.load(tmp_path / "copy")
-    assert set(stranger.seen) == ({("/status?key=store", None)} if discovery else set())
+    assert set(foreign_server.seen) == ({("/status?key=store", None)} if discovery else set())
 
 
 def test_own_leader_is_followed(

@@ -15,11 +15,11 @@ from pyrqlite._cluster.failover import send_request
 from pyrqlite._transport.sans_io import NodeUnresponsive, NotSent
 from pyrqlite.admin import check
 from tests.replica.sites import ROWS, Site, poll_next
+from tests.support.io_modes import IOMode
 from tests.support.restarts import RestartingServer
-from tests.support.worlds import World
 from tests.unit import nodes
-from tests.unit.cluster import world as scripted
-from tests.unit.cluster.world import OK, READ
+from tests.unit.cluster import fake_cluster as scripted
+from tests.unit.cluster.fake_cluster import OK, READ
 
 
 @pytest.fixture
@@ -38,9 +38,9 @@ def calls() -> Iterator[list[events.Call]]:
 
 
 def test_commits_and_reads_wait(
-    node: RestartingServer, world: World, calls: list[events.Call]
+    node: RestartingServer, io_mode: IOMode, calls: list[events.Call]
 ) -> None:
-    with closing(world.connect(node.url, autocommit=True)) as connection:
+    with closing(io_mode.connect(node.url, autocommit=True)) as connection:
         connection.execute("CREATE TABLE stock (sku TEXT PRIMARY KEY, n INT CHECK (n > 0))")
         with connection.transaction():
             connection.execute("INSERT INTO stock VALUES ('nut', 3)")
@@ -52,13 +52,13 @@ def test_commits_and_reads_wait(
 
 
 def test_only_a_custom_policy_waits_for_a_first_response(
-    node: RestartingServer, world: World
+    node: RestartingServer, io_mode: IOMode
 ) -> None:
     node.stop()
-    with closing(world.connect(node.url)) as connection, pytest.raises(UnreachableError):
+    with closing(io_mode.connect(node.url)) as connection, pytest.raises(UnreachableError):
         connection.execute("SELECT 1")
     assert node.waits == 0
-    with closing(world.connect(node.url, retry=node.policy)) as connection:
+    with closing(io_mode.connect(node.url, retry=node.policy)) as connection:
         assert connection.execute("SELECT 1").fetchall() == [(1,)]
 
 
@@ -93,7 +93,7 @@ def test_calls_wait_for_a_node_behind_a_proxy(status: int) -> None:
 def test_waits_for_a_leader_are_counted(monkeypatch: pytest.MonkeyPatch) -> None:
     retries: list[None] = []
     monkeypatch.setattr("pyrqlite._cluster.failover.record_retry", lambda: retries.append(None))
-    leaderless = scripted.World({host: scripted.Told(contact="never") for host in "abc"})
+    leaderless = scripted.FakeCluster({host: scripted.Told(contact="never") for host in "abc"})
     with pytest.raises(pyrqlite.NoLeaderError):
         scripted.play(leaderless, send_request(scripted.made(retry=nodes.attempts(4)), READ))
     assert len(retries) == 3
@@ -101,9 +101,9 @@ def test_waits_for_a_leader_are_counted(monkeypatch: pytest.MonkeyPatch) -> None
 
 @pytest.mark.parametrize("end", ["rollback", "close"])
 def test_health_checks_and_cleanup_do_not_wait(
-    node: RestartingServer, world: World, end: str
+    node: RestartingServer, io_mode: IOMode, end: str
 ) -> None:
-    with closing(world.connect(node.url)) as holder, closing(world.connect(node.url)) as other:
+    with closing(io_mode.connect(node.url)) as holder, closing(io_mode.connect(node.url)) as other:
         holder.lock("report")
         node.stop()
         for health_check in (other.ping, other.admin.ready):

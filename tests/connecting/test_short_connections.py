@@ -19,22 +19,22 @@ from sqlalchemy import NullPool, create_engine
 
 import pyrqlite
 from pyrqlite import aio
-from pyrqlite._cluster.reference_counting import MOST_IDLE
+from pyrqlite._cluster.reference_counting import MAX_IDLE
 from rqlite_embedded import TLS, EmbeddedServer, Options
 from tests.costs.meter import measure
 from tests.failover.wires import Wire
 from tests.support.connections import Files
+from tests.support.io_modes import SYNC, IOMode
 from tests.support.plain_http import send_once
 from tests.support.rqlited import User, free_port, write_users
 from tests.support.servers import RunningServer
-from tests.support.worlds import SYNC, World
 
 TABLE = "CREATE TABLE t (id INTEGER PRIMARY KEY, v TEXT)"
 READ = "SELECT id, v FROM t WHERE id = 1"
 
 
-def page(url: str, sql: str = READ, world: World = SYNC, **options: Any) -> Any:
-    with closing(world.connect(url, autocommit=True, **options)) as connection:
+def page(url: str, sql: str = READ, io_mode: IOMode = SYNC, **options: Any) -> Any:
+    with closing(io_mode.connect(url, autocommit=True, **options)) as connection:
         return connection.execute(sql).description
 
 
@@ -75,10 +75,10 @@ def cost(work: Callable[[], object], sockets: list[socket.socket]) -> tuple[int,
 
 @pytest.mark.parametrize(("sql", "entries"), [(READ, 0), ("UPDATE t SET v = 'a'", 10)])
 def test_behind_a_proxy(
-    url: str, world: World, sockets: list[socket.socket], sql: str, entries: int
+    url: str, io_mode: IOMode, sockets: list[socket.socket], sql: str, entries: int
 ) -> None:
     with Wire(int(url.rpartition(":")[2])) as wire:
-        found = cost(lambda: page(f"http://{wire.address}", sql, world), sockets)
+        found = cost(lambda: page(f"http://{wire.address}", sql, io_mode), sockets)
     assert found == (10, entries, 0)
 
 
@@ -111,40 +111,40 @@ def test_a_loop_for_each_request(
     assert {each.fileno() for each in sockets} == {-1}
 
 
-def test_a_renewed_certificate(tls_url: str, files: Files, world: World, tmp_path: Path) -> None:
+def test_a_renewed_certificate(tls_url: str, files: Files, io_mode: IOMode, tmp_path: Path) -> None:
     trusted = str(shutil.copy(files.other_ca, tmp_path / "ca.pem"))
-    with closing(world.connect(tls_url, ca_cert=trusted)) as connection:
+    with closing(io_mode.connect(tls_url, ca_cert=trusted)) as connection:
         with pytest.raises(pyrqlite.OperationalError, match="certificate"):
             connection.execute("SELECT 1")
         shutil.copy(files.ca, trusted)
         assert connection.execute("SELECT 1").fetchall() == [(1,)]
 
 
-def test_other_credentials(world: World, tmp_path: Path) -> None:
+def test_other_credentials(io_mode: IOMode, tmp_path: Path) -> None:
     users = write_users([User("ann", "right", ("all",))], tmp_path)
     with EmbeddedServer(None, Options(auth=str(users))) as server:
-        page(server.url, TABLE, world, user="ann", password="right")
+        page(server.url, TABLE, io_mode, user="ann", password="right")
         with pytest.raises(pyrqlite.AccessDeniedError):
-            page(server.url, READ, world, user="ann", password="wrong")
+            page(server.url, READ, io_mode, user="ann", password="wrong")
 
 
 def test_only_the_latest_clusters_are_kept(
-    url: str, world: World, sockets: list[socket.socket]
+    url: str, io_mode: IOMode, sockets: list[socket.socket]
 ) -> None:
-    for number in range(MOST_IDLE + 4):
-        page(url, READ, world, user=f"tenant{number}")
-    page(url, READ, world, user="tenant4")
-    assert [each.fileno() >= 0 for each in sockets] == [False] * 4 + [True] * MOST_IDLE
+    for number in range(MAX_IDLE + 4):
+        page(url, READ, io_mode, user=f"tenant{number}")
+    page(url, READ, io_mode, user="tenant4")
+    assert [each.fileno() >= 0 for each in sockets] == [False] * 4 + [True] * MAX_IDLE
 
 
-def test_another_server_at_the_same_address(world: World) -> None:
+def test_another_server_at_the_same_address(io_mode: IOMode) -> None:
     port = free_port()
     for declared in "DATE", "TEXT":
         with EmbeddedServer(None, Options(port=port)) as server:
             send_once(
                 server.url, "POST", "/db/execute", f'["CREATE TABLE t (v {declared})"]'.encode()
             )
-            assert page(server.url, "SELECT v FROM t", world)[0][1].upper() == declared
+            assert page(server.url, "SELECT v FROM t", io_mode)[0][1].upper() == declared
 
 
 PROGRAM = """

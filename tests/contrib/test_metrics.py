@@ -14,8 +14,8 @@ import pytest
 
 import pyrqlite
 from pyrqlite.local_cluster import LocalCluster
+from tests.support.io_modes import IOMode
 from tests.support.servers import RunningServer
-from tests.support.worlds import World
 
 PAGE = Path(__file__).parents[2] / "docs" / "logs-and-traces.md"
 Scrape = Callable[..., float]
@@ -46,9 +46,9 @@ def scrape() -> Iterator[Scrape]:
     names["server"].server_close()
 
 
-def test_calls_conflicts_and_locks(server: RunningServer, world: World, scrape: Scrape) -> None:
-    one = world.connect(server.url, autocommit=True)
-    other = world.connect(server.url, autocommit=True, lock_timeout=0)
+def test_calls_conflicts_and_locks(server: RunningServer, io_mode: IOMode, scrape: Scrape) -> None:
+    one = io_mode.connect(server.url, autocommit=True)
+    other = io_mode.connect(server.url, autocommit=True, lock_timeout=0)
     one.execute("CREATE TABLE t (a)")
     one.execute("INSERT INTO t VALUES (1)")
     calls = "db_client_operation_duration_seconds"
@@ -64,7 +64,7 @@ def test_calls_conflicts_and_locks(server: RunningServer, world: World, scrape: 
     assert (scrape(waits), scrape(waits, error_type="OperationalError")) == (2, 1)
 
     for number, last in enumerate(["SELECT a + 1 FROM t", "COMMIT"], 1):
-        loser = world.connect(server.url, autocommit=True)
+        loser = io_mode.connect(server.url, autocommit=True)
         loser.execute("BEGIN")
         loser.execute("SELECT a FROM t").fetchall()
         if last == "COMMIT":

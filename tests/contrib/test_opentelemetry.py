@@ -7,11 +7,11 @@ from typing import Any
 import pytest
 
 import pyrqlite
+from tests.support.io_modes import IOMode
 from tests.support.servers import RunningServer
-from tests.support.worlds import World
 
 
-def test_opentelemetry(server: RunningServer, world: World) -> None:
+def test_opentelemetry(server: RunningServer, io_mode: IOMode) -> None:
     pytest.importorskip("opentelemetry.sdk", reason="opentelemetry-sdk is not installed")
     from opentelemetry.sdk.trace import TracerProvider
     from opentelemetry.sdk.trace.export import SimpleSpanProcessor
@@ -24,7 +24,7 @@ def test_opentelemetry(server: RunningServer, world: World) -> None:
     make: Any = PyrqliteInstrumentor  # its base has no annotations
     instrumentor = make()
     instrumentor.instrument(tracer_provider=provider, sql=True)
-    connection = world.connect(server.url, autocommit=True)
+    connection = io_mode.connect(server.url, autocommit=True)
     try:
         connection.execute("CREATE TABLE t (a UNIQUE)")
         connection.execute("INSERT INTO t VALUES (1)")

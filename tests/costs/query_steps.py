@@ -18,7 +18,7 @@ from pyrqlite._database.state.database import forget_clusters
 from pyrqlite._sql.identifiers import quote_name
 from tests.costs.steps import CountedServer, StepCounter
 from tests.support.plain_http import send_once
-from tests.support.recorded_queries import Query
+from tests.support.recorded_queries import RecordedQuery
 
 # A transaction also asks for the keys of up to 101 rows. A third of the small table has reached that constant.
 SIZES = (330, 990)
@@ -27,7 +27,7 @@ STEPS_PER_QUERY = 10_000
 # Far less than one step for each additional row of a table.
 _NOISE = 100
 # A query that takes more in plain SQLite, such as a product of tables, is left out.
-_MOST_STEPS = 300_000
+_MAX_STEPS = 300_000
 
 # Returns the value of a column that need not be unique, given the number of the row.
 Spread = Callable[[int], int]
@@ -48,7 +48,7 @@ class Cost(NamedTuple):
 
 
 class Comparison(NamedTuple):
-    query: Query
+    query: RecordedQuery
     way: str
     small: Cost
     large: Cost
@@ -60,7 +60,9 @@ class Comparison(NamedTuple):
         return self.large.excess <= min(constant, STEPS_PER_QUERY)
 
 
-def compare(server: CountedServer, queries: Sequence[Query], spread: Spread) -> list[Comparison]:
+def compare(
+    server: CountedServer, queries: Sequence[RecordedQuery], spread: Spread
+) -> list[Comparison]:
     """Return the costs of each query in each way. Neighbours with the same schema share their tables."""
     found = []
     for schema, group in groupby(queries, lambda query: query.schema):
@@ -71,8 +73,12 @@ def compare(server: CountedServer, queries: Sequence[Query], spread: Spread) -> 
 
 
 def _costs(
-    server: CountedServer, schema: Sequence[str], queries: list[Query], size: int, spread: Spread
-) -> Iterator[tuple[tuple[Query, str], Cost]]:
+    server: CountedServer,
+    schema: Sequence[str],
+    queries: list[RecordedQuery],
+    size: int,
+    spread: Spread,
+) -> Iterator[tuple[tuple[RecordedQuery, str], Cost]]:
     with closing(apsw.Connection(":memory:")) as plain:
         tables = _create(plain, schema, size, spread)
         assert send_once(server.url, "POST", "/db/load", plain.serialize("main")).status == 200
@@ -94,12 +100,12 @@ def _costs(
 
 
 def _run_plain(
-    plain: apsw.Connection, counter: StepCounter, query: Query
+    plain: apsw.Connection, counter: StepCounter, query: RecordedQuery
 ) -> tuple[int, list[Any]] | None:
     """Return the steps and the rows; None if the query takes too long, or fails with these tables."""
     rows: list[Any] = []
     steps = count(0, 1000)
-    plain.set_progress_handler(lambda: next(steps) > _MOST_STEPS, 1000)
+    plain.set_progress_handler(lambda: next(steps) > _MAX_STEPS, 1000)
     try:
         plain.execute(query.sql, query.values).fetchall()
     except (apsw.InterruptError, apsw.SQLError):
@@ -121,7 +127,7 @@ class _Ways(NamedTuple):
     other: pyrqlite.Connection[Any]
     tables: Sequence[str]
 
-    def run(self, query: Query) -> Iterator[tuple[str, int]]:
+    def run(self, query: RecordedQuery) -> Iterator[tuple[str, int]]:
         """Yield the name of each way, and the steps of the server."""
         client, steps = self.client, self.counter.steps
 

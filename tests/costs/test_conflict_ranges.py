@@ -22,8 +22,8 @@ from tests.costs import catalog
 from tests.costs.catalog import Article, Maker
 from tests.costs.meter import Cost, is_logged, measure
 from tests.support.fake_clock import FakeClock
+from tests.support.io_modes import replace_transport
 from tests.support.plain_http import send_once
-from tests.support.worlds import replace_transport
 from tests.transactions.clients import query
 
 

@@ -14,7 +14,7 @@ from django.core.management import call_command
 from django.db import IntegrityError, transaction
 from django.db.models import F
 
-from pyrqlite._database.leases import MOST_TICKETS
+from pyrqlite._database.leases import MAX_TICKETS
 from tests.costs import catalog
 from tests.costs.meter import assert_linear, keys_off_is_slow
 
@@ -91,7 +91,7 @@ def test_loop(url: str, model: Any, step: Callable[[Any, int], None], size: int,
     with catalog.django_at(url):
         inserts = step not in (save, increment, delete)
         # It locks its first rows, and then the database.
-        entries = MOST_TICKETS + 2 if step is update_or_create else 1
+        entries = MAX_TICKETS + 2 if step is update_or_create else 1
         assert_linear(
             loop, size, reserves_keys=inserts and model is catalog.Article, entries=entries
         )

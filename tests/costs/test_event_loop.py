@@ -13,7 +13,7 @@ import pytest
 
 import pyrqlite
 import pyrqlite.aio
-from pyrqlite._plan.conflicts.predicate import Layout
+from pyrqlite._plan.conflicts.predicate import TableLayout
 from pyrqlite._transaction.workspace import predicate_queries, prefetch, workspace
 from tests.costs import catalog
 
@@ -44,7 +44,7 @@ def test_each_turn_handles_a_part_of_the_rows(
         monkeypatch.setattr(owner, name, counted)
 
     count(predicate_queries, "unpack_rows", lambda texts: str(texts).count("old "))  # decoded
-    count(Layout, "identity", lambda _: 1)  # loaded
+    count(TableLayout, "identity", lambda _: 1)  # loaded
     count(prefetch, "encode", lambda rows: str(rows).count("old "))  # compared
 
     def next_turn() -> None:

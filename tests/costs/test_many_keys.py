@@ -17,7 +17,7 @@ from tests.costs import catalog
 from tests.costs.meter import Cost, measure
 
 KEYS = 1000
-MOST_BYTES = 200_000
+MAX_BYTES = 200_000
 FIELDS = ", ".join(f"field_{n} TEXT" for n in range(20))
 KINDS: dict[str, Callable[[int], Any]] = {
     "INTEGER": int,
@@ -59,7 +59,7 @@ def committed(one: Connection, write: Callable[[], pyrqlite.Cursor]) -> Cost:
 def assert_small(cost: Cost, requests: int) -> None:
     assert cost.entries == 1
     assert len(cost.requests) <= requests
-    assert sum(each.sent_bytes for each in cost.requests) <= MOST_BYTES
+    assert sum(each.sent_bytes for each in cost.requests) <= MAX_BYTES
 
 
 @pytest.mark.parametrize(

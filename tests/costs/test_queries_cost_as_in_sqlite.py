@@ -16,7 +16,7 @@ from tests.costs.steps import CountedServer, counted_server
 from tests.model.schemas import random_schema
 from tests.model.statements import Statements
 from tests.support.isolation import PROXY_VARIABLES
-from tests.support.recorded_queries import VARIABLE, Query, recorded_queries
+from tests.support.recorded_queries import VARIABLE, RecordedQuery, recorded_queries
 
 SCHEMA = (
     "CREATE TABLE t (id INTEGER PRIMARY KEY, g INT, a INT)",
@@ -92,7 +92,7 @@ def counted() -> Iterator[CountedServer]:
         yield server
 
 
-def check(server: CountedServer, queries: Sequence[Query], share: float = 1) -> None:
+def check(server: CountedServer, queries: Sequence[RecordedQuery], share: float = 1) -> None:
     """Assert the bound. Plain SQLite must be able to run this `share` of the queries."""
     found = [each for spread in SPREADS.values() for each in compare(server, queries, spread)]
     faults = [each for each in found if not each.is_within_bound]
@@ -101,23 +101,25 @@ def check(server: CountedServer, queries: Sequence[Query], share: float = 1) -> 
 
 
 def test_aggregates_keep_their_shortcuts(counted: CountedServer) -> None:
-    check(counted, [Query(SCHEMA, sql) for sql in AGGREGATES])
+    check(counted, [RecordedQuery(SCHEMA, sql) for sql in AGGREGATES])
 
 
 def test_a_scan_is_noticed_in_each_way(
     counted: CountedServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("pyrqlite._plan.packing.packed_query._OUTER_TRUE", "1")
-    found = compare(counted, [Query(SCHEMA, "SELECT max(id) AS slow FROM t")], SPREADS["distinct"])
+    found = compare(
+        counted, [RecordedQuery(SCHEMA, "SELECT max(id) AS slow FROM t")], SPREADS["distinct"]
+    )
     faults = [each.way for each in found if not each.is_within_bound]
     assert faults == ["autocommit", "stream", "transaction", "validation"]
 
 
 def test_other_shortcuts_are_kept(counted: CountedServer) -> None:
-    check(counted, [Query(SCHEMA, sql) for sql in OTHER_SHORTCUTS])
+    check(counted, [RecordedQuery(SCHEMA, sql) for sql in OTHER_SHORTCUTS])
 
 
-def generated_queries(seed: int) -> Iterator[Query]:
+def generated_queries(seed: int) -> Iterator[RecordedQuery]:
     random = Random(seed)
     schema = random_schema(random)
     # Triggers would refuse the rows, and no query runs one.
@@ -126,7 +128,7 @@ def generated_queries(seed: int) -> Iterator[Query]:
     for rule in ["<read>", "<read>", "<rare_read>", "<join>", "<first>"] * 4:
         statements.turn_to_any_table()
         step = statements.step(rule, random.choice(["?", "literal"]))
-        yield Query(definitions, step.sql, step.parameters)
+        yield RecordedQuery(definitions, step.sql, step.parameters)
 
 
 @pytest.mark.parametrize(

@@ -74,7 +74,7 @@ def test_rows_in_memory_and_in_one_response(
     monkeypatch.setattr(stream, "_BATCH_BYTES", 8000)
     monkeypatch.setattr(stream, "_FIRST_PAGE_ROWS", 100)
     monkeypatch.setattr(spool, "_LARGE_RESPONSE", 20_000)
-    monkeypatch.setattr(spool, "_PIECE", 1000)
+    monkeypatch.setattr(spool, "_CHUNK_SIZE", 1000)
     catalog.create(url, "article", ROWS)
     expected = [f"old {n + 1}" for n in range(ROWS)]
 

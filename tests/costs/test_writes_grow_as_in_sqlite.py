@@ -15,7 +15,7 @@ from random import Random
 import pytest
 
 from tests.costs import shop
-from tests.costs.twins import Twins, Work, twins
+from tests.costs.database_pair import DatabasePair, Work, database_pair
 from tests.model.program import Step
 from tests.model.schemas import Schema, literal, random_schema
 from tests.model.statements import Statements
@@ -44,15 +44,17 @@ UNUSED_SUBQUERY = "DO UPDATE SET n = (SELECT count(*)"
 
 
 @contextmanager
-def both_sizes(script: Callable[[int], str], *, foreign_keys: bool) -> Iterator[Sequence[Twins]]:
+def both_sizes(
+    script: Callable[[int], str], *, foreign_keys: bool
+) -> Iterator[Sequence[DatabasePair]]:
     with (
-        twins(script(SMALL), foreign_keys=foreign_keys) as small,
-        twins(script(LARGE), foreign_keys=foreign_keys) as large,
+        database_pair(script(SMALL), foreign_keys=foreign_keys) as small,
+        database_pair(script(LARGE), foreign_keys=foreign_keys) as large,
     ):
         yield small, large
 
 
-def excess(sizes: Sequence[Twins], work: Work, *, in_transaction: bool) -> str:
+def excess(sizes: Sequence[DatabasePair], work: Work, *, in_transaction: bool) -> str:
     """Return what some work costs, if that is too much; else an empty text."""
     small, large = (each.count(work, in_transaction=in_transaction) for each in sizes)
     scans = SCANS_IN_TRANSACTION if in_transaction else 1
@@ -88,7 +90,7 @@ each_shop = pytest.mark.parametrize(
 
 
 @pytest.fixture
-def shops(kind: str, foreign_keys: bool, is_tracked: bool) -> Iterator[Sequence[Twins]]:
+def shops(kind: str, foreign_keys: bool, is_tracked: bool) -> Iterator[Sequence[DatabasePair]]:
     with both_sizes(partial(shop.script, kind), foreign_keys=foreign_keys) as sizes:
         for each in sizes if is_tracked else ():
             each.connection.admin.track()
@@ -96,13 +98,13 @@ def shops(kind: str, foreign_keys: bool, is_tracked: bool) -> Iterator[Sequence[
 
 
 @each_shop
-def test_writes_in_autocommit_mode(shops: Sequence[Twins], kind: str) -> None:
+def test_writes_in_autocommit_mode(shops: Sequence[DatabasePair], kind: str) -> None:
     found = {sql: excess(shops, in_shop(kind, [sql]), in_transaction=False) for sql in shop.WRITES}
     assert not {sql: cost for sql, cost in found.items() if cost}
 
 
 @each_shop
-def test_first_reads_of_transactions(shops: Sequence[Twins], kind: str) -> None:
+def test_first_reads_of_transactions(shops: Sequence[DatabasePair], kind: str) -> None:
     found = {
         sql: excess(shops, in_shop(kind, [sql, shop.NEW_NOTE]), in_transaction=True)
         for sql in shop.READS
@@ -111,7 +113,7 @@ def test_first_reads_of_transactions(shops: Sequence[Twins], kind: str) -> None:
 
 
 @each_shop
-def test_statements_after_writes(shops: Sequence[Twins], kind: str) -> None:
+def test_statements_after_writes(shops: Sequence[DatabasePair], kind: str) -> None:
     transactions = [[*shop.UPDATES, sql] for sql in shop.WRITES]
     transactions += [[shop.NEW_SALE, shop.NEW_NOTE, *shop.UPDATES, sql] for sql in shop.READS]
     found = {

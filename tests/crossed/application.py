@@ -20,10 +20,10 @@ from pyrqlite._transport import Transport
 from pyrqlite._transport.sans_io import Request, Response
 from pyrqlite.node import Node
 from tests.crossed.ways import AT_LEADER, PLAIN, Configuration
-from tests.support import worlds
+from tests.support import io_modes
 from tests.support.rqlited import wait_until
 
-INTERFACES: dict[str, Any] = {"blocking": pyrqlite, "asyncio": worlds, "sqlite3": sqlite3}
+INTERFACES: dict[str, Any] = {"blocking": pyrqlite, "asyncio": io_modes, "sqlite3": sqlite3}
 BALANCE = "SELECT balance FROM account WHERE id = 1"
 DEPOSIT = "UPDATE account SET balance = balance + 1 WHERE id = 1"
 ALL = "SELECT id, balance FROM account ORDER BY id"
@@ -79,7 +79,7 @@ class Application:
         self.ways, self.connection, self.other = ways, connection, other
         self.balances = {1: 100, 2: 50}
         self.sent: list[Request] = []
-        worlds.replace_transport(connection, lambda inner: Recorder(inner, self.sent))
+        io_modes.replace_transport(connection, lambda inner: Recorder(inner, self.sent))
 
     def rows(self, sql: str, **options: Any) -> Any:
         return self.connection.execute(sql, **options).fetchall()
@@ -279,13 +279,13 @@ def run(ways: Configuration, url: str, folder: Path) -> None:
         # On a busy machine, the driver would give these reads to a node.
         stack.enter_context(
             mock.patch.multiple(
-                "pyrqlite._replica.replica_reader", _MOST_SECONDS=60, _MOST_SECONDS_IN_LOOP=60
+                "pyrqlite._replica.replica_reader", _MAX_SECONDS=60, _MAX_SECONDS_IN_LOOP=60
             )
         )
         stack.enter_context(mock.patch("pyrqlite._replica.replica_reads.WAIT_SECONDS", 60))
         connection = stack.enter_context(closing(connect(ways, url, folder)))
         other = stack.enter_context(closing(connect(PLAIN, url, folder)))
-        stack.callback(worlds.give_transports_back)
+        stack.callback(io_modes.restore_transports)
         application = Application(ways, connection, other)
         changes = list(connection.changes(tables=["account"], follow=False)) if ways["feed"] else []
         application.commit()
@@ -333,7 +333,7 @@ def run_after_fork(ways: Configuration, url: str, folder: Path) -> None:
 
 def _run_in_child(ways: Configuration, url: str, folder: Path) -> None:
     signal.alarm(300)  # a deadlock must fail the test
-    worlds._started.cache_clear()  # the thread of the event loop has stayed in the parent
+    io_modes._started.cache_clear()  # the thread of the event loop has stayed in the parent
     try:
         run(ways, url, folder)
     except pytest.fail.Exception as error:  # it cannot be pickled

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from pyrqlite._plan.binding.system_table_names import IDEMPOTENCY_KEYS
-from pyrqlite._plan.packing.captured_returning import MOST_BYTES
+from pyrqlite._plan.packing.captured_returning import MAX_BYTES
 from pyrqlite.admin import verify
 from tests.determinism.nodes import differing_tables, execute, replay, rows, settle
 from tests.determinism.workload import connected
@@ -19,7 +19,7 @@ pytestmark = [
 
 
 def test_all_nodes_agree(uneven: RqlitedCluster) -> None:
-    too_large = f"UPDATE item SET b = zeroblob({MOST_BYTES}) WHERE id = 2 RETURNING b"
+    too_large = f"UPDATE item SET b = zeroblob({MAX_BYTES}) WHERE id = 2 RETURNING b"
     with connected(uneven, autocommit=True) as connection:
         connection.executescript(SCHEMA)
         for text in [*CAPTURED, too_large, "UPDATE page SET edits = 777 RETURNING edits"]:

@@ -69,8 +69,8 @@ def test_type_change(engine: sa.Engine, old: str, value: Any, new: str, expected
 
 
 @pytest.mark.parametrize("level", ["SERIALIZABLE", "AUTOCOMMIT"])
-def test_clauses_survive(enforcing: str, level: str) -> None:
-    url = enforcing.replace("http", "rqlite", 1)
+def test_clauses_survive(fk_server: str, level: str) -> None:
+    url = fk_server.replace("http", "rqlite", 1)
     with sa.create_engine(
         url, poolclass=sa.NullPool, isolation_level=level
     ).connect() as connection:
@@ -121,15 +121,15 @@ def test_other_losses_are_named(engine: sa.Engine, column: str, ddl: str, loss: 
             operations.drop_column("old")
 
 
-def test_concurrent_inserts_are_converted(enforcing: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    url = enforcing.replace("http", "rqlite", 1)
+def test_concurrent_inserts_are_converted(fk_server: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    url = fk_server.replace("http", "rqlite", 1)
     engine = sa.create_engine(url, poolclass=sa.NullPool, isolation_level="AUTOCOMMIT")
     insert = "INSERT INTO bill (due, note) VALUES ('2024-05-06', ?)"
     with engine.connect() as connection:
         run = connection.exec_driver_sql
         run("CREATE TABLE bill (id INTEGER PRIMARY KEY AUTOINCREMENT, due DATE, note TEXT)")
         with (
-            busy_writer(monkeypatch, enforcing, insert, True) as traffic,
+            busy_writer(monkeypatch, fk_server, insert, True) as traffic,
             batch(connection) as operations,
         ):
             operations.alter_column("due", type_=sa.DateTime)

@@ -35,9 +35,9 @@ def options(request: pytest.FixtureRequest) -> dict[str, Any]:
 
 
 @pytest.fixture(params=["rqlite", "sqlite+rqlite", "rqlite+aiopyrqlite"])
-def run(request: pytest.FixtureRequest, enforcing: str, options: dict[str, Any]) -> Run:
+def run(request: pytest.FixtureRequest, fk_server: str, options: dict[str, Any]) -> Run:
     """Calls a function with a connection of each dialect."""
-    url = enforcing.replace("http", request.param, 1)
+    url = fk_server.replace("http", request.param, 1)
 
     async def in_loop(work: Callable[[Connection], None]) -> None:
         async with create_async_engine(url, **options).connect() as connection:
@@ -127,7 +127,7 @@ def test_rows_that_violate_the_new_definition_stop_it(run: Run) -> None:
 
 
 def test_it_copies_once_beside_a_writer(
-    run: Run, enforcing: str, monkeypatch: pytest.MonkeyPatch
+    run: Run, fk_server: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def work(connection: Connection) -> None:
         execute(connection, with_child("CASCADE"))
@@ -138,7 +138,7 @@ def test_it_copies_once_beside_a_writer(
         )
         connection.commit()
         with busy_writer(
-            monkeypatch, enforcing, f"INSERT INTO {TABLE} (code) VALUES (?)", False
+            monkeypatch, fk_server, f"INSERT INTO {TABLE} (code) VALUES (?)", False
         ) as traffic:
             for column in ("old", "up"):
                 with batch(connection) as table:
@@ -155,13 +155,13 @@ def test_it_copies_once_beside_a_writer(
 
 
 def test_it_fills_a_new_column_beside_a_writer(
-    run: Run, enforcing: str, monkeypatch: pytest.MonkeyPatch
+    run: Run, fk_server: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def work(connection: Connection) -> None:
         execute(connection, with_child("CASCADE"))
         connection.commit()
         with busy_writer(
-            monkeypatch, enforcing, f"INSERT INTO {TABLE} (code) VALUES (?)", True
+            monkeypatch, fk_server, f"INSERT INTO {TABLE} (code) VALUES (?)", True
         ) as traffic:
             connection.begin()
             with batch(connection) as table:

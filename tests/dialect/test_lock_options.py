@@ -31,12 +31,12 @@ def run(request: pytest.FixtureRequest, engine: Engine) -> Run:
             function(one, two)
 
     async def in_a_loop(function: Callable[[Session, Session], None]) -> None:
-        twin = create_async_engine(engine.url.set(drivername="rqlite+aiopyrqlite"))
+        counterpart = create_async_engine(engine.url.set(drivername="rqlite+aiopyrqlite"))
         try:
-            async with AsyncSession(twin) as one, AsyncSession(twin) as two:
+            async with AsyncSession(counterpart) as one, AsyncSession(counterpart) as two:
                 await one.run_sync(function, two.sync_session)
         finally:
-            await twin.dispose()
+            await counterpart.dispose()
 
     return blocking if request.param == "blocking" else lambda each: asyncio.run(in_a_loop(each))
 

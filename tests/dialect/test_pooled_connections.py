@@ -18,8 +18,8 @@ from pyrqlite._transport.sans_io import Request, RequestKind, Response
 from pyrqlite.node import Node
 from tests.costs.meter import measure
 from tests.dialect.conftest import MakeEngine
+from tests.support.io_modes import IOMode, replace_transport, restore_transports
 from tests.support.servers import RunningServer
-from tests.support.worlds import World, give_transports_back, replace_transport
 
 READ = text("SELECT n FROM t")
 
@@ -48,7 +48,7 @@ def time_limit(connection: Any) -> Iterator[None]:
     replace_transport(connection, Limited)
     with pytest.raises(TimeLimit):
         yield
-    give_transports_back()
+    restore_transports()
 
 
 @pytest.fixture(autouse=True)
@@ -119,9 +119,9 @@ class TestInterruptions:
 
     @pytest.mark.parametrize("exactly_once", [False, True])
     def test_rollback_forgets_them(
-        self, server: RunningServer, world: World, exactly_once: bool
+        self, server: RunningServer, io_mode: IOMode, exactly_once: bool
     ) -> None:
-        with closing(world.connect(server.url, exactly_once=exactly_once)) as connection:
+        with closing(io_mode.connect(server.url, exactly_once=exactly_once)) as connection:
             connection.execute("UPDATE t SET n = 1")
             with time_limit(connection):
                 connection.commit()

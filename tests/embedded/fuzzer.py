@@ -161,10 +161,10 @@ class Attacker:
         choose = self._random
         kind = choose.random()
         if kind < 0.03:
-            piece = choose.choice(
+            chunk = choose.choice(
                 ("[", '{"a":', "[],", "1,", '"\\ud800",', "9" * 500 + ",", '["a",1],')
             )
-            return ("[" + piece * choose.choice((10, 1000, 100_000))).encode()
+            return ("[" + chunk * choose.choice((10, 1000, 100_000))).encode()
         statements = [self.statement() for _ in range(choose.choice((1, 1, 2, 5)))]
         data = json.dumps(statements).encode()
         return self._damaged(data) if kind < 0.1 else data

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from rqlite_embedded import EmbeddedServer, Options
-from rqlite_embedded.auth import Credentials, CredentialsError
+from rqlite_embedded.auth import CredentialsError, CredentialStore
 from tests.embedded.asking import Ask, over_http
 from tests.support.plain_http import PlainClient
 
@@ -112,10 +112,10 @@ def test_files_that_are_refused(tmp_path: Path, text: str) -> None:
     file = tmp_path / "auth.json"
     file.write_text(text)
     with pytest.raises(CredentialsError, match="not a list of users"):
-        Credentials.load(str(file))
+        CredentialStore.load(str(file))
 
 
-def test_a_body_is_not_kept_for_a_stranger(tmp_path: Path) -> None:
+def test_unauthenticated_body_is_not_kept(tmp_path: Path) -> None:
     file = tmp_path / "auth.json"
     file.write_text(json.dumps(USERS))
     with (

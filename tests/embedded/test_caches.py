@@ -10,8 +10,8 @@ import apsw
 import pytest
 
 from rqlite_embedded import open_database
-from rqlite_embedded.body import Statement
-from rqlite_embedded.session import PrepareError, Session
+from rqlite_embedded.body import RequestStatement
+from rqlite_embedded.session import PrepareError, SqliteSession
 from tests.embedded.asking import Ask, in_process
 
 TABLE = "CREATE TABLE pet (id INTEGER PRIMARY KEY, name TEXT)"
@@ -21,9 +21,9 @@ QUERIES = ["SELECT * FROM pet", "SELECT * FROM pet WHERE 0", "UPDATE pet SET id 
 
 def test_a_recurring_statement_is_compiled_once(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("rqlite_embedded.caches._compiled_bytes", {})
-    with closing(Session(apsw.Connection(":memory:"))) as session:
+    with closing(SqliteSession(apsw.Connection(":memory:"))) as session:
         for _ in range(10):
-            session.query(Statement("SELECT 1"))
+            session.query(RequestStatement("SELECT 1"))
             session.trim_cache()
         assert session.connection.cache_stats()["hits"] == 9
 
@@ -43,15 +43,15 @@ def test_columns_follow_concurrent_ddl(tmp_path: Path, sql: str) -> None:
     path = str(tmp_path / "pets.db")
     with (
         closing(apsw.Connection(path)) as other,
-        closing(Session(apsw.Connection(path))) as session,
+        closing(SqliteSession(apsw.Connection(path))) as session,
     ):
         other.execute(f"PRAGMA synchronous = OFF; {TABLE}; INSERT INTO pet VALUES (1, 'Rex')")
-        assert session.query(Statement(sql)).columns == ["id", "name"]
+        assert session.query(RequestStatement(sql)).columns == ["id", "name"]
         other.execute(f"{RENAME}; ALTER TABLE pet ADD born")
-        assert session.query(Statement(sql)).columns == ["id", "title", "born"]
+        assert session.query(RequestStatement(sql)).columns == ["id", "title", "born"]
         other.execute("DROP TABLE pet")
         with pytest.raises(PrepareError, match="no such table"):
-            session.query(Statement(sql))
+            session.query(RequestStatement(sql))
 
 
 def test_columns_follow_a_view_without_tables(local: Ask) -> None:

@@ -150,7 +150,7 @@ def test_blanks_in_a_head_stop_nobody(wire: Wire, remote: Ask) -> None:
 def test_half_a_request_is_not_waited_for(
     monkeypatch: pytest.MonkeyPatch, wire: Wire, request_: bytes
 ) -> None:
-    monkeypatch.setattr(http, "_PATIENCE", 0.01)
+    monkeypatch.setattr(http, "_IO_TIMEOUT", 0.01)
     wire.send(request_)
     assert wire.read_all() == b""
 
@@ -276,9 +276,9 @@ def test_a_server_stops_in_spite_of_silent_clients(served: EmbeddedServer) -> No
         send_once(served.url, "GET", "/readyz")
 
 
-@pytest.mark.parametrize("piece", [b"xxxxxx", b"\r\nA: b"])
-def test_trailers_have_a_limit(wire: Wire, piece: bytes) -> None:
-    wire.send(post(b"0\r\nA: " + piece * http.MAX_HEAD, b"Transfer-Encoding: chunked"))
+@pytest.mark.parametrize("chunk", [b"xxxxxx", b"\r\nA: b"])
+def test_trailers_have_a_limit(wire: Wire, chunk: bytes) -> None:
+    wire.send(post(b"0\r\nA: " + chunk * http.MAX_HEAD, b"Transfer-Encoding: chunked"))
     wire.end()
     assert wire.read_all().startswith(b"HTTP/1.1 431 ")
 
@@ -286,15 +286,15 @@ def test_trailers_have_a_limit(wire: Wire, piece: bytes) -> None:
 def test_clients_that_do_not_read_their_refusals_lock_nobody_out(
     monkeypatch: pytest.MonkeyPatch, served: EmbeddedServer, wire: Wire
 ) -> None:
-    send, blocked = http.Connection._send, threading.Event()
+    send, blocked = http.ClientConnection._send, threading.Event()
 
-    def fill_buffers(connection: http.Connection, data: bytes) -> None:
+    def fill_buffers(connection: http.ClientConnection, data: bytes) -> None:
         while data.startswith(b"HTTP/1.1 404"):
             blocked.set()
             send(connection, bytes(1 << 20))
         send(connection, data)
 
-    monkeypatch.setattr(http.Connection, "_send", fill_buffers)
+    monkeypatch.setattr(http.ClientConnection, "_send", fill_buffers)
     monkeypatch.setattr(http, "_MAX_CONNECTIONS", 1)
     wire.send(post(b"", path=b"/nope"))
     assert blocked.wait(10)
@@ -304,7 +304,7 @@ def test_clients_that_do_not_read_their_refusals_lock_nobody_out(
 def test_many_requests_at_once_are_read_and_served_in_turns(served: EmbeddedServer) -> None:
     assert served._running is not None
     client = Mock(**{"recv.return_value": b"GET / HTTP/1.1\r\n\r\n" * 3000})
-    connection = http.Connection(served._running[0], client, None)
+    connection = http.ClientConnection(served._running[0], client, None)
     task = connection.run()
     for number in range(1, 301):
         assert next(task) is not None  # waits for a poll

@@ -18,10 +18,10 @@ import pytest
 
 from rqlite_embedded import EmbeddedServer, Options, extensions, open_database, queued
 from rqlite_embedded import server as server_module
-from rqlite_embedded.body import BodyError, Statement, parse_body
-from rqlite_embedded.execution import ALONE, Call, CallError, run_mixed
+from rqlite_embedded.body import BodyError, RequestStatement, parse_body
+from rqlite_embedded.execution import ALONE, BatchError, StatementBatch, run_mixed
 from rqlite_embedded.queued import Settings
-from rqlite_embedded.session import Session, TimedOut
+from rqlite_embedded.session import SqliteSession, TimedOut
 from tests.embedded.asking import Ask, in_process, over_http
 from tests.embedded.processes import wait_until
 from tests.support.plain_http import PlainClient
@@ -124,7 +124,7 @@ def test_statements_have_a_time_limit() -> None:
 
 
 def test_a_result_does_not_fill_the_memory(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(server_module, "_LARGEST_RESULT", 1_000_000)
+    monkeypatch.setattr(server_module, "_MAX_RESULT", 1_000_000)
     rows = "WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c) SELECT {} FROM c"
     with EmbeddedServer() as server, PlainClient(server.url) as client:
         ask = over_http(client)
@@ -161,7 +161,7 @@ def test_large_results_are_the_same_from_a_file(local: Ask, remote: Ask, form: s
 
 
 def test_a_regular_expression_does_not_take_for_ever(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(extensions, "_PATIENCE", 0.05)
+    monkeypatch.setattr(extensions, "_REGEXP_TIMEOUT", 0.05)
     with open_database(extensions=True) as handler:
         ask = in_process(handler)
         assert ask.query("SELECT 'abc' REGEXP 'b.', 'abc' REGEXP '^b', NULL REGEXP 'a'").values == [
@@ -192,15 +192,15 @@ def test_a_queued_request_does_not_harm_the_next(harm: str) -> None:
 
 
 def test_the_time_limit_holds_between_the_statements_of_a_text() -> None:
-    session = Session(apsw.Connection(":memory:"))
+    session = SqliteSession(apsw.Connection(":memory:"))
     session.connection.create_scalar_function("use_up_time", lambda *_: session.limit(-1))
     with pytest.raises(TimedOut):
-        session.execute(Statement("SELECT use_up_time(); SELECT 1"))
+        session.execute(RequestStatement("SELECT use_up_time(); SELECT 1"))
     session.close()
 
 
 def test_the_results_of_a_request_share_the_limit(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(server_module, "_LARGEST_RESULT", 1_000_000)
+    monkeypatch.setattr(server_module, "_MAX_RESULT", 1_000_000)
     with EmbeddedServer() as server, PlainClient(server.url) as client:
         for _ in range(2):
             results = over_http(client).query(*["SELECT hex(zeroblob(110000))"] * 5).results
@@ -234,7 +234,7 @@ def test_deep_json_with_a_lone_surrogate(ask: Ask) -> None:
 
 def test_an_interrupt_during_preparation_undoes_the_transaction() -> None:
     connection = apsw.Connection(":memory:")
-    session = Session(connection)
+    session = SqliteSession(connection)
 
     def interrupt(_operation: int, name: str | None, *_: object) -> int:
         if name == "late":
@@ -242,8 +242,11 @@ def test_an_interrupt_during_preparation_undoes_the_transaction() -> None:
         return apsw.SQLITE_OK
 
     connection.authorizer = interrupt
-    statements = [Statement("CREATE TABLE t (a)"), Statement("CREATE TABLE late (a, b)")]
-    run_mixed(session, Call(statements, transaction=True), ALONE)
+    statements = [
+        RequestStatement("CREATE TABLE t (a)"),
+        RequestStatement("CREATE TABLE late (a, b)"),
+    ]
+    run_mixed(session, StatementBatch(statements, transaction=True), ALONE)
     assert connection.execute("SELECT name FROM sqlite_schema").fetchall() == []
     session.close()
 
@@ -332,9 +335,9 @@ def test_a_load_has_a_time_limit(local: Ask) -> None:
 def test_the_queue_has_a_limit_of_size() -> None:
     write = Mock()
     queue = queued.WriteQueue(Settings(timeout=3600), write)
-    queue.put(queued.Entry([Statement("large")], queued._MAX_SIZE))
-    queue.put(queued.Entry([Statement("small")], 1))
-    write.assert_called_once_with([Statement("large")])
+    queue.put(queued.QueueEntry([RequestStatement("large")], queued._MAX_SIZE))
+    queue.put(queued.QueueEntry([RequestStatement("small")], 1))
+    write.assert_called_once_with([RequestStatement("large")])
     queue.close(-1)
 
 
@@ -344,8 +347,10 @@ def test_a_snapshot_does_not_wait_if_its_client_has_left(
     monkeypatch.setattr("rqlite_embedded.writer._CHECK", 0.001)
     assert served._running is not None
     database = served._running[1].database
-    with pytest.raises(CallError, match="busy"):
-        database.writer.exclusively(lambda _: database.checkpoint(Call([], is_gone=lambda: True)))
+    with pytest.raises(BatchError, match="busy"):
+        database.writer.exclusively(
+            lambda _: database.checkpoint(StatementBatch([], is_gone=lambda: True))
+        )
 
 
 def test_a_long_blob_as_text_keeps_its_characters(remote: Ask) -> None:
@@ -361,13 +366,13 @@ def test_a_server_leaves_no_threads() -> None:
     wait_until(lambda: set(threading.enumerate()) <= before)
 
 
-def test_a_dump_sends_long_values_in_pieces(local: Ask) -> None:
+def test_a_dump_sends_long_values_in_chunks(local: Ask) -> None:
     values = "randomblob(500000) a, hex(randomblob(250000)) || '''' b, 1.5 c, NULL d, x'' e"
     with open_database() as handler:
         in_process(handler).execute(f"CREATE TABLE t AS SELECT {values}")
-        pieces = list(handler.stream("GET", "/db/backup?fmt=sql", {}, b"")[2])
-        assert max(map(len, pieces)) < 200_000
-        local("POST", "/db/load", b"".join(pieces))
+        chunks = list(handler.stream("GET", "/db/backup?fmt=sql", {}, b"")[2])
+        assert max(map(len, chunks)) < 200_000
+        local("POST", "/db/load", b"".join(chunks))
         query = "SELECT quote(a), b, c, d, quote(e) FROM t"
         assert local.query(query).values == in_process(handler).query(query).values
 
@@ -377,7 +382,7 @@ def test_a_stop_interrupts_the_writes_that_wait_too(tmp_path: Path) -> None:
         assert server._running is not None
         writer = server._running[1].database.writer
 
-        def send(_: Session) -> None:
+        def send(_: SqliteSession) -> None:
             for _number in range(3):
                 client = stack.enter_context(closing(HTTPConnection("127.0.0.1", server.port)))
                 client.request("POST", "/db/execute", json.dumps([ENDLESS]))

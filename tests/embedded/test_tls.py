@@ -51,10 +51,10 @@ def test_certificates_of_clients(
     with EmbeddedServer(None, Options(tls=files)) as server:
         with pytest.raises((ssl.SSLError, ConnectionError)):
             send_once(server.url, "GET", "/readyz", context=context)
-        stranger = ssl.create_default_context()
-        authority.configure_trust(stranger)
-        trustme.CA().issue_cert("client@example.org").configure_cert(stranger)
+        untrusted = ssl.create_default_context()
+        authority.configure_trust(untrusted)
+        trustme.CA().issue_cert("client@example.org").configure_cert(untrusted)
         with pytest.raises((ssl.SSLError, ConnectionError)):
-            send_once(server.url, "GET", "/readyz", context=stranger)
+            send_once(server.url, "GET", "/readyz", context=untrusted)
         authority.issue_cert("client@example.org").configure_cert(context)
         assert send_once(server.url, "GET", "/readyz", context=context).status == 200

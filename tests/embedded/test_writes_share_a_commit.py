@@ -13,14 +13,14 @@ import apsw
 import pytest
 
 from pyrqlite._protocol.error_mapping import is_sqlite_error
-from rqlite_embedded.body import Statement
-from rqlite_embedded.database import Database
-from rqlite_embedded.execution import Bracket, Call, run_executes
+from rqlite_embedded.body import RequestStatement
+from rqlite_embedded.database import EmbeddedDatabase
+from rqlite_embedded.execution import StatementBatch, TransactionSql, run_executes
 from rqlite_embedded.local import Handler
 from rqlite_embedded.results import Result
 from rqlite_embedded.service import Service
-from rqlite_embedded.session import Session
-from rqlite_embedded.status import Node
+from rqlite_embedded.session import SqliteSession
+from rqlite_embedded.status import NodeIdentity
 from rqlite_embedded.writer import BUSY, OPEN_TRANSACTION, Job
 from tests.embedded.asking import Ask, Reply, in_process
 from tests.embedded.processes import wait_until
@@ -29,9 +29,9 @@ from tests.embedded.processes import wait_until
 class Crowd:
     """Sends requests that are sure to meet in the writer's queue."""
 
-    def __init__(self, database: Database) -> None:
+    def __init__(self, database: EmbeddedDatabase) -> None:
         self.database = database
-        self.ask: Ask = in_process(Handler(Service(database, Node())))
+        self.ask: Ask = in_process(Handler(Service(database, NodeIdentity())))
         self.commits = 0
 
     def send(self, *requests: tuple[str, list[Any]]) -> list[Reply]:
@@ -51,7 +51,7 @@ class Crowd:
     def _held_up(self) -> Iterator[None]:
         entered, released = threading.Event(), threading.Event()
 
-        def hold(session: Session) -> None:
+        def hold(session: SqliteSession) -> None:
             session.connection.set_commit_hook(self._count)
             entered.set()
             released.wait()
@@ -71,7 +71,7 @@ class Crowd:
 
 @pytest.fixture
 def crowd(tmp_path: Path) -> Iterator[Crowd]:
-    database = Database(str(tmp_path / "db.sqlite"))
+    database = EmbeddedDatabase(str(tmp_path / "db.sqlite"))
     crowd = Crowd(database)
     crowd.ask.execute(
         "CREATE TABLE t (id INTEGER PRIMARY KEY, a UNIQUE)",
@@ -168,7 +168,7 @@ def test_an_open_transaction_takes_nobody_in(crowd: Crowd) -> None:
 def test_a_commit_that_fails_is_told_to_all(crowd: Crowd) -> None:
     """A commit hook that refuses stands for a full disk: nothing is acknowledged."""
 
-    def refuse(session: Session) -> None:
+    def refuse(session: SqliteSession) -> None:
         session.connection.set_commit_hook(lambda: True)
 
     crowd._count = lambda: True  # type: ignore[method-assign]
@@ -179,12 +179,14 @@ def test_a_commit_that_fails_is_told_to_all(crowd: Crowd) -> None:
 
 
 def test_an_interrupt_leaves_the_writer_sound(crowd: Crowd) -> None:
-    def interrupt(session: Session, call: Call, bracket: Bracket) -> list[Result]:
+    def interrupt(
+        session: SqliteSession, call: StatementBatch, bracket: TransactionSql
+    ) -> list[Result]:
         session.control("BEGIN")
         raise KeyboardInterrupt
 
     for number in range(2):
-        job = Job(Call([]), interrupt, shareable=False)
+        job = Job(StatementBatch([]), interrupt, shareable=False)
         with pytest.raises(KeyboardInterrupt):
             crowd.run(job)
         assert job.finished
@@ -199,7 +201,7 @@ def test_an_interrupt_leaves_the_writer_sound(crowd: Crowd) -> None:
 
 def test_a_write_that_cannot_begin_gives_up(crowd: Crowd) -> None:
     late = Job(
-        Call([Statement("INSERT INTO t(a) VALUES (1)")], time_limit=0.01),
+        StatementBatch([RequestStatement("INSERT INTO t(a) VALUES (1)")], time_limit=0.01),
         run_executes,
         shareable=True,
     )
@@ -224,11 +226,11 @@ def test_many_clients_at_once(crowd: Crowd) -> None:
 
 def test_what_follows_a_client_that_is_gone_is_not_interrupted(crowd: Crowd) -> None:
     gone = threading.Event()
-    call = Call([Statement("INSERT INTO t(a) VALUES (1)")], is_gone=gone.is_set)
+    call = StatementBatch([RequestStatement("INSERT INTO t(a) VALUES (1)")], is_gone=gone.is_set)
     crowd.run(Job(call, run_executes, shareable=True))
     gone.set()
 
-    def look(session: Session) -> None:
+    def look(session: SqliteSession) -> None:
         crowd.database.stop_late()
         session.check_limit()
 

@@ -10,8 +10,8 @@ import pytest
 import pyrqlite
 from pyrqlite import events
 from pyrqlite.events import Call
+from tests.support.io_modes import IOMode
 from tests.support.servers import RunningServer
-from tests.support.worlds import World
 
 
 @pytest.fixture
@@ -22,8 +22,8 @@ def calls() -> Iterator[list[Call]]:
     events.listeners.remove(seen.append)
 
 
-def test_calls_and_requests(server: RunningServer, world: World, calls: list[Call]) -> None:
-    connection = world.connect(server.url, autocommit=True)
+def test_calls_and_requests(server: RunningServer, io_mode: IOMode, calls: list[Call]) -> None:
+    connection = io_mode.connect(server.url, autocommit=True)
     connection.execute("CREATE TABLE t (a)")
     del calls[:]
     connection.execute("INSERT INTO t VALUES (?)", ("secret",))
@@ -44,8 +44,8 @@ def test_calls_and_requests(server: RunningServer, world: World, calls: list[Cal
     assert "secret" not in repr(calls)
 
 
-def test_commits_and_conflicts(server: RunningServer, world: World, calls: list[Call]) -> None:
-    mine, other = world.connect(server.url), world.connect(server.url, autocommit=True)
+def test_commits_and_conflicts(server: RunningServer, io_mode: IOMode, calls: list[Call]) -> None:
+    mine, other = io_mode.connect(server.url), io_mode.connect(server.url, autocommit=True)
     other.executescript("CREATE TABLE t (a); INSERT INTO t VALUES (1)")
     mine.execute("SELECT a FROM t").fetchall()
     mine.execute("INSERT INTO t VALUES (3)")
@@ -64,8 +64,8 @@ def test_commits_and_conflicts(server: RunningServer, world: World, calls: list[
     assert (repeated.statement, repeated.commits, repeated.conflicts) == ("COMMIT", 1, 0)
 
 
-def test_requests_that_fail(world: World, calls: list[Call]) -> None:
-    connection = world.connect("http://127.0.0.1:1", autocommit=True, deadline=0.1)
+def test_requests_that_fail(io_mode: IOMode, calls: list[Call]) -> None:
+    connection = io_mode.connect("http://127.0.0.1:1", autocommit=True, deadline=0.1)
     with pytest.raises(pyrqlite.OperationalError):
         connection.execute("SELECT 1")
     connection.close()

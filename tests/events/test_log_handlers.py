@@ -13,8 +13,8 @@ import sqlalchemy as sa
 
 import pyrqlite
 from pyrqlite import events
+from tests.support.io_modes import ASYNCIO, SYNC, IOMode
 from tests.support.servers import RunningServer
-from tests.support.worlds import ASYNCIO, SYNC, World
 
 INSERT = "INSERT INTO log VALUES (?)"
 Install = Callable[[logging.Handler], None]
@@ -102,9 +102,9 @@ def test_a_listener_is_not_told_of_its_own_calls(
     assert lines(connection) == ["SELECT 1"]
 
 
-@pytest.mark.parametrize("world", [SYNC, ASYNCIO], ids=["sync", "asyncio"])
+@pytest.mark.parametrize("io_mode", [SYNC, ASYNCIO], ids=["sync", "asyncio"])
 def test_a_warning_waits_for_the_end_of_its_call(
-    server: RunningServer, install: Install, world: World
+    server: RunningServer, install: Install, io_mode: IOMode
 ) -> None:
     logger, happened = logging.getLogger("pyrqlite"), list[str]()
     logger.setLevel(logging.WARNING)
@@ -115,6 +115,6 @@ def test_a_warning_waits_for_the_end_of_its_call(
         happened.append("went on")
         yield [1]
 
-    with closing(world.connect(server.url, autocommit=True)) as connection:
+    with closing(io_mode.connect(server.url, autocommit=True)) as connection:
         connection.executemany("INSERT INTO t VALUES (?)", rows())
         assert happened == ["went on", "warned"]

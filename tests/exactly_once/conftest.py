@@ -12,8 +12,8 @@ import pyrqlite
 from pyrqlite._plan.binding.system_table_names import ROW_KEYS, create
 from pyrqlite.connection import Connection
 from tests.exactly_once.proxy import Act, Proxy
+from tests.support.io_modes import IOMode
 from tests.support.servers import RunningServer
-from tests.support.worlds import World
 
 TABLE = "CREATE TABLE t (id INTEGER PRIMARY KEY, n INTEGER CHECK (n < 1000))"
 
@@ -21,8 +21,8 @@ TABLE = "CREATE TABLE t (id INTEGER PRIMARY KEY, n INTEGER CHECK (n < 1000))"
 class Bank:
     """A table `t` with one counter of the key 1; asked without a proxy, changed through one."""
 
-    def __init__(self, url: str, world: World, stack: ExitStack) -> None:
-        self._url, self._world, self._stack = url, world, stack
+    def __init__(self, url: str, io_mode: IOMode, stack: ExitStack) -> None:
+        self._url, self._io_mode, self._stack = url, io_mode, stack
         self._direct = stack.enter_context(closing(pyrqlite.connect(url, autocommit=True)))
         # With the table of keys, whose making would have a first commit look again.
         self._direct.executescript(f"{TABLE}; {create(ROW_KEYS)}; INSERT INTO t VALUES (1, 0)")
@@ -32,7 +32,7 @@ class Bank:
 
     def connect(self, proxy: Proxy, **options: Any) -> Connection:
         options = {"timeout": 30.0, "autocommit": True, **options}
-        return self._stack.enter_context(closing(self._world.connect(proxy.url, **options)))
+        return self._stack.enter_context(closing(self._io_mode.connect(proxy.url, **options)))
 
     def rows(self) -> list[tuple[int, int]]:
         """What the table holds."""
@@ -44,6 +44,6 @@ class Bank:
 
 
 @pytest.fixture
-def bank(server: RunningServer, world: World) -> Iterator[Bank]:
+def bank(server: RunningServer, io_mode: IOMode) -> Iterator[Bank]:
     with ExitStack() as stack:
-        yield Bank(server.url, world, stack)
+        yield Bank(server.url, io_mode, stack)

@@ -10,7 +10,7 @@ import pytest
 
 import pyrqlite
 from pyrqlite._plan.binding.system_table_names import IDEMPOTENCY_KEYS
-from pyrqlite._plan.packing.captured_returning import MOST_BYTES
+from pyrqlite._plan.packing.captured_returning import MAX_BYTES
 from tests.exactly_once.conftest import Bank
 from tests.exactly_once.proxy import APPLY, Message, Proxy, Reply, drop_response, forward
 
@@ -82,7 +82,7 @@ def result_of(connection: Any, text: str) -> str:
 
 @pytest.mark.parametrize("is_tracked", [False, True], ids=["untracked", "tracked"])
 @pytest.mark.parametrize("is_lost", [False, pytest.param(True, marks=pytest.mark.slow)])
-def test_rows_and_errors(enforcing: str, is_lost: bool, is_tracked: bool) -> None:
+def test_rows_and_errors(fk_server: str, is_lost: bool, is_tracked: bool) -> None:
     oracle = apsw.Connection(":memory:")
     oracle.execute(f"PRAGMA foreign_keys = ON; {SCHEMA}")
     bodies: list[bytes] = []
@@ -92,7 +92,7 @@ def test_rows_and_errors(enforcing: str, is_lost: bool, is_tracked: bool) -> Non
         return (drop_response if is_lost and len(bodies) == 1 else forward)(proxy, message)
 
     with (
-        Proxy(enforcing, {APPLY: [lose_first] * 1000}) as proxy,
+        Proxy(fk_server, {APPLY: [lose_first] * 1000}) as proxy,
         closing(pyrqlite.connect(proxy.url, autocommit=True)) as connection,
     ):
         connection.executescript(SCHEMA)
@@ -114,7 +114,7 @@ def test_large_results_are_not_stored(bank: Bank) -> None:
     connection.executescript(
         "CREATE TABLE big (n, body); INSERT INTO big VALUES (0, ''), (0, ''), (0, '')"
     )
-    body = "x" * (MOST_BYTES // 3)
+    body = "x" * (MAX_BYTES // 3)
     cursor = connection.execute("UPDATE OR IGNORE big SET n = n + 1, body = ? RETURNING *", [body])
     assert cursor.fetchall() == [(1, body)] * 3
     [(longest,)] = connection.execute(
@@ -143,7 +143,7 @@ def test_rows_are_joined_only_once(bank: Bank) -> None:
 def test_the_limit_does_not_depend_on_how_numbers_are_printed(bank: Bank) -> None:
     proxy = bank.proxy({})
     connection = bank.connect(proxy)
-    count = MOST_BYTES // 80
+    count = MAX_BYTES // 80
     numbers = f"WITH c(n) AS (SELECT 2 UNION ALL SELECT n + 1 FROM c WHERE n < {count})"
     connection.execute(f"{numbers} INSERT INTO t SELECT n, 0 FROM c")
     cursor = connection.execute(f"UPDATE t SET n = 1.0 / 3 RETURNING {', '.join('n' * 10)}")

@@ -12,9 +12,9 @@ import pytest
 
 from tests.exactly_once.conftest import Bank
 from tests.exactly_once.proxy import APPLY, drop_response
-from tests.support.worlds import asyncio_is_slow
+from tests.support.io_modes import asyncio_is_slow
 
-world = asyncio_is_slow
+io_mode = asyncio_is_slow
 
 SCHEMA = """
     CREATE TABLE entry (name TEXT PRIMARY KEY, n INTEGER DEFAULT 0 CHECK (n >= 0));

@@ -27,10 +27,10 @@ from tests.exactly_once.proxy import (
     forward,
     reset,
 )
+from tests.support.io_modes import asyncio_is_slow
 from tests.support.rqlited import wait_until
-from tests.support.worlds import asyncio_is_slow
 
-world = asyncio_is_slow
+io_mode = asyncio_is_slow
 
 QUICK = (drop_request, drop_response, reset, cut_response, bad_gateway)
 DELAYS = (delay_response, delay_request)

@@ -18,7 +18,7 @@ from pyrqlite._database.state.database import forget_clusters
 from pyrqlite._database.system_tables.idempotency_keys import (
     GENERATION_SECONDS,
     KEPT_GENERATIONS,
-    MOST_RENEWALS,
+    MAX_RENEWALS,
     REFUSED,
 )
 from pyrqlite._plan.binding.system_table_names import GENERATION, IDEMPOTENCY_KEYS
@@ -120,7 +120,7 @@ def test_the_rows_of_ended_processes_go(counter: Counter) -> None:
 def test_a_clock_from_the_future_does_not_keep_them_for_ever(counter: Counter) -> None:
     counter.add_in_new_processes(1, 100 * MONTH)
     counter.now -= 100 * MONTH
-    counter.run(f"UPDATE {GENERATION} SET renewals = {MOST_RENEWALS}")
+    counter.run(f"UPDATE {GENERATION} SET renewals = {MAX_RENEWALS}")
     counter.add_in_new_processes(KEPT_GENERATIONS, GENERATION_SECONDS)
     assert counter.keys() == KEPT_GENERATIONS
 

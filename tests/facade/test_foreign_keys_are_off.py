@@ -89,47 +89,47 @@ def compare(url: str, steps: list[Any], **options: Any) -> None:
 
 
 @pytest.mark.parametrize("exactly_once", [True, False])
-def test_writes_in_autocommit_mode(enforcing: str, exactly_once: bool) -> None:
-    compare(enforcing, WRITES, exactly_once=exactly_once)
+def test_writes_in_autocommit_mode(fk_server: str, exactly_once: bool) -> None:
+    compare(fk_server, WRITES, exactly_once=exactly_once)
 
 
 @pytest.mark.parametrize("has_sandbox", [True, False])
 def test_writes_in_transactions(
-    enforcing: str, has_sandbox: bool, request: pytest.FixtureRequest
+    fk_server: str, has_sandbox: bool, request: pytest.FixtureRequest
 ) -> None:
     if not has_sandbox:
         request.getfixturevalue("without_sandbox")
     each_alone = [step for write in WRITES for step in ("BEGIN", write, "COMMIT")]
-    compare(enforcing, each_alone)
-    compare(enforcing, ["BEGIN", *WRITES, "SELECT * FROM entry", "COMMIT"])
+    compare(fk_server, each_alone)
+    compare(fk_server, ["BEGIN", *WRITES, "SELECT * FROM entry", "COMMIT"])
 
 
-def test_a_full_text_index_changes_no_count(enforcing: str) -> None:
+def test_a_full_text_index_changes_no_count(fk_server: str) -> None:
     index = """
         DROP TABLE IF EXISTS words; CREATE VIRTUAL TABLE words USING fts5(feed);
         CREATE TRIGGER search AFTER UPDATE ON entry BEGIN INSERT INTO words VALUES (new.feed); END;
     """
     move = "UPDATE entry SET feed = feed || '!' WHERE id < 4"
     many = ("UPDATE entry SET feed = ? WHERE id < ?", [("x", 3), ("y", 5)])
-    compare(enforcing, [index, move, many, "BEGIN", move, "COMMIT", "DROP TABLE words"])
+    compare(fk_server, [index, move, many, "BEGIN", move, "COMMIT", "DROP TABLE words"])
 
 
-def test_writes_in_scripts(enforcing: str) -> None:
-    compare(enforcing, [f"{write};" for write in WRITES if isinstance(write, str)])
+def test_writes_in_scripts(fk_server: str) -> None:
+    compare(fk_server, [f"{write};" for write in WRITES if isinstance(write, str)])
 
 
 def test_writes_without_fk(server: RunningServer) -> None:
     compare(server.url, ["PRAGMA foreign_keys", "BEGIN", "PRAGMA foreign_keys = 1", "END", *WRITES])
 
 
-def test_the_pragma(enforcing: str) -> None:
+def test_the_pragma(fk_server: str) -> None:
     ask = ["PRAGMA foreign_keys", "SELECT * FROM pragma_foreign_keys"]
     on, off = "PRAGMA foreign_keys = ON", "PRAGMA foreign_keys = OFF"
     delete = "DELETE FROM feed WHERE url = '{}'".format
     steps = [*ask, "BEGIN", on, *ask, delete("a"), "COMMIT", *ask]
     steps += [on, *ask, delete("b"), "BEGIN", off, *ask, delete("c"), "COMMIT", off, *ask]
     steps += [f"{delete('d')}; {on}; {delete('e')}; BEGIN; {off}; {delete('f')}; COMMIT", *ask]
-    compare(enforcing, steps)
+    compare(fk_server, steps)
 
 
 @pytest.fixture

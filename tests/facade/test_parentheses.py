@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from pyrqlite import sqlite3
-from pyrqlite._plan.conflicts.predicate import Limits
+from pyrqlite._plan.conflicts.predicate import FetchLimits
 from tests.facade.conftest import Compare
 from tests.transactions.clients import counting
 
@@ -49,7 +49,7 @@ def test_a_query_with_a_function(compare: Compare, monkeypatch: pytest.MonkeyPat
     for sources in WIDE:
         check(sources)
     monkeypatch.setattr(
-        "pyrqlite._transaction.workspace.predicate_queries.LARGEST_LIMITS", Limits(2, 1000)
+        "pyrqlite._transaction.workspace.predicate_queries.MAX_LIMITS", FetchLimits(2, 1000)
     )
     for sources in NARROW:
         check(sources)

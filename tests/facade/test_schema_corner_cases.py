@@ -69,8 +69,8 @@ PROGRAMS = {
 
 
 @pytest.fixture
-def connection(enforcing: str) -> Iterator[sqlite3.Connection]:
-    with closing(sqlite3.connect(enforcing)) as opened:
+def connection(fk_server: str) -> Iterator[sqlite3.Connection]:
+    with closing(sqlite3.connect(fk_server)) as opened:
         opened.executescript(SCHEMA)
         yield opened
         opened.rollback()
@@ -96,20 +96,20 @@ def test_results_match_sqlite(connection: sqlite3.Connection, program: str) -> N
 
 @pytest.mark.parametrize("key", ["id", "rowid"])
 def test_before_trigger_sees_no_automatic_key(
-    connection: sqlite3.Connection, enforcing: str, key: str
+    connection: sqlite3.Connection, fk_server: str, key: str
 ) -> None:
     connection.execute(
         f"CREATE TRIGGER log BEFORE INSERT ON owner BEGIN INSERT INTO history VALUES (new.{key}); END"
     )
-    with closing(pyrqlite.connect(enforcing)) as native:
+    with closing(pyrqlite.connect(fk_server)) as native:
         assert native.execute(BOB).lastrowid == 2
         native.executemany("INSERT INTO owner (id) VALUES (?)", [(None,), (9,)])
         native.commit()
     assert outcome(connection, "SELECT * FROM history") == [(-1,), (-1,), (9,)]
 
 
-def test_conflict_includes_sqlites_message(connection: sqlite3.Connection, enforcing: str) -> None:
-    with closing(pyrqlite.connect(enforcing)) as native:
+def test_conflict_includes_sqlites_message(connection: sqlite3.Connection, fk_server: str) -> None:
+    with closing(pyrqlite.connect(fk_server)) as native:
         native.execute(BOB)
         connection.executescript(BOB)
         with pytest.raises(pyrqlite.SerializationError, match=r"UNIQUE .* owner\.name"):

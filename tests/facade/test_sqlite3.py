@@ -104,9 +104,9 @@ def test_values_that_sqlite_does_not_have(connection: sqlite3.Connection) -> Non
 
 
 def test_limits(connection: sqlite3.Connection) -> None:
-    most = connection.getlimit(standard.SQLITE_LIMIT_VARIABLE_NUMBER)
-    assert most <= 32766
-    assert connection.setlimit(standard.SQLITE_LIMIT_VARIABLE_NUMBER, 10) == most
+    maximum = connection.getlimit(standard.SQLITE_LIMIT_VARIABLE_NUMBER)
+    assert maximum <= 32766
+    assert connection.setlimit(standard.SQLITE_LIMIT_VARIABLE_NUMBER, 10) == maximum
     found = connection.execute(f"SELECT {'+'.join('?' * 999)}", (1,) * 999).fetchone()
     assert found == (999,)
 
@@ -150,14 +150,14 @@ def test_copies(connection: sqlite3.Connection) -> None:
     connection.backup(local)
     assert local.execute("SELECT * FROM t").fetchall() == [(1, "x")]
     local.close()
-    twin = sqlite3.connect(":memory:")
-    connection.backup(twin)
-    assert twin.execute("SELECT * FROM t").fetchall() == [(1, "x")]
-    twin.execute("DELETE FROM t")
-    twin.commit()
-    twin.deserialize(connection.serialize())
-    assert twin.execute("SELECT * FROM t").fetchall() == [(1, "x")]
-    twin.close()
+    counterpart = sqlite3.connect(":memory:")
+    connection.backup(counterpart)
+    assert counterpart.execute("SELECT * FROM t").fetchall() == [(1, "x")]
+    counterpart.execute("DELETE FROM t")
+    counterpart.commit()
+    counterpart.deserialize(connection.serialize())
+    assert counterpart.execute("SELECT * FROM t").fetchall() == [(1, "x")]
+    counterpart.close()
 
 
 def test_a_blob_cannot_be_opened(connection: sqlite3.Connection) -> None:

@@ -14,8 +14,8 @@ from typing import Any
 
 from pyrqlite import OperationalError, OutcomeUnknownError, SerializationError
 from pyrqlite.connection import Connection
+from tests.support.io_modes import SYNC, IOMode
 from tests.support.rqlited import wait_until
-from tests.support.worlds import SYNC, World
 
 SCHEMA = (
     "DROP TABLE IF EXISTS written",
@@ -68,7 +68,7 @@ class Tally:
 
 class Clients:
     """Some threads, each with a connection, that perform operations until each has so many acknowledged since
-    `hurt` was called. `first` is the number of the first of them, in what they write."""
+    `inject_fault` was called. `first` is the number of the first of them, in what they write."""
 
     def __init__(
         self,
@@ -101,7 +101,7 @@ class Clients:
             finally:
                 self._goals = [0.0] * self._count
 
-    def hurt(self, fault: Callable[[], object], then: int) -> None:
+    def inject_fault(self, fault: Callable[[], object], then: int) -> None:
         """Do harm while they work; then they go on until each has `then` more operations acknowledged."""
         fault()
         self._goals = [done + then for done in self._done]
@@ -165,11 +165,11 @@ def transact(connection: Connection, operation: Operation) -> None:
 
 
 def connecting(
-    hosts: Sequence[str], *, world: World = SYNC, **options: Any
+    hosts: Sequence[str], *, io_mode: IOMode = SYNC, **options: Any
 ) -> Callable[[], Connection]:
     """A way to make connections to these nodes."""
     options = {"autocommit": True, "timeout": 2.0, "connect_timeout": 1.0, **options}
-    return lambda: world.connect(f"http://{','.join(hosts)}", **options)
+    return lambda: io_mode.connect(f"http://{','.join(hosts)}", **options)
 
 
 def check(connect: Callable[[], Connection], tally: Tally, parts: int = 1) -> None:

@@ -17,7 +17,7 @@ from tests.support.rqlited import RqlitedCluster, RqlitedNode, running_cluster
 
 
 @pytest.fixture(scope="package")
-def hurt_cluster(
+def fault_cluster(
     rqlited_binary: Path, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[RqlitedCluster]:
     with running_cluster(rqlited_binary, tmp_path_factory.mktemp("faults")) as cluster:
@@ -25,10 +25,10 @@ def hurt_cluster(
 
 
 @pytest.fixture
-def cluster(hurt_cluster: RqlitedCluster) -> RqlitedCluster:
+def cluster(fault_cluster: RqlitedCluster) -> RqlitedCluster:
     """Three nodes that are well, with empty tables."""
-    heal(hurt_cluster)
-    return hurt_cluster
+    heal(fault_cluster)
+    return fault_cluster
 
 
 def heal(cluster: RqlitedCluster) -> None:

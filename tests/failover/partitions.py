@@ -16,7 +16,7 @@ from types import TracebackType
 
 from tests.support.rqlited import RqlitedNode, wait_until
 
-PIECE = 65536
+CHUNK_SIZE = 65536
 CAN_TELL_NODES_APART = Path("/proc/self/net/tcp").exists() and Path("/proc/self/fd").exists()
 Way = tuple[RqlitedNode, RqlitedNode]
 
@@ -55,7 +55,7 @@ class Network:
         """Part a node from all the others."""
         self.part(node, *(other for other in self._relays if other is not node))
 
-    def mend(self) -> None:
+    def repair(self) -> None:
         """Let through what was held, and all that comes."""
         with self._changed:
             self._cut.clear()
@@ -117,7 +117,7 @@ class Network:
     def _pass_all(self, source: socket.socket, target: socket.socket, way: Way) -> None:
         """Carry what comes from one end, and its end."""
         try:
-            while data := source.recv(PIECE):
+            while data := source.recv(CHUNK_SIZE):
                 self._wait_for(way)
                 target.sendall(data)
             self._wait_for(way)

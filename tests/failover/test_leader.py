@@ -12,8 +12,8 @@ import pytest
 from pyrqlite.connection import Connection
 from tests.failover.clients import Clients, Operation, Perform, check, connecting, transact, write
 from tests.failover.conftest import hosts_of
+from tests.support.io_modes import ASYNCIO, SYNC, IOMode
 from tests.support.rqlited import RqlitedCluster, RqlitedNode
-from tests.support.worlds import ASYNCIO, SYNC, World
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 Fault = Callable[[RqlitedCluster, RqlitedNode], object]
@@ -51,21 +51,21 @@ TRANSACTIONS = Work("transactions", transact, False, 2)
 
 
 def suffer(
-    cluster: RqlitedCluster, fault: Fault, work: Work, *, exactly_once: bool, world: World = SYNC
+    cluster: RqlitedCluster, fault: Fault, work: Work, *, exactly_once: bool, io_mode: IOMode = SYNC
 ) -> str:
     """Run clients, hurt the cluster meanwhile, mend it; the figures."""
     connect = connecting(
         hosts_of(cluster),
         autocommit=work.autocommit,
         exactly_once=exactly_once,
-        world=world,
+        io_mode=io_mode,
         timeout=None,  # a leader that is stopped is noticed all the same
     )
     clients = Clients(connect, work.perform)
     leader = cluster.leader()
     with clients.working():
         clients.wait(5)
-        clients.hurt(lambda: fault(cluster, leader), then=15)
+        clients.inject_fault(lambda: fault(cluster, leader), then=15)
     if leader.suspended:
         leader.resume()
     if not leader.running:
@@ -104,7 +104,7 @@ def test_nothing_is_lost_or_doubled(
 
 @pytest.mark.parametrize("fault", [kill, stop])
 def test_in_event_loops(cluster: RqlitedCluster, fault: Fault) -> None:
-    print("asyncio", suffer(cluster, fault, WRITES, exactly_once=True, world=ASYNCIO))
+    print("asyncio", suffer(cluster, fault, WRITES, exactly_once=True, io_mode=ASYNCIO))
 
 
 def read(connection: Connection, operation: Operation) -> None:

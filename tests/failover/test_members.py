@@ -70,7 +70,7 @@ def test_all_nodes_are_replaced_in_turn(
             wait_until(lambda: grown.leader() is not leader, what="another leader")
             remove(leader, grown.leader())
             leader.kill()
-            clients.hurt(lambda: None, then=10)
+            clients.inject_fault(lambda: None, then=10)
         assert look(connection) >= {node.http_address for node in left.nodes}
     clients.tally.show_errors()
     check(connecting([left.leader().http_address], timeout=30.0), clients.tally)

@@ -30,7 +30,7 @@ def test_clients_without_a_way_to_the_leader(wired: Wired, exactly_once: bool) -
         clients.wait(5)
         wire.cut()
         clients.wait(15)
-        clients.hurt(wire.mend, then=5)
+        clients.inject_fault(wire.repair, then=5)
     clients.tally.show_errors()
     check(connecting(hosts_of(wired.cluster), timeout=30.0), clients.tally)
     if exactly_once:
@@ -79,7 +79,7 @@ class TestLateAttempt:
         assert told == [IntegrityError if exactly_once else OutcomeUnknownError]
         other.execute("DELETE FROM late")
         before = leader.status("store.raft.applied_index")
-        wire.mend()
+        wire.repair()
         # The late attempt is a log entry, whatever comes of it.
         wait_until(
             lambda: leader.status("store.raft.applied_index") > before,
@@ -103,7 +103,7 @@ class TestLateAttempt:
             assert wire.held.wait(20)
             thread.join(60)
             assert told == [1]
-            wire.mend()
+            wire.repair()
             connection.execute("INSERT INTO late VALUES (2, 2)")
             rows = other.execute("SELECT id FROM late ORDER BY id", level="strong").fetchall()
             assert rows == [(1,), (2,)]

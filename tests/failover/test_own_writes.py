@@ -115,5 +115,5 @@ def test_old_leader_beyond_a_partition(
         else:
             with pytest.raises(pyrqlite.OperationalError):
                 stars(connect(old.url, discovery=False, deadline=1))
-            net.mend()
+            net.repair()
             assert stars(reader) == 1

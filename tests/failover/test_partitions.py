@@ -16,8 +16,8 @@ from tests.failover.conftest import heal, hosts_of, wired_to
 from tests.failover.partitions import CAN_TELL_NODES_APART, Network
 from tests.failover.test_leader import TRANSACTIONS, WRITES, Work
 from tests.failover.test_reads import LEVELS, Watch
+from tests.support.io_modes import ASYNCIO, SYNC, IOMode
 from tests.support.rqlited import RqlitedCluster, RqlitedNode, running_cluster, wait_until
-from tests.support.worlds import ASYNCIO, SYNC, World
 
 pytestmark = [
     pytest.mark.cluster,
@@ -46,7 +46,7 @@ def networked(
 @pytest.fixture
 def cluster(net: Network, networked: RqlitedCluster) -> RqlitedCluster:
     """Three nodes that hear each other, with empty tables."""
-    net.mend()
+    net.repair()
     heal(networked)
     return networked
 
@@ -87,14 +87,14 @@ def suffer(
     work: Work,
     *,
     exactly_once: bool,
-    world: World = SYNC,
+    io_mode: IOMode = SYNC,
 ) -> str:
     """Cut the network under clients that reach all nodes, and mend it under them; the figures."""
     connect = connecting(
         hosts_of(cluster),
         autocommit=work.autocommit,
         exactly_once=exactly_once,
-        world=world,
+        io_mode=io_mode,
         timeout=None,
     )
     clients = Clients(connect, work.perform)
@@ -105,21 +105,23 @@ def suffer(
         if fault in LONELY_LEADERS:
             wait_until(lambda: not claims(leader), what="the leader notices")
         clients.wait(10 // work.parts**2)
-        clients.hurt(net.mend, then=5)
+        clients.inject_fault(net.repair, then=5)
     cluster.wait_ready()
     clients.tally.show_errors()
     check(connecting(hosts_of(cluster), timeout=30.0), clients.tally, work.parts)
     if exactly_once:
         assert not clients.tally.ambiguous
     once = ", exactly once" if exactly_once else ""
-    return clients.tally.figures(f"{fault.__name__}, {world.name}, {work.name}{once}")
+    return clients.tally.figures(f"{fault.__name__}, {io_mode.name}, {work.name}{once}")
 
 
 def claims(node: RqlitedNode) -> bool:
     return bool(node.status("store.raft.state") == "Leader")
 
 
-IMPATIENT = tenacity.Retrying(stop=tenacity.stop_after_delay(0.3), wait=tenacity.wait_fixed(0.05))
+SHORT_TIMEOUTS = tenacity.Retrying(
+    stop=tenacity.stop_after_delay(0.3), wait=tenacity.wait_fixed(0.05)
+)
 CASES = [
     *itertools.product([isolated_leader], [WRITES, TRANSACTIONS], [False, True]),
     (deaf_leader, WRITES, True),
@@ -147,7 +149,7 @@ def test_nothing_is_lost_or_doubled(
 
 
 def test_in_event_loops(cluster: RqlitedCluster, net: Network) -> None:
-    print(suffer(cluster, net, isolated_leader, WRITES, exactly_once=True, world=ASYNCIO))
+    print(suffer(cluster, net, isolated_leader, WRITES, exactly_once=True, io_mode=ASYNCIO))
 
 
 @pytest.mark.parametrize("exactly_once", [False, True], ids=["plain", "once"])
@@ -156,31 +158,31 @@ def test_half_of_the_clients_are_with_the_isolated_leader(
 ) -> None:
     """Each half reaches only the nodes on its side."""
     leader, others = cluster.leader(), cluster.followers()
-    with wired_to(cluster) as few, wired_to(cluster) as most:
+    with wired_to(cluster) as few, wired_to(cluster) as maximum:
         lonely, lively = (
             Clients(
-                wired.connecting(exactly_once=exactly_once, timeout=0.9, retry=IMPATIENT),
+                wired.connecting(exactly_once=exactly_once, timeout=0.9, retry=SHORT_TIMEOUTS),
                 write,
                 count=2,
                 first=first,
             )
-            for first, wired in ((0, few), (2, most))
+            for first, wired in ((0, few), (2, maximum))
         )
         with lonely.working(), lively.working():
             for clients in (lonely, lively):
                 clients.wait(5)
             net.isolate(leader)
-            most.wire(leader).cut()
+            maximum.wire(leader).cut()
             for node in others:
                 few.wire(node).cut()
             lively.wait(15)
             if not exactly_once:
                 wait_until(lambda: lonely.tally.failed, what="the few are told that nobody leads")
-            net.mend()
-            for wire in (*few.wires.values(), *most.wires.values()):
-                wire.mend()
+            net.repair()
+            for wire in (*few.wires.values(), *maximum.wires.values()):
+                wire.repair()
             for clients in (lonely, lively):
-                clients.hurt(lambda: None, then=5)
+                clients.inject_fault(lambda: None, then=5)
     cluster.wait_ready()
     tally = lonely.tally | lively.tally
     tally.show_errors()
@@ -201,7 +203,7 @@ def all_working(everybody: Sequence[Clients]) -> Iterator[None]:
             clients.wait(5)
         yield
         for clients in everybody:
-            clients.hurt(lambda: None, then=3)
+            clients.inject_fault(lambda: None, then=3)
 
 
 @pytest.mark.parametrize("fault", [*LONELY_LEADERS, bridge])
@@ -216,7 +218,7 @@ def test_levels(cluster: RqlitedCluster, net: Network, fault: Fault) -> None:
         fault(net, cluster.leader(), cluster.followers())
         for clients in everybody:
             clients.wait(10)
-        net.mend()
+        net.repair()
     for level, clients in readers.items():
         figures = clients.tally.figures(f"{fault.__name__}, reads at {level}")
         print(figures, f"{watch.stale[level]} stale")
@@ -238,7 +240,9 @@ def test_what_a_leader_says_that_has_no_majority(
     others = cluster.followers()
     watch = Watch()
     writers = Clients(connecting(hosts_of(cluster)), watch.write, count=2)
-    alone = connecting([leader.http_address], discovery=False, max_redirects=0, retry=IMPATIENT)
+    alone = connecting(
+        [leader.http_address], discovery=False, max_redirects=0, retry=SHORT_TIMEOUTS
+    )
     levels = (*LEVELS, "auto")
     readers = {level: Clients(alone, watch.read(level), count=1) for level in levels}
     everybody = [writers, *readers.values()]
@@ -250,7 +254,7 @@ def test_what_a_leader_says_that_has_no_majority(
         for level, clients in readers.items():
             if level != "none":
                 wait_until(partial(was_refused, clients), what=f"{level} is refused")
-        net.mend()
+        net.repair()
     for level, clients in readers.items():
         figures = clients.tally.figures(f"{fault.__name__}, its answers at {level}")
         print(figures, f"{watch.stale[level]} stale")

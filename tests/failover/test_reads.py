@@ -56,19 +56,19 @@ def test_levels(
     leader = cluster.leader()
     everybody = [writers, *readers.values()]
 
-    def hurt(rest: list[Clients]) -> None:
+    def inject_fault(rest: list[Clients]) -> None:
         """All work at once, and go on behind the fault."""
         if not rest:
             for clients in everybody:
                 clients.wait(5)
             fault(cluster, leader)
             for clients in everybody:
-                clients.hurt(lambda: None, then=15)
+                clients.inject_fault(lambda: None, then=15)
             return
         with rest[0].working():
-            hurt(rest[1:])
+            inject_fault(rest[1:])
 
-    hurt(everybody)
+    inject_fault(everybody)
     if leader.suspended:
         leader.resume()
     if not leader.running:

@@ -11,8 +11,8 @@ import pytest
 from tests.failover.clients import SCHEMA, Clients, check, connecting, transact, write
 from tests.failover.conftest import hosts_of
 from tests.failover.silence import FAULTS, cluster_with_users, prepared
+from tests.support.io_modes import ASYNCIO, SYNC
 from tests.support.rqlited import RqlitedCluster
-from tests.support.worlds import ASYNCIO, SYNC
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
@@ -28,14 +28,16 @@ def nodes(
 @pytest.mark.parametrize("fault", FAULTS)
 @pytest.mark.parametrize("work", ["blocking writes", "asyncio commits"])
 def test_user_without_status(nodes: RqlitedCluster, fault: str, work: str) -> None:
-    world, perform, parts = (SYNC, write, 1) if work.endswith("writes") else (ASYNCIO, transact, 2)
+    io_mode, perform, parts = (
+        (SYNC, write, 1) if work.endswith("writes") else (ASYNCIO, transact, 2)
+    )
     admin = connecting(hosts_of(nodes), user="admin", password="secret", timeout=30.0)
     with closing(admin()) as connection:
         connection.executescript(";".join(SCHEMA))
-    with prepared(nodes, fault) as (hosts, hurt):
+    with prepared(nodes, fault) as (hosts, inject_fault):
         connect = connecting(
             hosts,
-            world=world,
+            io_mode=io_mode,
             user="no-status",
             password="secret",
             timeout=None,
@@ -44,6 +46,6 @@ def test_user_without_status(nodes: RqlitedCluster, fault: str, work: str) -> No
         clients = Clients(connect, perform, count=8)
         with clients.working():
             clients.wait(2)
-            clients.hurt(hurt, then=3)
+            clients.inject_fault(inject_fault, then=3)
     check(admin, clients.tally, parts)
     print(clients.tally.figures(f"{fault}, {work}"))

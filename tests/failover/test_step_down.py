@@ -11,14 +11,14 @@ from tests.failover.conftest import hosts_of
 from tests.support.rqlited import RqlitedCluster
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
-TRIALS = 2
+ROUNDS = 2
 
 
 @pytest.mark.parametrize("end", ["kill", "suspend"])
 def test_successor_is_gone(cluster: RqlitedCluster, end: str) -> None:
     connect = connecting(hosts_of(cluster), timeout=0.9)
     clients = Clients(connect, write, count=2)
-    for _ in range(TRIALS):
+    for _ in range(ROUNDS):
         with closing(connect()) as connection:
             connection.execute(
                 "DELETE FROM written WHERE client > 100"
@@ -33,7 +33,7 @@ def test_successor_is_gone(cluster: RqlitedCluster, end: str) -> None:
             assert connection._session.cluster.nodes.leader == known
             getattr(successor, end)()
             with clients.working():
-                clients.hurt(lambda: None, then=6)
+                clients.inject_fault(lambda: None, then=6)
         if successor.suspended:
             successor.resume()
         else:

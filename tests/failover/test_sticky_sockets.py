@@ -13,15 +13,15 @@ from tests.failover.partitions import CAN_TELL_NODES_APART, Network
 from tests.failover.silence import USERS
 from tests.failover.wires import Wire
 from tests.support.connections import Files, files  # noqa: F401
+from tests.support.io_modes import ASYNCIO, SYNC, IOMode
 from tests.support.rqlited import NodeOptions, User, free_port, running_cluster, wait_until
-from tests.support.worlds import ASYNCIO, SYNC, World
 
 
-def test_a_handshake_that_is_cut(world: World, files: Files) -> None:  # noqa: F811
+def test_a_handshake_that_is_cut(io_mode: IOMode, files: Files) -> None:  # noqa: F811
     with (
         EmbeddedServer(None, Options(tls=TLS(files.cert, files.key))) as server,
         Wire(free_port(), int(server.url.rpartition(":")[2])) as balancer,
-        closing(world.connect(f"https://{balancer.address}", ca_cert=files.ca)) as connection,
+        closing(io_mode.connect(f"https://{balancer.address}", ca_cert=files.ca)) as connection,
     ):
         assert connection.execute("SELECT 1").fetchall() == [(1,)]
 
@@ -38,10 +38,10 @@ def test_sockets_to_a_node_that_is_cut_off(rqlited_binary: Path, tmp_path: Path)
     ):
         old, others = cluster.leader(), cluster.followers()
         clients = []
-        for user, world in itertools.product(USERS, (SYNC, ASYNCIO)):
+        for user, io_mode in itertools.product(USERS, (SYNC, ASYNCIO)):
             balancer = stack.enter_context(Wire(old.http_port))
             url = f"http://{user.username}:secret@{balancer.address}?discovery=false"
-            connection = stack.enter_context(closing(world.connect(url, autocommit=True)))
+            connection = stack.enter_context(closing(io_mode.connect(url, autocommit=True)))
             connection.execute("CREATE TABLE IF NOT EXISTS star (mass)")
             clients.append((balancer, connection))
         net.isolate(old)

@@ -9,7 +9,7 @@ import socket
 import threading
 from types import TracebackType
 
-PIECE = 65536
+CHUNK_SIZE = 65536
 
 
 class Wire:
@@ -19,8 +19,8 @@ class Wire:
         self.ports = ports
         self._turns = itertools.count()
         self._listener = socket.create_server(("127.0.0.1", 0))
-        self._mended = threading.Event()
-        self._mended.set()
+        self._repaired = threading.Event()
+        self._repaired.set()
         self._ended = threading.Event()
         self._threads = [threading.Thread(target=self._accept, daemon=True)]
         self.held = threading.Event()
@@ -32,11 +32,11 @@ class Wire:
     def cut(self) -> None:
         """From now on nothing gets through; connections stay open, and new ones are taken."""
         self.held.clear()
-        self._mended.clear()
+        self._repaired.clear()
 
-    def mend(self) -> None:
+    def repair(self) -> None:
         """Let through what was held, and all that comes."""
-        self._mended.set()
+        self._repaired.set()
 
     def __enter__(self) -> Wire:
         self._threads[0].start()
@@ -49,7 +49,7 @@ class Wire:
         traceback: TracebackType | None,
     ) -> None:
         self._ended.set()
-        self._mended.set()
+        self._repaired.set()
         with contextlib.suppress(OSError):
             self._listener.shutdown(socket.SHUT_RDWR)
         self._listener.close()
@@ -68,7 +68,7 @@ class Wire:
 
     def _carry(self, client: socket.socket) -> None:
         with client, contextlib.suppress(OSError), socket.socket() as node:
-            self._wait_mended()
+            self._wait_repaired()
             ports = self.ports
             node.connect(("127.0.0.1", ports[next(self._turns) % len(ports)]))
             while not self._ended.is_set():
@@ -82,14 +82,14 @@ class Wire:
                         return
 
     def _pass(self, source: socket.socket, target: socket.socket) -> bool:
-        data = source.recv(PIECE)
-        self._wait_mended(holding=bool(data))
+        data = source.recv(CHUNK_SIZE)
+        self._wait_repaired(holding=bool(data))
         # What the client has said before it gave up still arrives.
         if data:
             target.sendall(data)
         return bool(data)
 
-    def _wait_mended(self, *, holding: bool = False) -> None:
-        if not self._mended.is_set() and holding:
+    def _wait_repaired(self, *, holding: bool = False) -> None:
+        if not self._repaired.is_set() and holding:
             self.held.set()
-        self._mended.wait()
+        self._repaired.wait()

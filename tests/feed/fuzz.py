@@ -89,8 +89,8 @@ class Fuzzer:
         self.counts["statements"] += len(statements)
         return statements
 
-    def _writes(self, most: int) -> list[str]:
-        return [self.statements.write() for _ in range(self.random.randint(1, most))]
+    def _writes(self, maximum: int) -> list[str]:
+        return [self.statements.write() for _ in range(self.random.randint(1, maximum))]
 
     def write_outside(self) -> None:
         writes = self._record("outside", self._writes(60))
@@ -229,7 +229,7 @@ def fuzz(url: str, seed: int, statements: int) -> Counter[str]:
         mock.patch.multiple(
             log_applier,
             RETRY_SECONDS=0.01,
-            _FIRST_PAUSE_SECONDS=0.0,
+            _FIRST_DELAY_SECONDS=0.0,
             _QUIET_SECONDS=0.0,
             STABLE_SCHEMA_SECONDS=0.0,
         ),

@@ -17,9 +17,9 @@ from pyrqlite._transport.sans_io import Request, Response
 from pyrqlite.node import Node
 from tests.feed.consumer import Consumer, begin, catch_up, download, outside, resets_in
 from tests.feed.fuzz import fuzz
+from tests.support.io_modes import replace_transport
 from tests.support.plain_http import send_once
 from tests.support.servers import ClusterFactory
-from tests.support.worlds import replace_transport
 from tests.transactions.clients import Counting, counting, query
 
 TABLE = "CREATE TABLE t (id INTEGER PRIMARY KEY, a)"
@@ -274,8 +274,8 @@ def test_random_statements(url: str) -> None:
 
 
 @pytest.mark.slow
-def test_random_statements_with_foreign_keys(enforcing: str) -> None:
-    assert fuzz(enforcing, seed=2, statements=4000)["restores"]
+def test_random_statements_with_foreign_keys(fk_server: str) -> None:
+    assert fuzz(fk_server, seed=2, statements=4000)["restores"]
 
 
 @pytest.mark.slow

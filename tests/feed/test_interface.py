@@ -145,7 +145,7 @@ def test_wrong_tables(connection: Connection) -> None:
 
 
 def test_permissions(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(feed_module, "_RENEWAL_PAUSES", (0,))
+    monkeypatch.setattr(feed_module, "_RENEWAL_DELAYS", (0,))
     users = [User(name, "secret", (name,)) for name in ("all", "query", "execute")]
     with EmbeddedServer(None, Options(auth=str(write_users(users, tmp_path)))) as server:
 

@@ -66,13 +66,13 @@ def test_a_write_of_another_program(url: str, consumer: Consumer, case: str) -> 
     assert resets_in(catch_up(url, consumer)) == []
 
 
-def test_an_update_whose_cascade_deletes_its_own_row(enforcing: str) -> None:
-    with closing(pyrqlite.connect(enforcing, autocommit=True)) as connection:
+def test_an_update_whose_cascade_deletes_its_own_row(fk_server: str) -> None:
+    with closing(pyrqlite.connect(fk_server, autocommit=True)) as connection:
         consumer = Consumer(connection)
         table = "CREATE TABLE t (id INTEGER PRIMARY KEY, up REFERENCES t ON DELETE CASCADE)"
-        begin(enforcing, consumer, table, "INSERT INTO t VALUES (1, NULL), (2, 1)")
-        outside(enforcing, "UPDATE OR REPLACE t SET id = 1 WHERE id = 2", may_fail=True)
-        assert catch_up(enforcing, consumer)
+        begin(fk_server, consumer, table, "INSERT INTO t VALUES (1, NULL), (2, 1)")
+        outside(fk_server, "UPDATE OR REPLACE t SET id = 1 WHERE id = 2", may_fail=True)
+        assert catch_up(fk_server, consumer)
 
 
 def test_a_later_trigger_that_ignores(url: str, consumer: Consumer) -> None:

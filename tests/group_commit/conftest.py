@@ -16,9 +16,9 @@ from pyrqlite._database import group_commit
 from pyrqlite._database.delivery.write_request import WriteRequest
 from pyrqlite._database.state.database import _databases
 from tests.exactly_once.proxy import Message, Proxy
+from tests.support.io_modes import IOMode, loop
 from tests.support.plain_http import send_once
 from tests.support.servers import RunningServer
-from tests.support.worlds import World, loop
 
 SECONDS = 20.0
 Call = Callable[[], Any]
@@ -32,7 +32,7 @@ class Gathering:
         self._joined = threading.Semaphore(0)
         self.held: dict[Any, group_commit.GroupQueues] = {}
 
-    def join(self, queues: group_commit.GroupQueues, member: group_commit.Member) -> bool:
+    def join(self, queues: group_commit.GroupQueues, member: group_commit.GroupMember) -> bool:
         if not isinstance(member.request.part, self._kind):
             return _JOIN(queues, member)
         if member.queue_key not in self.held:
@@ -92,8 +92,8 @@ def together(calls: Sequence[Call]) -> list[Any]:
 class Site:
     """A database, and connections to it through a proxy."""
 
-    def __init__(self, url: str, world: World, stack: ExitStack) -> None:
-        self.url, self._world, self._stack = url, world, stack
+    def __init__(self, url: str, io_mode: IOMode, stack: ExitStack) -> None:
+        self.url, self._io_mode, self._stack = url, io_mode, stack
         self.proxy = stack.enter_context(Proxy(url))
 
     def create(self, script: str) -> None:
@@ -106,7 +106,7 @@ class Site:
 
     def connect(self, **options: Any) -> Connection:
         options = {"autocommit": True, **options}
-        return self._stack.enter_context(closing(self._world.connect(self.proxy.url, **options)))
+        return self._stack.enter_context(closing(self._io_mode.connect(self.proxy.url, **options)))
 
     def write(self, sql: str, values: Sequence[Any] = (), **options: Any) -> Call:
         """Return a call that runs a write on a new connection, and returns its count and rowid."""
@@ -134,12 +134,12 @@ class Site:
 
 
 @pytest.fixture
-def site(server: RunningServer, world: World) -> Iterator[Site]:
+def site(server: RunningServer, io_mode: IOMode) -> Iterator[Site]:
     with ExitStack() as stack:
-        yield Site(server.url, world, stack)
+        yield Site(server.url, io_mode, stack)
 
 
 @pytest.fixture
-def enforcing_site(enforcing: str, world: World) -> Iterator[Site]:
+def fk_site(fk_server: str, io_mode: IOMode) -> Iterator[Site]:
     with ExitStack() as stack:
-        yield Site(enforcing, world, stack)
+        yield Site(fk_server, io_mode, stack)

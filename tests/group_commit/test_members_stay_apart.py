@@ -33,12 +33,12 @@ from tests.exactly_once.proxy import (
 )
 from tests.group_commit.conftest import SECONDS, Call, Site, gathering, together
 from tests.group_commit.failures import CONTENTS, FAILURES, SCHEMA, SUCCESSES, oracle, outcome
-from tests.support.worlds import SYNC
+from tests.support.io_modes import SYNC
 
 TABLE = "CREATE TABLE t (id INTEGER PRIMARY KEY, n UNIQUE)"
 INSERT = "INSERT INTO t (n) VALUES (?)"
 # The waiting is the same for all writes: `test_queues.py` tries it with threads and tasks.
-blocking = pytest.mark.parametrize("world", [SYNC], ids=["sync"])
+blocking = pytest.mark.parametrize("io_mode", [SYNC], ids=["sync"])
 
 
 def inserts(site: Site, *values: Any, **options: Any) -> list[Call]:
@@ -77,15 +77,15 @@ def test_no_failure_reaches_another_member(site: Site, exactly_once: bool) -> No
 
 
 @blocking
-def test_foreign_keys_fail_only_their_member(enforcing_site: Site) -> None:
-    enforcing_site.create(SCHEMA)
-    check_each_failure(enforcing_site, has_keys=True)
-    assert sum(b"member " in each.body for each in enforcing_site.writes) == 1
+def test_foreign_keys_fail_only_their_member(fk_site: Site) -> None:
+    fk_site.create(SCHEMA)
+    check_each_failure(fk_site, has_keys=True)
+    assert sum(b"member " in each.body for each in fk_site.writes) == 1
 
 
 @blocking
-def test_foreign_keys_are_on_again_after_a_group_without_them(enforcing_site: Site) -> None:
-    site = enforcing_site
+def test_foreign_keys_are_on_again_after_a_group_without_them(fk_site: Site) -> None:
+    site = fk_site
     site.create(SCHEMA)
     check_each_failure(site, has_keys=False, setting="PRAGMA foreign_keys = OFF")
     assert max(each.body.count(b"member ") for each in site.writes if b"= OFF" in each.body) > 8
@@ -132,9 +132,9 @@ def test_commits_share_a_request_and_the_second_of_a_conflict_is_refused(site: S
 @pytest.mark.parametrize("keys", ["ON", "OFF"])
 @pytest.mark.parametrize("verb", ["INSERT", "INSERT OR ROLLBACK"])
 def test_nothing_of_a_commit_stays_if_one_of_its_writes_fails(
-    enforcing_site: Site, keys: str, verb: str
+    fk_site: Site, keys: str, verb: str
 ) -> None:
-    site = enforcing_site
+    site = fk_site
     site.create("CREATE TABLE t (n UNIQUE, parent REFERENCES t (n)); INSERT INTO t VALUES (0, 0)")
     connections = [site.connect(autocommit=False) for _ in range(2)]
     for connection, values in zip(connections, [(1, 0, 2), (3, 4, 5)], strict=True):
@@ -329,7 +329,7 @@ def test_a_deadline_ends_only_its_member(site: Site) -> None:
     site.create(TABLE)
     site.proxy.script(APPLY, around(wait_for_hasty, forward, bool))
     with pytest.MonkeyPatch.context() as patch, gathering() as group:
-        patch.setattr("pyrqlite._database.group_commit._SHORTEST_TIMEOUT", 0.0)
+        patch.setattr("pyrqlite._database.group_commit._MIN_TIMEOUT", 0.0)
         hasty = group.add(site.write(INSERT, [1], deadline=2, exactly_once=False))
         patient = group.add(site.write(INSERT, [2], exactly_once=False))
     assert patient.result()[0] == 1

@@ -24,12 +24,12 @@ from pyrqlite._transport.sans_io import (
     RequestKind,
     Response,
     ResponseLost,
+    ResponseSplitter,
     Send,
-    Split,
 )
 from pyrqlite.aio import _runner as aio_runner
 from pyrqlite.node import Node
-from tests.support import worlds
+from tests.support import io_modes
 
 NODE = Node("http", "a", 4001)
 SECONDS = 20.0
@@ -44,7 +44,7 @@ class Word:
     def __init__(self, text: bytes) -> None:
         self.text = text
 
-    def merge(self, parts: Sequence[Word], request: Request) -> tuple[Request, Split]:
+    def merge(self, parts: Sequence[Word], request: Request) -> tuple[Request, ResponseSplitter]:
         def split(response: Response) -> list[Response | None]:
             words = response.body.split()
             return [None if each == b"-" else response._replace(body=each) for each in words]
@@ -93,7 +93,7 @@ class Callers:
         flow = self.flow(word, **fields)
         if self.are_tasks:
             running = aio_runner.run(flow, self.send_async)
-            return asyncio.run_coroutine_threadsafe(running, worlds.loop())
+            return asyncio.run_coroutine_threadsafe(running, io_modes.loop())
         result: Future[bytes] = Future()
 
         def run() -> None:
@@ -123,7 +123,7 @@ class Callers:
 def callers(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Iterator[Callers]:
     made, join = Callers(request.param), group_commit.GroupQueues.join
 
-    def counted(queues: group_commit.GroupQueues, member: group_commit.Member) -> bool:
+    def counted(queues: group_commit.GroupQueues, member: group_commit.GroupMember) -> bool:
         try:
             return join(queues, member)
         finally:
@@ -169,7 +169,7 @@ def test_a_member_that_was_not_run_goes_alone(callers: Callers) -> None:
 def test_a_full_group_does_not_wait_for_the_one_before(
     callers: Callers, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(group_commit, "MOST_MEMBERS", 2)
+    monkeypatch.setattr(group_commit, "MAX_MEMBERS", 2)
     first, waiting = callers.behind_one(b"a", b"b", b"c", b"d")
     first.respond()
     assert {answered(each) for each in [callers.next(), callers.next()]} == {b"a b", b"c d"}
@@ -242,7 +242,7 @@ def test_the_watch_of_a_member_decides_for_its_group(callers: Callers) -> None:
 def cancel(future: Future[bytes]) -> None:
     future.cancel()
     for _ in range(3):  # the task ends within so many rounds of its loop
-        worlds.wait_for(asyncio.sleep(0))
+        io_modes.wait_for(asyncio.sleep(0))
     with pytest.raises(CancelledError):
         future.result()
 
@@ -266,7 +266,7 @@ def test_a_blocking_call_does_not_wait_for_the_loop_that_it_stops(callers: Calle
         return _runner.run(callers.flow(b"a"), callers.send)
 
     first, _ = callers.behind_one()
-    blocking = asyncio.run_coroutine_threadsafe(block(), worlds.loop())
+    blocking = asyncio.run_coroutine_threadsafe(block(), io_modes.loop())
     assert answered(callers.next()) == blocking.result(SECONDS) == b"a"
     first.respond()
 

@@ -8,7 +8,7 @@ from typing import Any
 from pyrqlite._client_objects.client_state import state_of
 from pyrqlite.errors import InvalidStatementError, NotSupportedError
 from tests.model.program import Mode, Outcome, Program, Step, py, rows_as_text
-from tests.support.worlds import ASYNCIO, SYNC
+from tests.support.io_modes import ASYNCIO, SYNC
 from tests.support.write_queue import write_by_queue
 
 OPTIONS: dict[Mode, dict[str, Any]] = {
@@ -25,13 +25,13 @@ class Abandoned(Exception):
 
 class Client:
     def __init__(self, url: str, mode: Mode, program: Program, file: str | None) -> None:
-        world = ASYNCIO if program.asyncio else SYNC
+        io_mode = ASYNCIO if program.asyncio else SYNC
         # With asyncio each call is another task, which would wait for a lock.
         options = {"lock_timeout": 0, **OPTIONS[mode]} if program.asyncio else OPTIONS[mode]
         if program.replica:
             # With `freshness` a transaction can begin on a late file, which is the harder case.
             options = {"replica": file, "freshness": 1e6, **options}
-        self.connection = world.connect(url, exactly_once=program.exactly_once, **options)
+        self.connection = io_mode.connect(url, exactly_once=program.exactly_once, **options)
         if program.calls_python:
             state_of(self.connection._session).define("scalar", "py", 1, py, False)
         self.mode = mode

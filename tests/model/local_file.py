@@ -12,22 +12,22 @@ from unittest import mock
 import pyrqlite
 from pyrqlite._database.state.database import forget_clusters
 from pyrqlite._database.system_tables.capture_triggers import LoggedTable
-from pyrqlite._feed.log_reader import Page
+from pyrqlite._feed.log_reader import LogPage
 from pyrqlite._replica import replica_reader
 from pyrqlite._replica.freshness import ReplicaFreshness
-from pyrqlite._replica.replica_writer import Copy
+from pyrqlite._replica.replica_writer import DatabaseCopy
 from tests.replica.sites import from_replica
 
 # No time ends, so that the load of the machine does not decide who answers.
-_PATIENCE = {
+_TIMEOUTS = {
     "freshness.CLOCK_SECONDS": 1e6,
-    "replica_reader._MOST_SECONDS": 1e6,
-    "replica_reader._MOST_SECONDS_IN_LOOP": 1e6,
+    "replica_reader._MAX_SECONDS": 1e6,
+    "replica_reader._MAX_SECONDS_IN_LOOP": 1e6,
     "replica_reader._PAUSE_SECONDS": 0.0,
     "replica_reads.WAIT_SECONDS": 60.0,
     "log_applier.POLL_SECONDS": 1e6,
     "log_applier.RETRY_SECONDS": 0.02,
-    "log_applier._FIRST_PAUSE_SECONDS": 0.0,
+    "log_applier._FIRST_DELAY_SECONDS": 0.0,
     "log_applier.STABLE_SCHEMA_SECONDS": 0.0,
 }
 
@@ -39,19 +39,21 @@ class Replica:
     """
 
     def __init__(self, url: str, stack: ExitStack) -> None:
-        for name, value in _PATIENCE.items():
+        for name, value in _TIMEOUTS.items():
             stack.enter_context(mock.patch(f"pyrqlite._replica.{name}", value))
         stack.enter_context(mock.patch.object(ReplicaFreshness, "warn"))  # of each download
         self.path = str(Path(stack.enter_context(TemporaryDirectory())).resolve() / "file")
         self.mode = "follow"
         # The place of its rows among the states of the model; they may be newer.
         self.state = 0
-        apply = Copy.apply
+        apply = DatabaseCopy.apply
 
-        def apply_or_miss(copy: Copy, page: Page, tables: Mapping[str, LoggedTable]) -> None:
+        def apply_or_miss(
+            copy: DatabaseCopy, page: LogPage, tables: Mapping[str, LoggedTable]
+        ) -> None:
             apply(copy, page._replace(changes={}) if self.mode == "miss" else page, tables)
 
-        stack.enter_context(mock.patch.object(Copy, "apply", apply_or_miss))
+        stack.enter_context(mock.patch.object(DatabaseCopy, "apply", apply_or_miss))
         stack.callback(_end_threads)
         connection = pyrqlite.connect(url, autocommit=True, replica=self.path)
         self._connection = stack.enter_context(closing(connection))

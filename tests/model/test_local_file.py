@@ -9,11 +9,11 @@ import pytest
 from tests.model.histories import random_program, with_file
 from tests.model.program import Mode, Program
 from tests.model.search import Checker
-from tests.model.test_sabotages import (
+from tests.model.test_mutations import (
     GET,
     RAISE,
     WORD,
-    Sabotage,
+    Mutation,
     history,
     returns,
 )
@@ -30,18 +30,18 @@ def on_file(mode: Mode, *lines: str) -> Program:
     return program._replace(setup=setup, replica=True)
 
 
-SABOTAGES = {
-    "its reads run again at the leader": Sabotage(
-        "_transaction.validation.commit.Commit._entries_to_recheck",
+MUTATIONS = {
+    "its reads run again at the leader": Mutation(
+        "_transaction.validation.commit.Committer._entries_to_recheck",
         returns([]),
         on_file("serializable", "0 miss", f"shell {RAISE}", f"0 {GET}", f"0 {WORD}", "0 commit"),
     ),
-    "so do its fetches": Sabotage(
+    "so do its fetches": Mutation(
         "_transaction.log.statement_log.StatementLog.mark_follower_read",
         returns(None),
         on_file("serializable", "0 miss", f"shell {RAISE}", f"0 {RAISE} RETURNING n", "0 commit"),
     ),
-    "reads that wait become steps": Sabotage(
+    "reads that wait become steps": Mutation(
         "_replica.optimistic_reads.TransactionReads.flush",
         returns(None),
         on_file(
@@ -49,7 +49,7 @@ SABOTAGES = {
             *(f"0 {GET}", "0 commit", f"0 {GET}", f"1 {RAISE}", f"0 {WORD}", "0 commit"),
         ),
     ),
-    "its time moves only with the same rows": Sabotage(
+    "its time moves only with the same rows": Mutation(
         "_replica.optimistic_reads.encode",
         returns(b""),
         # Without its write, the transaction would keep a snapshot.
@@ -57,7 +57,7 @@ SABOTAGES = {
             "autocommit", "0 begin", f"0 {WORD}", f"0 {GET}", "1 UPDATE t SET n = 9", f"0 {OTHER}"
         ),
     ),
-    "it has no sqlite_sequence": Sabotage(
+    "it has no sqlite_sequence": Mutation(
         "_replica.eligibility._INTERNAL",
         (),
         on_file(
@@ -67,14 +67,14 @@ SABOTAGES = {
             "0 SELECT seq FROM sqlite_sequence",
         ),
     ),
-    "the leader confirms an error": Sabotage(
+    "the leader confirms an error": Mutation(
         "_transaction.workspace.prefetch.FetchedPredicates.has_follower_rows",
         False,
         on_file(
             "serializable", f"1 {WORD}", "0 follow", "0 lag", "shell DELETE FROM word", f"0 {WORD}"
         ),
     ),
-    "the leader answers under a lock": Sabotage(
+    "the leader answers under a lock": Mutation(
         "_transaction.read_policy.ReadPolicy.may_read_replica",
         returns(True),
         on_file(
@@ -87,12 +87,12 @@ SABOTAGES = {
 }
 
 
-@pytest.mark.parametrize("rule", SABOTAGES)
+@pytest.mark.parametrize("rule", MUTATIONS)
 def test_model_notices(checker: Checker, rule: str) -> None:
-    sabotage = SABOTAGES[rule]
-    assert checker.difference(sabotage.witness) is None
-    with sabotage.applied():
-        difference = checker.difference(sabotage.witness)
+    mutation = MUTATIONS[rule]
+    assert checker.difference(mutation.witness) is None
+    with mutation.applied():
+        difference = checker.difference(mutation.witness)
     assert difference
     assert not difference.kind.startswith(("TypeError", "AttributeError")), "the sabotage is broken"
 

@@ -11,11 +11,11 @@ from unittest import mock
 
 import pytest
 
-from pyrqlite._plan.sandboxing.sandbox_plan import Shows, plan_sandbox
+from pyrqlite._plan.sandboxing.sandbox_plan import ResultScope, plan_sandbox
 from pyrqlite._sandbox.transaction_sandbox import TransactionSandbox
 from tests.model.program import Call, Mode, Program, Step
 from tests.model.search import Checker
-from tests.model.test_sabotages import returns
+from tests.model.test_mutations import returns
 
 pytestmark = pytest.mark.parametrize(
     "checker", ["embedded", pytest.param("rqlited", marks=pytest.mark.rqlited)], indirect=True
@@ -282,7 +282,7 @@ HOOKS = "_sandbox.constraint_hooks.Hooks"
 
 
 def plan_that_shows_nothing(*arguments: Any) -> object:
-    return replace(plan_sandbox(*arguments), shows=Shows.NOTHING)
+    return replace(plan_sandbox(*arguments), shows=ResultScope.NOTHING)
 
 
 def reset_only_once(sandbox: TransactionSandbox, reset: Any = TransactionSandbox.reset) -> None:
@@ -291,7 +291,7 @@ def reset_only_once(sandbox: TransactionSandbox, reset: Any = TransactionSandbox
 
 
 # For an attack: what defends against it, and what takes its place.
-SABOTAGES = {
+MUTATIONS = {
     "unique index on some rows": (f"{SANDBOX}.TransactionSandbox.whole_tables", frozenset({"t"})),
     "next transaction": (f"{SANDBOX}.TransactionSandbox.reset", reset_only_once),
     "claim a job": ("_plan.sandboxing.supported_writes.depends_on_order", returns(False)),
@@ -327,9 +327,9 @@ def test_attack(checker: Checker, name: str) -> None:
     assert checker.difference(ATTACKS[name]) is None
 
 
-@pytest.mark.parametrize("name", SABOTAGES)
+@pytest.mark.parametrize("name", MUTATIONS)
 def test_model_notices(checker: Checker, name: str) -> None:
-    target, replacement = SABOTAGES[name]
+    target, replacement = MUTATIONS[name]
     with mock.patch(f"pyrqlite.{target}", replacement):
         difference = checker.difference(ATTACKS[name])
     assert difference

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from pyrqlite._transaction.validation.commit import Commit
+from pyrqlite._transaction.validation.commit import Committer
 from tests.model.histories import random_program
 from tests.model.program import Program, Step
 from tests.model.search import Checker
@@ -17,13 +17,13 @@ def test_pauses_decide_on_the_last_look(
     checker: Checker, monkeypatch: pytest.MonkeyPatch, pause: float, looks: bool
 ) -> None:
     repeated: list[Any] = []
-    find = Commit._entries_to_recheck
+    find = Committer._entries_to_recheck
 
-    def spy(commit: Commit) -> list[Any]:
+    def spy(commit: Committer) -> list[Any]:
         repeated.extend(found := find(commit))
         return found
 
-    monkeypatch.setattr(Commit, "_entries_to_recheck", spy)
+    monkeypatch.setattr(Committer, "_entries_to_recheck", spy)
     setup = (
         "CREATE TABLE t (id INTEGER PRIMARY KEY, name TEXT, n INT)",
         "INSERT INTO t VALUES (1, 'a\ufffd', 0)",

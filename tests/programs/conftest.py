@@ -27,7 +27,7 @@ from tests.support.servers import ClusterFactory
 
 PAGE = Path(__file__).parents[2] / "docs" / "programs.md"
 SCENARIOS = Path(__file__).parent / "scenarios"  # what the programs run
-PATIENCE = 300.0  # seconds
+TIMEOUT = 300.0  # seconds
 T = TypeVar("T")
 
 
@@ -54,7 +54,7 @@ class Process:
         ours = r"pyrqlite: .* is redirected to .*\n|\S+: DeterminismWarning: .*\n  .*\n"
         return re.sub(ours, "", self.log.read_text())
 
-    def wait_for(self, text: str, seconds: float = PATIENCE) -> None:
+    def wait_for(self, text: str, seconds: float = TIMEOUT) -> None:
         """Wait until it has printed this."""
         wait_until(
             lambda: text in self.output or self._process.poll() is not None,
@@ -63,7 +63,7 @@ class Process:
         )
         assert text in self.output, self.output
 
-    def finish(self, seconds: float = PATIENCE) -> str:
+    def finish(self, seconds: float = TIMEOUT) -> str:
         """Wait for its end, which has to be a success, and return what it has printed."""
         assert self._process.wait(seconds) == 0, self.output
         return self.output
@@ -141,7 +141,7 @@ def program(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Program]
 
 
 @dataclass
-class Site:
+class ScenarioSite:
     """An empty folder in which a scenario runs its commands. With a `cluster`, `file` is redirected to it."""
 
     folder: Path
@@ -158,7 +158,7 @@ class Site:
         self.processes.append(Process(command, self.folder, len(self.processes)))
         return self.processes[-1]
 
-    def run(self, command: str, seconds: float = PATIENCE) -> str:
+    def run(self, command: str, seconds: float = TIMEOUT) -> str:
         """Run a command, which has to succeed. Return what it has printed, with "." for the folder."""
         return self.start(command).finish(seconds).replace(str(self.folder), ".")
 
@@ -179,37 +179,39 @@ class Site:
 
 
 @dataclass
-class Comparison:
+class ScenarioComparison:
     """The fixture `compare`. Mark its tests with `cluster`."""
 
     folder: Path
     start_cluster: ClusterFactory
 
-    def __call__(self, scenario: Callable[[Site], T], file: str, *, foreign_keys: bool) -> T:
+    def __call__(
+        self, scenario: Callable[[ScenarioSite], T], file: str, *, foreign_keys: bool
+    ) -> T:
         """Run a scenario on a file, and on three nodes. Return its result, which has to be the same on both.
 
         The scenario has to call `kill_leader` once. `file` is relative to the folder of the site.
         """
-        expected = self._run(scenario, Site(self.folder / "on-file", file))
+        expected = self._run(scenario, ScenarioSite(self.folder / "on-file", file))
         # With rqlite's own timeouts, since a program that starts can keep a node from the CPU.
         options = NodeOptions(foreign_keys=foreign_keys, raft_timeout="1s")
         cluster = self.start_cluster(options=options)
-        site = Site(self.folder / "on-cluster", file, cluster)
+        site = ScenarioSite(self.folder / "on-cluster", file, cluster)
         assert self._run(scenario, site) == expected
         assert [node.running for node in cluster.nodes].count(False) == 1
         assert b"placeholder_of_pyrqlite" in (site.folder / file).read_bytes()
         return expected
 
-    def _run(self, scenario: Callable[[Site], T], site: Site) -> T:
+    def _run(self, scenario: Callable[[ScenarioSite], T], site: ScenarioSite) -> T:
         (site.folder / site.file).parent.mkdir(parents=True)
         with closing(site):
             return scenario(site)
 
 
 @pytest.fixture
-def compare(tmp_path: Path, cluster_factory: ClusterFactory) -> Comparison:
+def compare(tmp_path: Path, cluster_factory: ClusterFactory) -> ScenarioComparison:
     """Compare what a program does on a file and on a cluster that loses its leader."""
-    return Comparison(tmp_path, cluster_factory)
+    return ScenarioComparison(tmp_path, cluster_factory)
 
 
 @pytest.fixture(params=[False, True], ids=["without-fk", "with-fk"])

@@ -9,7 +9,7 @@ from typing import Any
 from urllib.parse import urlencode
 
 import pyrqlite
-from tests.programs.conftest import PATIENCE, Process
+from tests.programs.conftest import TIMEOUT, Process
 from tests.support.rqlited import RqlitedCluster, RqlitedNode, wait_until
 
 WORKERS = 8
@@ -57,7 +57,7 @@ def wait_for_count(cluster: RqlitedCluster, sql: str, least: int) -> None:
         wait_until(
             lambda: connection.execute(sql).fetchall()[0][0] >= least,
             what=f"{sql} gives {least}",
-            seconds=PATIENCE,
+            seconds=TIMEOUT,
         )
 
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.programs.conftest import SCENARIOS, Comparison, Site
+from tests.programs.conftest import SCENARIOS, ScenarioComparison, ScenarioSite
 from tests.support.rqlited import free_port, wait_until
 from tests.support.servers import ClusterFactory
 
@@ -34,7 +34,7 @@ RESULTS = [
 SCHEMA = "SELECT type, name, sql FROM sqlite_master WHERE sql NOT NULL ORDER BY 1, 2"
 
 
-def command(site: Site) -> str:
+def command(site: ScenarioSite) -> str:
     port = free_port()
     settings = {
         "DATABASE__SQL_ALCHEMY_CONN": f"sqlite:///{site.folder / FILE}",
@@ -54,14 +54,14 @@ def command(site: Site) -> str:
     return f"env AIRFLOW_HOME={site.folder} {variables} airflow"
 
 
-def contents(site: Site) -> list[object]:
+def contents(site: ScenarioSite) -> list[object]:
     # The order in which Alembic writes the constraints of a table differs from run to run.
     objects = site.query(SCHEMA).splitlines()
     schema = [sorted(line.strip(", ") for line in each.split(r"\n")) for each in objects]
     return [*map(site.query, RESULTS), *schema]
 
 
-def run_dags(site: Site) -> None:
+def run_dags(site: ScenarioSite) -> None:
     (site.folder / "dags").mkdir()
     (site.folder / "hold").touch()
     standalone = site.start(f"{command(site)} standalone")
@@ -75,7 +75,7 @@ def run_dags(site: Site) -> None:
     standalone.kill()
 
 
-def migrate(site: Site, arguments: str, step: str) -> None:
+def migrate(site: ScenarioSite, arguments: str, step: str) -> None:
     if site.cluster is not None:
         site.cluster.revive()
     process = site.start(f"{command(site)} db {arguments}")
@@ -84,8 +84,8 @@ def migrate(site: Site, arguments: str, step: str) -> None:
     process.finish(SECONDS)
 
 
-def test_dags_and_migrations(compare: Comparison) -> None:
-    def scenario(site: Site) -> list[list[object]]:
+def test_dags_and_migrations(compare: ScenarioComparison) -> None:
+    def scenario(site: ScenarioSite) -> list[list[object]]:
         run_dags(site)
         first = contents(site)
         migrate(site, "downgrade --yes --to-version 2.7.0", "Standardize UUID column format")
@@ -100,5 +100,5 @@ def test_dags_and_migrations(compare: Comparison) -> None:
 
 
 def test_it_needs_foreign_keys(tmp_path: Path, cluster_factory: ClusterFactory) -> None:
-    with closing(Site(tmp_path, FILE, cluster_factory())) as site:
+    with closing(ScenarioSite(tmp_path, FILE, cluster_factory())) as site:
         site.start(f"{command(site)} db migrate").wait_for("start rqlited with -fk", SECONDS)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.programs.conftest import Comparison, Site
+from tests.programs.conftest import ScenarioComparison, ScenarioSite
 
 pytest.importorskip("buku")
 pytestmark = pytest.mark.cluster
@@ -12,8 +12,8 @@ pytestmark = pytest.mark.cluster
 BUKU = "env XDG_DATA_HOME=. buku --nostdin --np --nc --offline"
 
 
-def test_bookmarks(compare: Comparison, foreign_keys: bool) -> None:
-    def scenario(site: Site) -> list[str]:
+def test_bookmarks(compare: ScenarioComparison, foreign_keys: bool) -> None:
+    def scenario(site: ScenarioSite) -> list[str]:
         def run(*commands: str) -> list[str]:
             return [site.run(f"{BUKU} {each}") for each in commands]
 

@@ -9,7 +9,7 @@ from urllib.parse import quote
 
 import pytest
 
-from tests.programs.conftest import PATIENCE, SCENARIOS, Comparison, Site
+from tests.programs.conftest import SCENARIOS, TIMEOUT, ScenarioComparison, ScenarioSite
 from tests.support.rqlited import free_port
 
 pytest.importorskip("datasette")
@@ -49,11 +49,11 @@ SLOW = "/library.json?_timelimit=50&sql=" + quote(
 LIMITS = ["sql_time_limit_ms", "facet_time_limit_ms", "facet_suggest_time_limit_ms"]
 
 
-def test_pages(compare: Comparison, foreign_keys: bool) -> None:
-    def scenario(site: Site) -> dict[str, tuple[int, str]]:
+def test_pages(compare: ScenarioComparison, foreign_keys: bool) -> None:
+    def scenario(site: ScenarioSite) -> dict[str, tuple[int, str]]:
         def get(page: str) -> tuple[int, str]:
             try:
-                response = urllib.request.urlopen(f"http://{address}{page}", timeout=PATIENCE)
+                response = urllib.request.urlopen(f"http://{address}{page}", timeout=TIMEOUT)
             except urllib.error.HTTPError as error:
                 response = error
             with response:

@@ -6,7 +6,7 @@ import shutil
 
 import pytest
 
-from tests.programs.conftest import SCENARIOS, Comparison, Site
+from tests.programs.conftest import SCENARIOS, ScenarioComparison, ScenarioSite
 
 pytest.importorskip("dbt.adapters.sqlite")
 pytestmark = pytest.mark.cluster
@@ -14,8 +14,8 @@ pytestmark = pytest.mark.cluster
 DBT = "env DO_NOT_TRACK=1 dbt --quiet build"
 
 
-def test_an_incremental_model(compare: Comparison, foreign_keys: bool) -> None:
-    def scenario(site: Site) -> list[str]:
+def test_an_incremental_model(compare: ScenarioComparison, foreign_keys: bool) -> None:
+    def scenario(site: ScenarioSite) -> list[str]:
         def build(first: int) -> str:
             rows = [f"{n},shop {n % 3},{n + first}.5,{first}" for n in range(first, first + 20)]
             (site.folder / "seeds/sale.csv").write_text("\n".join(["id,shop,price,batch", *rows]))

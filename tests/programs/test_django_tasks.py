@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 import pyrqlite
-from tests.programs.conftest import PATIENCE, Program, Site
+from tests.programs.conftest import TIMEOUT, Program, ScenarioSite
 from tests.programs.faults import (
     WORKERS,
     hosts,
@@ -59,7 +59,7 @@ def test_tasks(program: Program) -> None:
             states = dict(connection.execute(STATES).fetchall())
             return None if "READY" in states or states.get("RUNNING", 0) > 1 else states
 
-        states = wait_until(end, what="no task is left", seconds=PATIENCE)
+        states = wait_until(end, what="no task is left", seconds=TIMEOUT)
     assert sum(states.values()) == 51
     assert states["SUCCESSFUL"] >= 50  # the worker may have been killed in the middle of one
     assert "FAILED" not in states
@@ -71,7 +71,7 @@ def test_tasks(program: Program) -> None:
         return lines if len(lines) >= 50 else None
 
     # A worker reports a task only after it has committed the result.
-    done = wait_until(reported, what="the workers have reported their tasks", seconds=PATIENCE)
+    done = wait_until(reported, what="the workers have reported their tasks", seconds=TIMEOUT)
     assert len(done) == len({*done})
 
 
@@ -83,7 +83,7 @@ def test_each_task_is_claimed_once(three_nodes: RqlitedCluster, tmp_path: Path) 
     manage = "env DJANGO_SETTINGS_MODULE=settings python -m django"
     add = f"{manage} shell --command 'import jobs; [*map(jobs.report.enqueue, %r)]'"
     count = f"SELECT count(*) FROM {TABLE} WHERE status"
-    with closing(Site(tmp_path, "")) as site:
+    with closing(ScenarioSite(tmp_path, "")) as site:
         site.run(f"{manage} migrate")
         workers = [site.start(f"{manage} db_worker --no-reload") for _ in range(WORKERS)]
         for worker in workers:

@@ -6,7 +6,7 @@ import shlex
 
 import pytest
 
-from tests.programs.conftest import SCENARIOS, Comparison, Site
+from tests.programs.conftest import SCENARIOS, ScenarioComparison, ScenarioSite
 
 pytest.importorskip("dlt")
 pytestmark = pytest.mark.cluster
@@ -15,8 +15,8 @@ LOAD = f"env RUNTIME__DLTHUB_TELEMETRY=false python {shlex.quote(str(SCENARIOS /
 
 
 @pytest.mark.parametrize("dataset", ["main", "shop"])
-def test_a_merge(compare: Comparison, foreign_keys: bool, dataset: str) -> None:
-    def scenario(site: Site) -> list[str]:
+def test_a_merge(compare: ScenarioComparison, foreign_keys: bool, dataset: str) -> None:
+    def scenario(site: ScenarioSite) -> list[str]:
         first = site.run(f"{LOAD} {dataset} 0")
         site.kill_leader()
         second = site.run(f"{LOAD} {dataset} 10")

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.programs.conftest import SCENARIOS, Comparison, Site
+from tests.programs.conftest import SCENARIOS, ScenarioComparison, ScenarioSite
 from tests.support.servers import ClusterFactory
 
 pytest.importorskip("homeassistant")
@@ -36,8 +36,8 @@ def command(part: str) -> str:
     return f"python {SCENARIOS}/home_assistant.py {part} {MIDNIGHT}"
 
 
-def test_recorder(compare: Comparison) -> None:
-    def scenario(site: Site) -> list[str]:
+def test_recorder(compare: ScenarioComparison) -> None:
+    def scenario(site: ScenarioSite) -> list[str]:
         results = []
         for part, day in (("first", 5), ("second", 39)):  # while it records, and while it purges
             if site.cluster is not None:
@@ -56,5 +56,5 @@ def test_recorder(compare: Comparison) -> None:
 
 
 def test_it_needs_foreign_keys(tmp_path: Path, cluster_factory: ClusterFactory) -> None:
-    with closing(Site(tmp_path, FILE, cluster_factory())) as site:
+    with closing(ScenarioSite(tmp_path, FILE, cluster_factory())) as site:
         site.start(command("first")).wait_for("start rqlited with -fk", SECONDS)

@@ -6,7 +6,7 @@ import shlex
 
 import pytest
 
-from tests.programs.conftest import SCENARIOS, Comparison, Site
+from tests.programs.conftest import SCENARIOS, ScenarioComparison, ScenarioSite
 
 pytest.importorskip("ibis")
 pytestmark = pytest.mark.cluster
@@ -14,8 +14,8 @@ pytestmark = pytest.mark.cluster
 SALES = f"python {shlex.quote(str(SCENARIOS / 'ibis_sales.py'))}"
 
 
-def test_analysis(compare: Comparison, foreign_keys: bool) -> None:
-    def scenario(site: Site) -> list[str]:
+def test_analysis(compare: ScenarioComparison, foreign_keys: bool) -> None:
+    def scenario(site: ScenarioSite) -> list[str]:
         site.run(f"{SALES} load")
         site.kill_leader()
         return [site.run(f"{SALES} ask"), site.query("SELECT * FROM report ORDER BY 1")]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.programs.conftest import Comparison, Site
+from tests.programs.conftest import ScenarioComparison, ScenarioSite
 
 pytest.importorskip("IPython")
 pytestmark = pytest.mark.cluster
@@ -12,8 +12,8 @@ pytestmark = pytest.mark.cluster
 IPYTHON = "env IPYTHONDIR=. ipython --no-banner --simple-prompt --HistoryManager.db_log_output=True"
 
 
-def test_history(compare: Comparison, foreign_keys: bool) -> None:
-    def scenario(site: Site) -> list[str]:
+def test_history(compare: ScenarioComparison, foreign_keys: bool) -> None:
+    def scenario(site: ScenarioSite) -> list[str]:
         (site.folder / "first").write_text("".join(f"'Zoë' * {n}\n" for n in range(40)))
         (site.folder / "second").write_text(
             "%history -n -o ~1/1-40\n%history -u -g *3?\n%rerun ~1/3\n"

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from tests.programs.conftest import PATIENCE, Comparison, Site
+from tests.programs.conftest import TIMEOUT, ScenarioComparison, ScenarioSite
 from tests.support.rqlited import free_port, wait_until
 
 pytest.importorskip("isso")
@@ -26,8 +26,8 @@ enabled = false
 """
 
 
-def test_comments(compare: Comparison, foreign_keys: bool) -> None:
-    def scenario(site: Site) -> list[Any]:
+def test_comments(compare: ScenarioComparison, foreign_keys: bool) -> None:
+    def scenario(site: ScenarioSite) -> list[Any]:
         browser = urllib.request.build_opener(urllib.request.HTTPCookieProcessor())
 
         def without_times(found: dict[str, Any]) -> dict[str, Any]:
@@ -36,7 +36,7 @@ def test_comments(compare: Comparison, foreign_keys: bool) -> None:
         def send(method: str, path: str, body: Any = None) -> Any:
             url, headers = f"http://127.0.0.1:{port}{path}", {"Content-Type": "application/json"}
             request = urllib.request.Request(url, json.dumps(body).encode(), headers, method=method)
-            with browser.open(request, timeout=PATIENCE) as response:
+            with browser.open(request, timeout=TIMEOUT) as response:
                 return json.load(response, object_hook=without_times)
 
         def write(n: int) -> Any:
@@ -46,7 +46,7 @@ def test_comments(compare: Comparison, foreign_keys: bool) -> None:
         port = free_port()
         (site.folder / "isso.cfg").write_text(CONFIG.format(port=port))
         site.start("isso -c isso.cfg run")
-        wait_until(lambda: is_listening(port), what="Isso listens", seconds=PATIENCE)
+        wait_until(lambda: is_listening(port), what="Isso listens", seconds=TIMEOUT)
         said = [write(n) for n in range(5)]
         site.kill_leader()
         return [

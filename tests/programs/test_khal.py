@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.programs.conftest import Comparison, Site
+from tests.programs.conftest import ScenarioComparison, ScenarioSite
 
 pytest.importorskip("khal")
 pytestmark = pytest.mark.cluster
@@ -27,8 +27,8 @@ longdatetimeformat = %Y-%m-%d %H:%M
 """
 
 
-def test_events(compare: Comparison, foreign_keys: bool) -> None:
-    def scenario(site: Site) -> list[str]:
+def test_events(compare: ScenarioComparison, foreign_keys: bool) -> None:
+    def scenario(site: ScenarioSite) -> list[str]:
         def run(*commands: str) -> list[str]:
             return [site.run(f"{KHAL} {each}") for each in commands]
 

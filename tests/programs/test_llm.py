@@ -8,7 +8,7 @@ import shutil
 
 import pytest
 
-from tests.programs.conftest import SCENARIOS, Comparison, Site
+from tests.programs.conftest import SCENARIOS, ScenarioComparison, ScenarioSite
 
 pytest.importorskip("llm")
 pytestmark = pytest.mark.cluster
@@ -17,15 +17,15 @@ LLM = "env LLM_USER_PATH=. sh -c 'PYTHONPATH=$PYTHONPATH:plugin exec llm \"$@\"'
 WORDS = ["sea", "night", "garden", "river", "winter", "café", "stone"]
 
 
-def install_plugin(site: Site) -> None:
+def install_plugin(site: ScenarioSite) -> None:
     shutil.copytree(SCENARIOS / "llm", site.folder / "plugin")
     (info := site.folder / "plugin" / "llm_tiny-1.dist-info").mkdir()
     (info / "METADATA").write_text("Name: llm-tiny\nVersion: 1\n")
     (info / "entry_points.txt").write_text("[llm]\ntiny = llm_tiny\n")
 
 
-def test_embeddings(compare: Comparison, foreign_keys: bool) -> None:
-    def scenario(site: Site) -> list[str]:
+def test_embeddings(compare: ScenarioComparison, foreign_keys: bool) -> None:
+    def scenario(site: ScenarioSite) -> list[str]:
         install_plugin(site)
         notes = [{"id": n, "text": f"{WORDS[n % 7]} {'a' * (n // 7)}"} for n in range(300)]
         (site.folder / "notes.json").write_text(json.dumps(notes))
@@ -47,8 +47,8 @@ def test_embeddings(compare: Comparison, foreign_keys: bool) -> None:
     assert (similar.count("score"), rows.count("\n")) == (5, 300)
 
 
-def test_logs(compare: Comparison, foreign_keys: bool) -> None:
-    def scenario(site: Site) -> list[str]:
+def test_logs(compare: ScenarioComparison, foreign_keys: bool) -> None:
+    def scenario(site: ScenarioSite) -> list[str]:
         install_plugin(site)
         (site.folder / "poem.txt").write_text("the sea at night")
         said = [site.run(f"{LLM} -m echo -f poem.txt -s 'be short' 'a garden' </dev/null")]

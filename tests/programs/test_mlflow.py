@@ -9,7 +9,7 @@ import pytest
 
 import pyrqlite
 from tests.docs.pages import steps
-from tests.programs.conftest import PAGE, PATIENCE, Program
+from tests.programs.conftest import PAGE, TIMEOUT, Program
 from tests.support.rqlited import free_port
 
 pytest.importorskip("mlflow")
@@ -42,7 +42,7 @@ def test_server(program: Program) -> None:
     command = command.replace("4001", program.url.rpartition(":")[2])
     program.start(f"--port {port} --workers 1", command=command).wait_for("Uvicorn running")
     url = f"http://127.0.0.1:{port}/api/2.0/mlflow/experiments/search?max_results=9"
-    with urllib.request.urlopen(url, timeout=PATIENCE) as response:
+    with urllib.request.urlopen(url, timeout=TIMEOUT) as response:
         shown = {(each["name"],) for each in json.load(response)["experiments"]}
     with pyrqlite.connect(program.url) as connection:
         assert shown == {*connection.execute("SELECT name FROM experiments")}

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.programs.conftest import SCENARIOS, Comparison, Site
+from tests.programs.conftest import SCENARIOS, ScenarioComparison, ScenarioSite
 
 pytest.importorskip("agents")
 pytestmark = pytest.mark.cluster
@@ -13,8 +13,8 @@ pytestmark = pytest.mark.cluster
 @pytest.mark.parametrize(
     "kind", ["SQLiteSession", "AdvancedSQLiteSession", "AsyncSQLiteSession", "SQLAlchemySession"]
 )
-def test_sessions(compare: Comparison, kind: str, foreign_keys: bool) -> None:
-    def scenario(site: Site) -> list[str]:
+def test_sessions(compare: ScenarioComparison, kind: str, foreign_keys: bool) -> None:
+    def scenario(site: ScenarioSite) -> list[str]:
         command = f"python {SCENARIOS}/agent_sessions.py {kind}"
         talk = site.start(f"{command} talk")
         talk.wait_for("turn")

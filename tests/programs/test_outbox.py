@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.programs.conftest import SCENARIOS, Process, Site
+from tests.programs.conftest import SCENARIOS, Process, ScenarioSite
 from tests.programs.faults import WORKERS, hosts, rows_of_all_nodes, work_through_faults
 from tests.support.rqlited import RqlitedCluster
 
@@ -21,7 +21,7 @@ DELIVERED = "SELECT number FROM delivery JOIN message ON message.id = message_id
 def start(three_nodes: RqlitedCluster, tmp_path: Path) -> Iterator[Start]:
     """Starts a command of the outbox, whose tables exist."""
     program = f"python {SCENARIOS / 'outbox.py'} 'rqlite://[{hosts(three_nodes)}]/'"
-    with closing(Site(tmp_path, "")) as site:
+    with closing(ScenarioSite(tmp_path, "")) as site:
         site.run(f"{program} create")
         yield lambda command: site.start(f"{program} {command}")
 

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import pytest
 
-from tests.programs.conftest import SCENARIOS, Comparison, Site
+from tests.programs.conftest import SCENARIOS, ScenarioComparison, ScenarioSite
 
 pytest.importorskip("persistqueue")
 pytestmark = pytest.mark.cluster
 
 
-def test_jobs(compare: Comparison, foreign_keys: bool) -> None:
-    def scenario(site: Site) -> str:
+def test_jobs(compare: ScenarioComparison, foreign_keys: bool) -> None:
+    def scenario(site: ScenarioSite) -> str:
         work = site.start(f"python {SCENARIOS}/queue_work.py")
         work.wait_for("filled")
         site.kill_leader()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.programs.conftest import Comparison, Site
+from tests.programs.conftest import ScenarioComparison, ScenarioSite
 
 pytest.importorskip("roundup")
 pytestmark = pytest.mark.cluster
@@ -19,8 +19,8 @@ database = instance.open('tracker').open('admin')
 print(sorted(database.indexer.search(['garden'], database.issue)))" """
 
 
-def test_issues(compare: Comparison, foreign_keys: bool) -> None:
-    def scenario(site: Site) -> list[str]:
+def test_issues(compare: ScenarioComparison, foreign_keys: bool) -> None:
+    def scenario(site: ScenarioSite) -> list[str]:
         def run(*commands: str) -> str:
             (site.folder / "commands").write_text("\n".join([*commands, "commit", "exit\n"]))
             return site.run(f"{ADMIN} <commands")

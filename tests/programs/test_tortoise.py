@@ -7,7 +7,7 @@ import shutil
 
 import pytest
 
-from tests.programs.conftest import SCENARIOS, Comparison, Site
+from tests.programs.conftest import SCENARIOS, ScenarioComparison, ScenarioSite
 
 pytest.importorskip("aerich")
 pytestmark = pytest.mark.cluster
@@ -15,11 +15,11 @@ pytestmark = pytest.mark.cluster
 SCHEMA = "SELECT type, name, sql FROM sqlite_master ORDER BY name"
 
 
-def test_bank(compare: Comparison, foreign_keys: bool) -> None:
+def test_bank(compare: ScenarioComparison, foreign_keys: bool) -> None:
     # Tortoise turns foreign keys on, unless its URL says otherwise.
     env = "env DATABASE=sqlite://bank.db" + ("" if foreign_keys else "?foreign_keys=OFF")
 
-    def scenario(site: Site) -> list[str]:
+    def scenario(site: ScenarioSite) -> list[str]:
         def run(*commands: str) -> list[str]:
             return [re.sub(r"_\d{14}", "", site.run(f"{env} {each}")) for each in commands]
 

@@ -6,7 +6,7 @@ import shlex
 
 import pytest
 
-from tests.programs.conftest import SCENARIOS, Comparison, Site
+from tests.programs.conftest import SCENARIOS, ScenarioComparison, ScenarioSite
 
 pytest.importorskip("trac")
 pytestmark = pytest.mark.cluster
@@ -15,8 +15,8 @@ PYTHON = "env PYTHONWARNINGS=ignore"
 TICKETS = f"{PYTHON} python {shlex.quote(str(SCENARIOS / 'trac_tickets.py'))}"
 
 
-def test_an_upgrade(compare: Comparison, foreign_keys: bool) -> None:
-    def scenario(site: Site) -> list[str]:
+def test_an_upgrade(compare: ScenarioComparison, foreign_keys: bool) -> None:
+    def scenario(site: ScenarioSite) -> list[str]:
         def admin(command: str) -> str:
             return site.run(f"{PYTHON} trac-admin project {command}")
 

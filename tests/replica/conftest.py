@@ -10,8 +10,8 @@ import pytest
 from pyrqlite._replica import freshness, log_applier, replica_reader, replica_reads
 from tests.replica.sites import Site
 from tests.support.fake_clock import FakeClock
+from tests.support.io_modes import IOMode
 from tests.support.servers import RunningServer, Server
-from tests.support.worlds import World
 from tests.transactions.clients import Connect
 
 TABLES = """
@@ -23,16 +23,16 @@ CREATE INDEX line_t ON line (t);
 
 
 @pytest.fixture(autouse=True)
-def patience(monkeypatch: pytest.MonkeyPatch, fake_clock: FakeClock) -> None:
+def long_timeouts(monkeypatch: pytest.MonkeyPatch, fake_clock: FakeClock) -> None:
     """On a busy machine no time ends either."""
     monkeypatch.setattr(freshness, "CLOCK_SECONDS", 1e6)
-    monkeypatch.setattr(replica_reader, "_MOST_SECONDS", 1e6)
-    monkeypatch.setattr(replica_reader, "_MOST_SECONDS_IN_LOOP", 1e6)
+    monkeypatch.setattr(replica_reader, "_MAX_SECONDS", 1e6)
+    monkeypatch.setattr(replica_reader, "_MAX_SECONDS_IN_LOOP", 1e6)
     monkeypatch.setattr(replica_reader, "_PAUSE_SECONDS", 0.0)
     monkeypatch.setattr(log_applier, "POLL_SECONDS", 1e6)
     monkeypatch.setattr(log_applier, "STABLE_SCHEMA_SECONDS", 0.0)
     monkeypatch.setattr(log_applier, "RETRY_SECONDS", 0.02)
-    monkeypatch.setattr(log_applier, "_FIRST_PAUSE_SECONDS", 0.0)
+    monkeypatch.setattr(log_applier, "_FIRST_DELAY_SECONDS", 0.0)
     monkeypatch.setattr(replica_reads, "WAIT_SECONDS", 60.0)
 
 
@@ -59,6 +59,6 @@ def path(site: Site) -> str:
 
 
 @pytest.fixture
-def connect(site: Site, path: str, world: World) -> Connect:
+def connect(site: Site, path: str, io_mode: IOMode) -> Connect:
     """Opens connections that apply each statement at once, without `replica` unless it is given."""
-    return lambda **options: site.connect(world.connect, **{"replica": None, **options})
+    return lambda **options: site.connect(io_mode.connect, **{"replica": None, **options})

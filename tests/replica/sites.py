@@ -31,7 +31,7 @@ class Site:
         self.path.parent.mkdir(exist_ok=True)
         self._opened: list[Connection] = []
         self.writer = self.connect(replica=None)
-        self._elsewhere = mock.patch.object(self.writer._session.database, "tell_replicas")
+        self._elsewhere = mock.patch.object(self.writer._session.database, "notify_replicas")
         self._elsewhere.start()
         self.writer.executescript(
             "CREATE TABLE t (id INTEGER PRIMARY KEY, n); INSERT INTO t VALUES (1, 0)"

@@ -11,7 +11,7 @@ from sqlalchemy.ext.asyncio import create_async_engine
 
 import pyrqlite.sqlite3
 from tests.replica.sites import ROWS, Site, replica_of, without_polls
-from tests.support.worlds import World
+from tests.support.io_modes import IOMode
 from tests.transactions.clients import query
 
 N = text("SELECT n FROM t")
@@ -25,10 +25,10 @@ POOLS = [
 @pytest.mark.parametrize("level", [None, "auto"])
 @pytest.mark.parametrize("unit", ["connection", "implicit", "BEGIN", "rollback"])
 def test_the_first_read_waits_for_one_poll(
-    site: Site, world: World, unit: str, level: str | None
+    site: Site, io_mode: IOMode, unit: str, level: str | None
 ) -> None:
     warm, sent = site.warm()
-    connection = site.connect(world.connect, level=level, autocommit=unit != "implicit")
+    connection = site.connect(io_mode.connect, level=level, autocommit=unit != "implicit")
     for n in (1, 2, 3):  # a query that the file knows takes a shorter way
         if unit == "rollback":  # as a pool does when it gets the connection back
             connection.rollback()
@@ -36,7 +36,7 @@ def test_the_first_read_waits_for_one_poll(
         site.without_driver(f"UPDATE t SET n = {n}")
         sent.requests.clear()
         if unit == "connection":
-            connection = site.connect(world.connect, level=level)
+            connection = site.connect(io_mode.connect, level=level)
         elif unit == "BEGIN":
             connection.execute("BEGIN")
         assert sent.paths == []

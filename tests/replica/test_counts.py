@@ -31,7 +31,7 @@ from tests.support.rqlited import wait_until
 from tests.transactions.clients import counting
 
 _, url, path = sys.argv
-replica_reads.WAIT_SECONDS = replica_reader._MOST_SECONDS = 60
+replica_reads.WAIT_SECONDS = replica_reader._MAX_SECONDS = 60
 freshness.CLOCK_SECONDS = log_applier.POLL_SECONDS = 1e6
 entry = {"ENGINE": "django_rqlite", "NAME": url, "OPTIONS": {"replica": path}}
 settings.configure(DATABASES={"default": entry})
@@ -81,15 +81,15 @@ def test_order_entry(site: Site, monkeypatch: pytest.MonkeyPatch, fake_clock: Fa
     assert workloads.is_consistent(Cursors(site.writer), 0)
 
 
-@pytest.mark.parametrize(("autocommit", "most"), [(True, 30), (False, 38)])
-def test_a_point_read(any_site: Site, autocommit: bool, most: int) -> None:
+@pytest.mark.parametrize(("autocommit", "maximum"), [(True, 30), (False, 38)])
+def test_a_point_read(any_site: Site, autocommit: bool, maximum: int) -> None:
     _, sent = any_site.warm()
     read = partial(
         query, any_site.connect(autocommit=autocommit), "SELECT n FROM t WHERE id = ?", 1
     )
     assert read() == read() == [(0,)]
     sent.requests.clear()
-    assert calls_of(read) <= most
+    assert calls_of(read) <= maximum
     assert sent.paths == []
 
 

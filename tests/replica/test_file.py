@@ -20,7 +20,7 @@ import tenacity
 import pyrqlite
 from pyrqlite._replica import download, lock_file, log_applier, replica_reads
 from pyrqlite._replica.path_check import APPLICATION_ID
-from pyrqlite._replica.replica_writer import Copy, ReplicaFile
+from pyrqlite._replica.replica_writer import DatabaseCopy, ReplicaFile
 from pyrqlite._transport.sans_io import LocalFailure, Request
 from rqlite_embedded import EmbeddedServer, Options
 from tests.replica.sites import ROWS, Site, downloads, from_replica, poll_next, replica_of
@@ -101,19 +101,21 @@ def spoil(path: Path, start: int) -> None:
 
 
 @pytest.mark.parametrize(
-    "hurt",
+    "inject_fault",
     [Path.unlink, lambda path: spoil(path, 100), lambda path: os.truncate(path, 5000)],
     ids=["deleted", "overwritten", "cut"],
 )
 @pytest.mark.slow
-def test_a_damaged_file_is_downloaded_again(any_site: Site, hurt: Callable[[Path], None]) -> None:
+def test_a_damaged_file_is_downloaded_again(
+    any_site: Site, inject_fault: Callable[[Path], None]
+) -> None:
     any_site.warm()
     any_site.stop()
     wait_until(
         lambda: "pyrqlite file" not in {each.name for each in threading.enumerate()},
         what="the follower ends",
     )
-    hurt(any_site.path)
+    inject_fault(any_site.path)
     connection = any_site.connect()
     assert query(connection, ROWS) == [(1, 0)]
     any_site.assert_same(connection)
@@ -172,7 +174,7 @@ def test_a_full_disk(
 
     connection = any_site.warm()[0] if when == "poll" else any_site.connect()
     with monkeypatch.context() as patch:
-        owner, name = (Copy, "apply") if when == "poll" else (download._Sink, "write")
+        owner, name = (DatabaseCopy, "apply") if when == "poll" else (download._Sink, "write")
         patch.setattr(owner, name, fail)
         connection.execute("UPDATE t SET n = 1")
         wait_until(
@@ -187,7 +189,7 @@ def test_a_full_disk(
 def test_the_pause_after_a_failed_download_is_no_news(
     any_site: Site, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr(log_applier, "_FIRST_PAUSE_SECONDS", 1e6)
+    monkeypatch.setattr(log_applier, "_FIRST_DELAY_SECONDS", 1e6)
     monkeypatch.setattr(log_applier, "RETRY_SECONDS", 1e6)
     monkeypatch.setattr(download._Sink, "write", Mock(side_effect=LocalFailure("disk is full")))
     connection = any_site.connect()

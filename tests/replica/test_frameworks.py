@@ -23,7 +23,7 @@ from pyrqlite.events import listeners
 from tests.support.rqlited import wait_until
 
 _, url, path, task = sys.argv
-replica_reader._MOST_SECONDS = replica_reader._MOST_SECONDS_IN_LOOP = 60
+replica_reader._MAX_SECONDS = replica_reader._MAX_SECONDS_IN_LOOP = 60
 replica_reads.WAIT_SECONDS = 60 if task == "create" else replica_reads.WAIT_SECONDS
 options = {"replica": Path(path), "level": "none"}
 settings.configure(DATABASES={"default": {"ENGINE": "django_rqlite", "NAME": url, "OPTIONS": options}})

@@ -14,11 +14,11 @@ from pyrqlite._replica import freshness
 from pyrqlite._transport.sans_io import Request, Response
 from pyrqlite.node import Node
 from tests.replica.sites import Site, from_replica, poll_next
+from tests.support.io_modes import sync_only
 from tests.support.plain_http import send_once
-from tests.support.worlds import one_world
 from tests.transactions.clients import Connect, counting, query
 
-world = one_world
+io_mode = sync_only
 AT_NODE = "SELECT sqlite_version()"
 READ = "SELECT name FROM t WHERE id = 1"
 WRITE = "UPDATE t SET name = 'new' WHERE id = 1"

@@ -12,8 +12,8 @@ from pyrqlite import OperationalError, aio
 from pyrqlite._replica import replica_reader
 from rqlite_embedded import EmbeddedServer, Options
 from tests.replica.sites import ROWS, Site, from_replica, poll_next, replica_of, without_polls
+from tests.support.io_modes import IOMode
 from tests.support.rqlited import wait_until
-from tests.support.worlds import World
 from tests.transactions.clients import counting, query
 
 LONG = (
@@ -23,20 +23,20 @@ LONG = (
 
 
 @pytest.fixture(autouse=True)
-def no_time(patience: None, monkeypatch: pytest.MonkeyPatch) -> None:
+def no_time(long_timeouts: None, monkeypatch: pytest.MonkeyPatch) -> None:
     """A query is late when the reader first looks at the clock."""
     monkeypatch.setattr(replica_reader, "_STEPS", 20_000)
-    monkeypatch.setattr(replica_reader, "_MOST_SECONDS", -1)
-    monkeypatch.setattr(replica_reader, "_MOST_SECONDS_IN_LOOP", -1)
+    monkeypatch.setattr(replica_reader, "_MAX_SECONDS", -1)
+    monkeypatch.setattr(replica_reader, "_MAX_SECONDS_IN_LOOP", -1)
 
 
 def is_running() -> bool:
     return any(thread.name == "pyrqlite query" for thread in threading.enumerate())
 
 
-def test_in_a_report(site: Site, world: World) -> None:
+def test_in_a_report(site: Site, io_mode: IOMode) -> None:
     other, _ = site.warm()
-    connection = site.connect(world.connect)
+    connection = site.connect(io_mode.connect)
     assert query(connection, LONG, 9000) == [(9000,)]  # from a node
     with connection.transaction():
         assert query(connection, LONG, 9000) == [(9000,)]
@@ -49,11 +49,11 @@ def test_in_a_report(site: Site, world: World) -> None:
 
 
 @pytest.mark.parametrize("autocommit", [True, False])
-def test_without_a_node(tmp_path: Path, world: World, autocommit: bool) -> None:
+def test_without_a_node(tmp_path: Path, io_mode: IOMode, autocommit: bool) -> None:
     with EmbeddedServer(None, Options()) as server:
         site = Site(server.url, tmp_path)
         site.warm()
-        connection = site.connect(world.connect, level="none", autocommit=autocommit, deadline=10)
+        connection = site.connect(io_mode.connect, level="none", autocommit=autocommit, deadline=10)
         query(connection, ROWS)
     with site:
         assert [query(connection, LONG, 9000) for _ in range(2)] == [[(9000,)]] * 2

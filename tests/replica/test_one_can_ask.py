@@ -12,8 +12,8 @@ from pyrqlite._replica import freshness
 from pyrqlite.replica import ReplicaStatus
 from rqlite_embedded import EmbeddedServer, Options
 from tests.replica.sites import ROWS, Site, without_polls
+from tests.support.io_modes import IOMode
 from tests.support.rqlited import wait_until
-from tests.support.worlds import World
 from tests.transactions.clients import counting, query
 
 
@@ -22,8 +22,8 @@ def status_of(connection: Connection) -> ReplicaStatus:
     return connection.replica
 
 
-def test_after_the_wait_the_file_answers(site: Site, world: World) -> None:
-    connection = site.connect(world.connect)
+def test_after_the_wait_the_file_answers(site: Site, io_mode: IOMode) -> None:
+    connection = site.connect(io_mode.connect)
     status = status_of(connection)
     for row in [(1, 0), (1, 0, None)]:
         assert status.wait(60)
@@ -41,8 +41,8 @@ def test_a_question_starts_the_download(any_site: Site, monkeypatch: pytest.Monk
     assert 499 < (status.age or 0) < 600
 
 
-def test_it_says_why_not(any_site: Site, world: World) -> None:
-    status = status_of(any_site.connect(world.connect))
+def test_it_says_why_not(any_site: Site, io_mode: IOMode) -> None:
+    status = status_of(any_site.connect(io_mode.connect))
     any_site.path.write_bytes(b"something else" * 100)
     wait_until(lambda: "move it away" in (status.problem or ""), what="it names the problem")
     assert (status.wait(0), status.is_ready, status.age) == (False, False, None)
@@ -62,9 +62,9 @@ def test_without_a_node_only_the_level_none_is_ready(tmp_path: Path) -> None:
         assert not usual.is_ready
 
 
-def test_without_a_replica_and_after_close(any_site: Site, world: World) -> None:
-    connection = any_site.connect(world.connect)
-    assert any_site.connect(world.connect, replica=None).replica is None
+def test_without_a_replica_and_after_close(any_site: Site, io_mode: IOMode) -> None:
+    connection = any_site.connect(io_mode.connect)
+    assert any_site.connect(io_mode.connect, replica=None).replica is None
     status = status_of(connection)
     connection.close()
     with pytest.raises(ProgrammingError, match="closed"):

@@ -15,11 +15,11 @@ import pyrqlite
 import pyrqlite.sqlite3
 from pyrqlite._feed.log_reader import LogReader
 from pyrqlite._replica import log_applier
-from pyrqlite._replica.replica_writer import Copy
+from pyrqlite._replica.replica_writer import DatabaseCopy
 from tests.replica.sites import ROWS, Site, downloads, from_replica, replica_of
+from tests.support.io_modes import ASYNCIO
 from tests.support.rqlited import wait_until
 from tests.support.servers import RunningServer
-from tests.support.worlds import ASYNCIO
 from tests.transactions.clients import counting, query
 
 
@@ -107,13 +107,13 @@ def test_an_event_loop_neither_downloads_nor_applies(
     any_site: Site, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     threads: set[str] = set()
-    state = Copy.state
+    state = DatabaseCopy.state
 
-    def record(copy: Copy) -> object:
+    def record(copy: DatabaseCopy) -> object:
         threads.add(threading.current_thread().name)
         return state(copy)
 
-    monkeypatch.setattr(Copy, "state", record)
+    monkeypatch.setattr(DatabaseCopy, "state", record)
     connection = any_site.connect(ASYNCIO.connect)
     from_replica(connection)
     connection.execute("UPDATE t SET n = 1")

@@ -18,7 +18,7 @@ from sqlalchemy.orm import sessionmaker
 from pyrqlite import Connection, SerializationError
 from pyrqlite._replica import replica_snapshot
 from tests.replica.sites import Site, from_replica, replica_of, without_polls
-from tests.support.worlds import World
+from tests.support.io_modes import IOMode
 from tests.transactions.clients import counting, query
 
 N = "SELECT n FROM t WHERE id = 1"
@@ -38,9 +38,9 @@ def change(site: Site) -> Change:
 
 
 @pytest.fixture
-def report(site: Site, world: World, change: Change) -> Connection:
+def report(site: Site, io_mode: IOMode, change: Change) -> Connection:
     """A connection that has begun a transaction, and has read the row."""
-    connection = site.connect(world.connect)
+    connection = site.connect(io_mode.connect)
     connection.execute("BEGIN")
     assert query(connection, N) == [(0,)]
     return connection
@@ -114,7 +114,7 @@ def test_a_download_ends_it(site: Site, report: Connection, change: Change) -> N
 def test_a_large_wal_ends_it(
     site: Site, report: Connection, change: Change, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(replica_snapshot, "MOST_WAL_BYTES", 100_000)
+    monkeypatch.setattr(replica_snapshot, "MAX_WAL_BYTES", 100_000)
     change()
     assert query(report, N) == [(0,)]
     site.writer.execute("INSERT INTO t VALUES (2, zeroblob(200000))")

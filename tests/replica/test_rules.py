@@ -15,7 +15,7 @@ from pyrqlite import Connection
 from pyrqlite._feed import log_reader
 from pyrqlite._replica import log_applier
 from pyrqlite._replica.lock_file import LockFile
-from pyrqlite._replica.replica_writer import Copy, ReplicaFile
+from pyrqlite._replica.replica_writer import DatabaseCopy, ReplicaFile
 from pyrqlite._transport.sans_io import Request
 from tests.replica.sites import ROWS, Site, downloads, from_replica, poll_next, replica_of
 from tests.support.plain_http import send_once
@@ -94,18 +94,18 @@ def test_a_download_is_caught_up_and_then_copied_in(
     site: Site, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     connection, _ = site.warm()
-    prepare, replace_by = Copy.prepare, ReplicaFile.replace_by
+    prepare, replace_by = DatabaseCopy.prepare, ReplicaFile.replace_by
     copied: list[object] = []
 
     def write_meanwhile(*arguments: Any) -> bool:
         site.without_driver("UPDATE t SET n = 1")
         return prepare(*arguments)
 
-    def record(file: ReplicaFile, download: Copy) -> None:
+    def record(file: ReplicaFile, download: DatabaseCopy) -> None:
         copied.extend(download.connection.execute(ROWS))
         replace_by(file, download)
 
-    monkeypatch.setattr(Copy, "prepare", write_meanwhile)
+    monkeypatch.setattr(DatabaseCopy, "prepare", write_meanwhile)
     monkeypatch.setattr(ReplicaFile, "replace_by", record)
     with closing(apsw.Connection(str(site.path), apsw.SQLITE_OPEN_READONLY)) as open_reader:
         assert open_reader.execute(ROWS).fetchall() == [(1, 0)]
@@ -115,8 +115,8 @@ def test_a_download_is_caught_up_and_then_copied_in(
         )
 
 
-def test_effects_do_not_happen_twice(enforcing: str, tmp_path: Path) -> None:
-    with Site(enforcing, tmp_path) as site:
+def test_effects_do_not_happen_twice(fk_server: str, tmp_path: Path) -> None:
+    with Site(fk_server, tmp_path) as site:
         site.writer.executescript("""
             CREATE TABLE child (t REFERENCES t ON DELETE CASCADE, n CHECK (n = 1 OR n <= total_changes()));
             CREATE TABLE audit (n);
@@ -210,16 +210,16 @@ def test_the_server_answers_during_a_download(site: Site) -> None:
 
 @pytest.mark.slow
 def test_pauses_between_downloads_grow(any_site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(log_applier, "_FIRST_PAUSE_SECONDS", 0.001)
+    monkeypatch.setattr(log_applier, "_FIRST_DELAY_SECONDS", 0.001)
     monkeypatch.setattr(log_applier, "_QUIET_SECONDS", 1e6)
     connection, sent = any_site.warm()
     lock_file = LockFile(str(any_site.path))
     for doubled in (0.002, 0.004):
         any_site.without_driver(f'CREATE TABLE "{doubled}" (n)')
         from_replica(connection)
-        assert lock_file.read().pause == doubled
+        assert lock_file.read().backoff == doubled
     wait_until(lock_file.try_lock, what="the lock is free")
-    lock_file.write(pause=1e6)
+    lock_file.write(backoff=1e6)
     lock_file.unlock()
     any_site.without_driver("ALTER TABLE t ADD COLUMN c")
     poll_next(connection)
@@ -237,7 +237,7 @@ def test_polls_and_downloads_go_to_the_leader(any_site: Site) -> None:
     connection.execute("UPDATE t SET n = 1")
     assert query(connection, ROWS) == [(1, 1)]
     assert downloads(sent) == 1
-    assert all(each.kind.led and "level=none" not in each.target for each in sent.requests)
+    assert all(each.kind.needs_leader and "level=none" not in each.target for each in sent.requests)
 
 
 def version_of(connection: Connection) -> tuple[int, int]:

@@ -164,7 +164,7 @@ def test_reads_of_two_times(local: Connection, connect: Connect, changed: int) -
         assert sent.paths == []
 
 
-@pytest.mark.parametrize("limit", ["_MOST_WAITING", "_MOST_WAITING_BYTES"])
+@pytest.mark.parametrize("limit", ["_MAX_WAITING", "_MAX_WAITING_BYTES"])
 def test_very_many_reads_are_not_kept(
     local: Connection, connect: Connect, monkeypatch: pytest.MonkeyPatch, limit: str
 ) -> None:

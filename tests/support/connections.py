@@ -13,15 +13,15 @@ import requests
 import trustme
 
 from pyrqlite import Connection
+from tests.support.io_modes import SYNC, IOMode
 from tests.support.rqlited import NodeOptions, TLSFiles
-from tests.support.worlds import SYNC, World
 
 
 class Connect(Protocol):
     """The type of the fixture `connect`."""
 
     def __call__(
-        self, target: str | None = None, *, world: World = SYNC, **options: Any
+        self, target: str | None = None, *, io_mode: IOMode = SYNC, **options: Any
     ) -> Connection: ...
 
 
@@ -31,9 +31,9 @@ def connect() -> Iterator[Connect]:
     with ExitStack() as stack:
 
         def open_one(
-            target: str | None = None, *, world: World = SYNC, **options: Any
+            target: str | None = None, *, io_mode: IOMode = SYNC, **options: Any
         ) -> Connection:
-            connection = world.connect(target, **{"autocommit": True, **options})
+            connection = io_mode.connect(target, **{"autocommit": True, **options})
             stack.callback(connection.close)
             return connection
 
@@ -59,7 +59,7 @@ class Files:
     cert: str
     key: str
     client: str
-    stranger: str
+    untrusted: str
 
 
 @pytest.fixture(scope="module")
@@ -74,10 +74,10 @@ def files(tmp_path_factory: pytest.TempPathFactory) -> Files:
     authority.issue_cert("client").private_key_and_cert_chain_pem.write_to_path(
         folder / "client.pem"
     )
-    other.issue_cert("stranger").private_key_and_cert_chain_pem.write_to_path(
-        folder / "stranger.pem"
+    other.issue_cert("untrusted").private_key_and_cert_chain_pem.write_to_path(
+        folder / "untrusted.pem"
     )
-    names = ("ca", "other", "cert", "key", "client", "stranger")
+    names = ("ca", "other", "cert", "key", "client", "untrusted")
     return Files(*(str(folder / f"{name}.pem") for name in names))
 
 

@@ -13,7 +13,7 @@ from unittest import mock
 from pyrqlite import _logging, events, types
 from pyrqlite._database.state import read_your_writes
 from pyrqlite._database.state.database import _databases, forget_clusters
-from tests.support.worlds import SECONDS, give_transports_back
+from tests.support.io_modes import SECONDS, restore_transports
 
 # These run until their database is closed. Each other thread of the driver ends with its one request.
 _BACKGROUND_THREADS = {"pyrqlite locks", "pyrqlite file"}
@@ -42,7 +42,7 @@ def isolated() -> Iterator[None]:
     ):
         yield
     events.listeners[:] = listeners
-    give_transports_back()
+    restore_transports()
     if in_memory := sys.modules.get("django_rqlite.memory_databases"):
         for target, connection in [*in_memory._kept.items()]:
             if connection._session.database not in of_fixtures:

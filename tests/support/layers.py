@@ -28,7 +28,7 @@ CORE = {
     "runners": "_runner _instrumentation _lease_renewal _arrow",
     "connections": "_cursor_base _stream_base _connection_base connection cursor aio __init__",
 }
-LEAVES = {
+OPTIONAL_FEATURES = {
     "_feed": "_feed feed aio/feed",
     "_replica": "_replica replica aio/replica",
     "_client_objects": "_client_objects",
@@ -39,7 +39,9 @@ LEAVES = {
     "test_tools": "local_cluster pytest_plugin",
     "_cli": "_cli __main__",
 }
-_LAYER_OF = {name: layer for layer, names in (CORE | LEAVES).items() for name in names.split()}
+_LAYER_OF = {
+    name: layer for layer, names in (CORE | OPTIONAL_FEATURES).items() for name in names.split()
+}
 
 When = Literal["at import", "in a function", "for types"]
 

@@ -15,7 +15,7 @@ from urllib.parse import urlsplit
 
 
 @dataclass(frozen=True)
-class Response:
+class PlainResponse:
     """One answer: status, headers as they came, whole body."""
 
     status: int
@@ -72,7 +72,7 @@ class PlainClient:
         target: str,
         body: bytes | None = None,
         headers: Mapping[str, str] | None = None,
-    ) -> Response:
+    ) -> PlainResponse:
         """Send one request and read its whole answer; nothing is ever sent twice.
 
         Raises:
@@ -88,7 +88,7 @@ class PlainClient:
 
     def _exchange(
         self, method: str, target: str, body: bytes | None, headers: Mapping[str, str]
-    ) -> Response:
+    ) -> PlainResponse:
         if self._connection is None:
             self._connection = self._connect()
         connection = self._connection
@@ -100,7 +100,7 @@ class PlainClient:
             connection.putheader("Content-Length", str(len(body or b"")))
         connection.endheaders(body, encode_chunked=chunked)
         raw_response = connection.getresponse()
-        response = Response(
+        response = PlainResponse(
             raw_response.status, tuple(raw_response.getheaders()), raw_response.read()
         )
         if raw_response.will_close:
@@ -138,7 +138,7 @@ def send_once(
     *,
     timeout: float = 30.0,
     context: ssl.SSLContext | None = None,
-) -> Response:
+) -> PlainResponse:
     """One request over a connection of its own (see `PlainClient.send`)."""
     with PlainClient(url, timeout, context) as client:
         return client.send(method, target, body, headers)

@@ -16,7 +16,7 @@ from pyrqlite._sql.statement import parse
 VARIABLE = "PYRQLITE_RECORDED_QUERIES"
 
 
-class Query(NamedTuple):
+class RecordedQuery(NamedTuple):
     """A query as the program wrote it, and the CREATE statements that it needs."""
 
     schema: tuple[str, ...]
@@ -41,9 +41,11 @@ def record_queries() -> None:
     mock.patch.object(Cursor, "execute", recording).start()
 
 
-def recorded_queries(folder: Path) -> list[Query]:
+def recorded_queries(folder: Path) -> list[RecordedQuery]:
     """Return the queries that were stored in a folder."""
-    return sorted({Query(*marshal.loads(file.read_bytes())) for file in folder.iterdir()}, key=repr)
+    return sorted(
+        {RecordedQuery(*marshal.loads(file.read_bytes())) for file in folder.iterdir()}, key=repr
+    )
 
 
 def _definitions(cursor: Cursor[Any], sql: str) -> tuple[str, ...]:

@@ -21,7 +21,7 @@ from functools import cache
 from pathlib import Path
 from typing import Any, TypeVar
 
-from tests.support.plain_http import Response, send_once
+from tests.support.plain_http import PlainResponse, send_once
 
 T = TypeVar("T")
 
@@ -310,7 +310,7 @@ class RqlitedNode:
 
     def send(
         self, method: str, target: str, body: bytes | None = None, *, timeout: float = 30.0
-    ) -> Response:
+    ) -> PlainResponse:
         """One request to this node, as the user that may do everything."""
         admin = self.options.admin
         headers = {"Authorization": admin.authorization} if admin else {}
@@ -326,7 +326,7 @@ class RqlitedNode:
             raise RqlitedError(f"{self} was not started")
         return self._process
 
-    def _probe(self) -> Response | None:
+    def _probe(self) -> PlainResponse | None:
         if not self.running:
             written = self.log[self._log_start :]
             taken = "address already in use" in written or "addresses must differ" in written

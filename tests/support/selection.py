@@ -48,8 +48,8 @@ class Selection:
         reasons = {item: reason for item in items if (reason := self._obstacle(item))}
         judged = {_on_any_server(each) for each in items if _is_real(each) and each not in reasons}
         for item in items:
-            is_twin = not _is_real(item) and _on_any_server(item) in judged
-            if is_twin and not item.nodeid.startswith("tests/embedded/"):
+            is_counterpart = not _is_real(item) and _on_any_server(item) in judged
+            if is_counterpart and not item.nodeid.startswith("tests/embedded/"):
                 reasons[item] = "run on rqlited in place of the embedded server"
         if (cases := config.getoption("--cases")) != "all":
             runnable = {*items} - {*reasons}

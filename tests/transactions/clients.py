@@ -14,12 +14,12 @@ from pyrqlite._cluster.leader_probe import LEADER_READ
 from pyrqlite._transaction.log.log_entries import Write
 from pyrqlite._transaction.log.read_set import ReadSet
 from pyrqlite._transaction.log.statement_log import StatementLog
-from pyrqlite._transaction.validation.commit import Commit
+from pyrqlite._transaction.validation.commit import Committer
 from pyrqlite._transaction.workspace.read_dependencies import Dependencies
 from pyrqlite._transport import Transport
 from pyrqlite._transport.sans_io import Request, Response
 from pyrqlite.node import Node
-from tests.support.worlds import SYNC, World, replace_transport
+from tests.support.io_modes import SYNC, IOMode, replace_transport
 
 Connect = Callable[..., Connection]
 
@@ -67,7 +67,7 @@ def without_assertions() -> Iterator[None]:
         mock.patch.object(ReadSet, "has_consistent_snapshot", True),
         mock.patch.object(ReadSet, "has_possibly_stale", return_value=False),
         mock.patch("pyrqlite._transaction.validation.commit.needs_replay", return_value=False),
-        mock.patch.object(Commit, "_entries_to_recheck", return_value=[]),
+        mock.patch.object(Committer, "_entries_to_recheck", return_value=[]),
         mock.patch.object(Dependencies, "observes_possibly_stale", return_value=False),
         mock.patch.object(Write, "check"),
     ):
@@ -85,11 +85,11 @@ def query(connection: Connection, sql: str, *values: Any) -> list[Any]:
     return rows
 
 
-def connecting(url: str, opened: list[Connection], world: World = SYNC) -> Connect:
+def connecting(url: str, opened: list[Connection], io_mode: IOMode = SYNC) -> Connect:
     """Opens connections to `url`, manual ones unless told otherwise, and keeps them in `opened`."""
 
     def connect(**options: Any) -> Connection:
-        connection = world.connect(url, **{"autocommit": False, **options})
+        connection = io_mode.connect(url, **{"autocommit": False, **options})
         opened.append(connection)
         return connection
 

@@ -8,8 +8,8 @@ import pytest
 
 from pyrqlite import Connection
 from tests.support.fake_clock import FakeClock
+from tests.support.io_modes import IOMode
 from tests.support.servers import RunningServer
-from tests.support.worlds import World
 from tests.transactions.clients import Connect, connecting
 from tests.transactions.waiting import Clock
 
@@ -22,10 +22,10 @@ CREATE TABLE plain (x, y);
 
 
 @pytest.fixture
-def connect(server: RunningServer, world: World) -> Iterator[Connect]:
+def connect(server: RunningServer, io_mode: IOMode) -> Iterator[Connect]:
     """Opens connections in manual mode, or as told; the tables are there, and empty."""
     opened: list[Connection] = []
-    open_connection = connecting(server.url, opened, world)
+    open_connection = connecting(server.url, opened, io_mode)
     setup = open_connection(autocommit=True)
     setup.executescript(TABLES)
     yield open_connection

@@ -30,7 +30,7 @@ class Clock:
         monkeypatch.setattr(leases, "monotonic", lambda: self.now)
         monkeypatch.setattr(lock_queue, "monotonic", lambda: self.now)
         monkeypatch.setattr(leases, "Sleep", self.sleep)
-        monkeypatch.setattr(leases, "of_this_process", lambda _: None)
+        monkeypatch.setattr(leases, "find_local_ticket", lambda _: None)
         monkeypatch.setattr(lock_queue.Ticket, "is_of_caller", False)
 
     def sleep(self, seconds: float, wakeup: Future[None] | None = None) -> Sleep:
@@ -43,7 +43,7 @@ class Clock:
 def keep(connection: Connection) -> None:
     """Run one round of the keeper of this connection's process."""
     session = connection._session
-    flow = _lease_renewal.beat(session, {*session.database.locks.tickets()})
+    flow = _lease_renewal.send_heartbeat(session, {*session.database.locks.tickets()})
     run(flow, session.cluster.open_transport().send, send_all=_one_by_one)
 
 

@@ -10,12 +10,12 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.layers import CORE, DRIVER, LEAVES, imports_of, layer_of, modules_of
+from tests.support.layers import CORE, DRIVER, OPTIONAL_FEATURES, imports_of, layer_of, modules_of
 
-RANK = {layer: rank for rank, layer in enumerate(CORE | LEAVES)}
+RANK = {layer: rank for rank, layer in enumerate(CORE | OPTIONAL_FEATURES)}
 PACKAGES = [DRIVER, DRIVER.with_name("django_rqlite"), DRIVER.with_name("sqlalchemy_rqlite")]
 # The only imports of a leaf by the core. Each is inside a function, or only for types.
-LAZY_IMPORTS_OF_LEAVES = {
+LAZY_FEATURE_IMPORTS = {
     ("__init__", "feed"),
     ("aio/__init__", "aio/feed"),
     ("connection", "feed"),
@@ -41,7 +41,7 @@ def test_imports_go_down_but_for_the_lazy_ones_of_leaves() -> None:
         for each in imports_of(DRIVER)
         if RANK[layer_of(each.source)] < RANK[layer_of(each.target)]
     ]
-    assert {(each.source, each.target) for each in upward} == LAZY_IMPORTS_OF_LEAVES
+    assert {(each.source, each.target) for each in upward} == LAZY_FEATURE_IMPORTS
     assert [each for each in upward if each.when == "at import"] == []
 
 
@@ -50,7 +50,7 @@ def test_modules_form_no_circle(package: Path) -> None:
     graph = defaultdict(set)
     for source, target, when in imports_of(package):
         is_back_reference = when == "for types" and (source, target) in BACK_REFERENCES
-        if not is_back_reference and (source, target) not in LAZY_IMPORTS_OF_LEAVES:
+        if not is_back_reference and (source, target) not in LAZY_FEATURE_IMPORTS:
             graph[source].add(target)
     assert graph
     graphlib.TopologicalSorter(graph).prepare()  # its error names the circle
@@ -68,7 +68,7 @@ def test_the_children_of_a_folder_form_no_circle() -> None:
         graphlib.TopologicalSorter(graph).prepare()
 
 
-def test_no_two_modules_share_a_name_but_the_twins_for_asyncio() -> None:
+def test_module_names_are_unique_except_async_counterparts() -> None:
     by_name = defaultdict(list)
     for module in modules_of(DRIVER):
         if not module.startswith("aio/") and not module.endswith("__init__"):
@@ -114,4 +114,4 @@ def test_a_program_that_connects_reads_and_commits_imports_no_leaf(program: str)
     names = {file: name for name, file in modules_of(DRIVER).items()}
     loaded = [names[Path(line)] for line in printed.splitlines()]
     assert "_transaction/validation/commit" in loaded
-    assert [name for name in loaded if layer_of(name) in LEAVES] == []
+    assert [name for name in loaded if layer_of(name) in OPTIONAL_FEATURES] == []

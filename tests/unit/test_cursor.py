@@ -12,7 +12,7 @@ import pyrqlite
 from pyrqlite import Connection, Cursor, InterfaceError, ProgrammingError
 from pyrqlite._transport.sans_io import Request, Response
 from pyrqlite.node import Node
-from tests.support.worlds import SYNC, World, replace_transport
+from tests.support.io_modes import SYNC, IOMode, replace_transport
 from tests.unit.local_node import LocalNode
 from tests.unit.nodes import attempts
 
@@ -41,8 +41,8 @@ def transport() -> LocalTransport:
 
 
 @pytest.fixture
-def connection(transport: LocalTransport, world: World) -> Iterator[Connection]:
-    made = world.connect(host="192.0.2.1", autocommit=True, retry=attempts(1))
+def connection(transport: LocalTransport, io_mode: IOMode) -> Iterator[Connection]:
+    made = io_mode.connect(host="192.0.2.1", autocommit=True, retry=attempts(1))
     replace_transport(made, lambda inner: transport)
     yield made
     made.close()
@@ -264,7 +264,7 @@ class TestOptions:
 
 
 class TestWaysIn:
-    @pytest.mark.parametrize("world", [SYNC])
+    @pytest.mark.parametrize("io_mode", [SYNC])
     def test_factory_of_cursors(self, connection: Connection) -> None:
         class Own(Cursor):
             """A cursor of one's own."""

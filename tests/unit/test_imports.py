@@ -95,7 +95,7 @@ SQL_TEXT = re.compile(
     r"(\.\w+\(\))*"
 )
 # The code for a piece of SQL that is looked for. A keyword alone is a member of a set in a tree.
-SQL_PIECE = re.compile(r"""f?['"](--.|.*\b[A-Z]{4,}( [A-Z]{2}|\(| ['"]$).*)""")
+SQL_FRAGMENT = re.compile(r"""f?['"](--.|.*\b[A-Z]{4,}( [A-Z]{2}|\(| ['"]$).*)""")
 # A regular expression with a verb of SQL.
 SQL_PATTERN = re.compile(
     r"SELECT|INSERT|UPDATE|DELETE|REPLACE|CREATE|ALTER|DROP|PRAGMA|BEGIN|COMMIT"
@@ -126,12 +126,12 @@ def searches_of_sql(code: str) -> list[str]:
     for node in ast.walk(module):
         patterns: list[ast.expr] = []
         match node:
-            case ast.Compare(piece, [ast.In() | ast.NotIn()], [text]):
-                texts, pieces = [text], [piece]
+            case ast.Compare(fragment, [ast.In() | ast.NotIn()], [text]):
+                texts, fragments = [text], [fragment]
             case ast.Call(ast.Attribute(owner, method), arguments):
-                texts, pieces = [], []
+                texts, fragments = [], []
                 if method in TEXT_METHODS:
-                    texts, pieces = [owner], arguments[:1]
+                    texts, fragments = [owner], arguments[:1]
                 if method in PATTERN_METHODS:
                     texts += arguments[-1:]
                 if method in PATTERN_METHODS | {"compile"} and ast.unparse(owner) == "re":
@@ -140,7 +140,7 @@ def searches_of_sql(code: str) -> list[str]:
                 continue
         if (
             any(SQL_TEXT.fullmatch(ast.unparse(each)) or each in sql_names for each in texts)
-            or any(SQL_PIECE.fullmatch(ast.unparse(each)) for each in pieces)
+            or any(SQL_FRAGMENT.fullmatch(ast.unparse(each)) for each in fragments)
             or any(SQL_PATTERN.search(ast.unparse(each)) for each in patterns)
         ):
             found.append(ast.unparse(node))

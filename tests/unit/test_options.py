@@ -329,7 +329,7 @@ class TestChecks:
         assert options(level=level).level == level
         call = CallOptions(level=level)
         assert call.read_endpoint.level == (level and level.lower())
-        assert call.read_kind.led == (level not in ("none", "auto"))
+        assert call.read_kind.needs_leader == (level not in ("none", "auto"))
 
     def test_levels_that_are_none(self) -> None:
         with pytest.raises(InterfaceError, match="weak"):

@@ -52,9 +52,9 @@ def test_mapping() -> None:
 
 
 def test_comparing() -> None:
-    twin = Row(Cursor(("id", "Name", "id", "É")), (1, "x", 2, None))
-    assert twin == ROW
-    assert hash(ROW) == hash(twin)
+    counterpart = Row(Cursor(("id", "Name", "id", "É")), (1, "x", 2, None))
+    assert counterpart == ROW
+    assert hash(ROW) == hash(counterpart)
     assert Row(Cursor(("a",)), (1,)) != Row(Cursor(("a",)), (2,))
     assert Row(Cursor(("a",)), (1,)) != Row(Cursor(("b",)), (1,))
     assert Row(Cursor(("a",)), (1,)) == (1,)
@@ -76,8 +76,8 @@ def test_cannot_be_changed() -> None:
     "again", [copy.copy, copy.deepcopy, lambda row: pickle.loads(pickle.dumps(row))]
 )
 def test_copies(again: Any) -> None:
-    twin = again(ROW)
-    assert (twin, twin.keys(), twin["name"]) == (ROW, ROW.keys(), "x")
+    counterpart = again(ROW)
+    assert (counterpart, counterpart.keys(), counterpart["name"]) == (ROW, ROW.keys(), "x")
 
 
 def test_like_the_standard_librarys() -> None:

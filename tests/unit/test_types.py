@@ -25,9 +25,9 @@ from tests.unit.nodes import attempts
 @pytest.fixture(autouse=True)
 def _registries_as_before() -> Iterator[None]:
     adapters, converters = dict(types.adapters), dict(types.converters)
-    plain = set(types.AS_THEY_ARE)
+    plain = set(types.NATIVE_TYPES)
     yield
-    types.AS_THEY_ARE.update(plain)
+    types.NATIVE_TYPES.update(plain)
     types.adapters.clear()
     types.adapters.update(adapters)
     types.converters.clear()

@@ -29,12 +29,12 @@ class Chooser:
     def chance(self, percent: int) -> bool:
         return self.below(100) >= 100 - percent
 
-    def between(self, least: int, most: int) -> int:
-        return least + self.below(most - least + 1)
+    def between(self, least: int, maximum: int) -> int:
+        return least + self.below(maximum - least + 1)
 
-    def some(self, things: Sequence[T], least: int, most: int) -> list[T]:
+    def some(self, things: Sequence[T], least: int, maximum: int) -> list[T]:
         """So many of the things, each as often as it comes."""
-        return [self.one(things) for _ in range(self.between(least, most))]
+        return [self.one(things) for _ in range(self.between(least, maximum))]
 
 
 @st.composite

@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 import pyrqlite
+from tests.support.io_modes import IOMode
 from tests.support.servers import RunningServer
-from tests.support.worlds import World
 
 
 @pytest.fixture(params=["pyarrow", "nanoarrow"])
@@ -22,9 +22,9 @@ def package(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> 
     return name
 
 
-def test_polars(server: RunningServer, world: World, package: str) -> None:
+def test_polars(server: RunningServer, io_mode: IOMode, package: str) -> None:
     polars = pytest.importorskip("polars")
-    connection = world.connect(server.url, autocommit=True)
+    connection = io_mode.connect(server.url, autocommit=True)
     connection.execute("CREATE TABLE t (i INTEGER, r REAL, s TEXT, b BLOB, n TEXT, x)")
     empty = polars.DataFrame(inner(connection.execute("SELECT * FROM t")))
     connection.execute("INSERT INTO t VALUES (1, 2, 'é', x'00ff', NULL, 1)")

@@ -9,7 +9,7 @@ from unittest import mock
 import pytest
 
 import pyrqlite
-from tests.support import worlds
+from tests.support import io_modes
 from tests.values.calls import CALLS, Call, Observed
 
 each_call = pytest.mark.parametrize("call", CALLS, ids=[call.name for call in CALLS])
@@ -46,6 +46,6 @@ def test_pyrqlite(call: Call, url: str) -> None:
 
 @each_call
 def test_asyncio(call: Call, url: str) -> None:
-    connection = worlds.connect(url, autocommit=True)
-    compare(call, call.script(worlds.Module(), connection))
+    connection = io_modes.connect(url, autocommit=True)
+    compare(call, call.script(io_modes.Module(), connection))
     connection.close()

@@ -105,8 +105,8 @@ def compare_with_sqlite(url: str, folder: Path, workload: Workload) -> None:
 
 
 @each_workload
-def test_with_foreign_keys(enforcing: str, tmp_path: Path, workload: Workload) -> None:
-    compare_with_sqlite(enforcing, tmp_path, workload)
+def test_with_foreign_keys(fk_server: str, tmp_path: Path, workload: Workload) -> None:
+    compare_with_sqlite(fk_server, tmp_path, workload)
 
 
 @each_workload

@@ -14,7 +14,7 @@ import pyrqlite.sqlite3
 from pyrqlite._sql import statement
 from pyrqlite._sql.repeated_rows import first_row
 from pyrqlite._sql.tokenizer import Token, significant
-from tests.support.worlds import World
+from tests.support.io_modes import IOMode
 
 Rows = Sequence[tuple[Any, Any]]
 
@@ -80,22 +80,22 @@ def compare(db: Any, table: str, rows: Rows, returning: str = "RETURNING t.a, b 
 
 @pytest.mark.slow
 @pytest.mark.filterwarnings("ignore::pyrqlite.DeterminismWarning")
-def test_results_match_sqlite(enforcing: str) -> None:
-    with closing(pyrqlite.connect(enforcing, autocommit=True)) as db:
+def test_results_match_sqlite(fk_server: str) -> None:
+    with closing(pyrqlite.connect(fk_server, autocommit=True)) as db:
         for table in TABLES:
             for rows in DATA:
                 compare(db, table, rows)
         compare(db, KEYED, [(n, 1) for n in range(2100)], "RETURNING id")
 
 
-def test_a_duplicate_is_reported_before_an_orphan(enforcing: str) -> None:
-    with closing(pyrqlite.sqlite3.connect(enforcing, isolation_level=None)) as db:
+def test_a_duplicate_is_reported_before_an_orphan(fk_server: str) -> None:
+    with closing(pyrqlite.sqlite3.connect(fk_server, isolation_level=None)) as db:
         compare(db, KEYED, DATA[1])
 
 
 @pytest.mark.usefixtures("without_sandbox")
-def test_dry_runs_match_sqlite(server: Any, world: World) -> None:
-    with closing(world.connect(server.url, autocommit=True)) as db:
+def test_dry_runs_match_sqlite(server: Any, io_mode: IOMode) -> None:
+    with closing(io_mode.connect(server.url, autocommit=True)) as db:
         for table in ("(id INTEGER PRIMARY KEY, a, b)", "(a INTEGER PRIMARY KEY, b)"):
             for tail in ("", "RETURNING *"):
                 db.executescript(f"DROP TABLE IF EXISTS t; CREATE TABLE t{table}")
@@ -131,10 +131,10 @@ def test_only_one_row_is_parsed(server: Any, connect: Any, monkeypatch: pytest.M
 
 
 @pytest.mark.parametrize("begins", [False, True])
-def test_another_client_adds_a_foreign_key(enforcing: str, begins: bool) -> None:
-    other_url = enforcing.replace("127.0.0.1", "localhost")  # it has its own schema cache
+def test_another_client_adds_a_foreign_key(fk_server: str, begins: bool) -> None:
+    other_url = fk_server.replace("127.0.0.1", "localhost")  # it has its own schema cache
     with (
-        closing(pyrqlite.connect(enforcing, autocommit=True)) as db,
+        closing(pyrqlite.connect(fk_server, autocommit=True)) as db,
         closing(pyrqlite.connect(other_url, autocommit=True)) as other,
     ):
         create(db, "(a INTEGER PRIMARY KEY, b)")

@@ -65,9 +65,9 @@ def test_results_in_autocommit_mode(url: str) -> None:
     assert results(connection, foreign_keys=False) == expected
 
 
-def test_results_of_the_sqlite3_interface_with_foreign_keys(enforcing: str) -> None:
+def test_results_of_the_sqlite3_interface_with_foreign_keys(fk_server: str) -> None:
     expected = results(sqlite3.connect(":memory:"), foreign_keys=True)
-    assert results(pyrqlite.sqlite3.connect(enforcing), foreign_keys=True) == expected
+    assert results(pyrqlite.sqlite3.connect(fk_server), foreign_keys=True) == expected
 
 
 def test_events_and_conflicts_show_the_original_sql(
@@ -101,12 +101,12 @@ def test_comments_share_a_statement() -> None:
     assert parse("SELECT id FROM book /* 1 */") is parse("-- 2\nSELECT id FROM book;")
 
 
-def test_a_long_list_of_keys_in_a_transaction(enforcing: str) -> None:
+def test_a_long_list_of_keys_in_a_transaction(fk_server: str) -> None:
     """The keys are loaded together: no trigger fires, and neither a deleted row nor a missing key appears."""
     trigger = "CREATE TRIGGER added AFTER INSERT ON book BEGIN SELECT raise(ABORT, 'fired'); END;"
     update, found = f"UPDATE book SET pages = pages + 1 WHERE id IN ({','.join('?' * 300)})", []
     connection: Any
-    for connection in (sqlite3.connect(":memory:"), pyrqlite.sqlite3.connect(enforcing)):
+    for connection in (sqlite3.connect(":memory:"), pyrqlite.sqlite3.connect(fk_server)):
         with closing(connection):
             connection.execute("PRAGMA foreign_keys = ON")
             connection.executescript(SCHEMA + trigger)
@@ -131,7 +131,7 @@ def test_a_long_list_of_keys_in_a_transaction(enforcing: str) -> None:
 def test_the_dry_run_warning_shows_the_original_sql(
     connection: pyrqlite.Connection, monkeypatch: pytest.MonkeyPatch, sql: str
 ) -> None:
-    monkeypatch.setattr("pyrqlite._transaction.dry_run_cost._MOST_DRY_RUNS", 2)
+    monkeypatch.setattr("pyrqlite._transaction.dry_run_cost._MAX_DRY_RUNS", 2)
     connection.execute("CREATE VIRTUAL TABLE search USING fts5(title)")
     connection.execute("BEGIN")
     connection.execute("INSERT INTO search VALUES ('the sea')")

@@ -170,9 +170,9 @@ def _insert(made: Work, choose: Chooser, columns: int, unique: bool) -> None:
 
 
 def _numbered(text: str, style: str) -> str:
-    pieces = text.split("?")
-    marks = [f"?{n + 1}" if style == "?n" else f"{style[0]}p{n}" for n in range(len(pieces) - 1)]
-    return "".join(a + b for a, b in zip(pieces, [*marks, ""], strict=True))
+    chunks = text.split("?")
+    marks = [f"?{n + 1}" if style == "?n" else f"{style[0]}p{n}" for n in range(len(chunks) - 1)]
+    return "".join(a + b for a, b in zip(chunks, [*marks, ""], strict=True))
 
 
 Stored = list[list[tuple[Any, ...]]]

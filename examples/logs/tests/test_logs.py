@@ -38,7 +38,7 @@ EXAMPLES = Path(__file__).parents[2]
 
 
 @pytest.fixture(autouse=True)
-def patient(monkeypatch: pytest.MonkeyPatch) -> None:
+def long_timeouts(monkeypatch: pytest.MonkeyPatch) -> None:
     """Let a spool store all its lines before it stops, however busy the machine is."""
     monkeypatch.setattr("logs.spool.STOP_SECONDS", 120.0)
 

@@ -132,7 +132,7 @@ def test_framing_does_not_depend_on_packets(
 
 
 @pytest.mark.parametrize("head", [b"", b"%d " % (MAX_MESSAGE + 9)])
-def test_long_messages_arrive_in_pieces(head: bytes) -> None:
+def test_long_messages_arrive_in_chunks(head: bytes) -> None:
     long = b"<13>" + b"a" * (MAX_MESSAGE + 5)
     framer = Framer()
     found = framer.feed(head + long + (b"" if head else b"\n") + b"next\nhalf")

@@ -63,7 +63,7 @@ from pyrqlite._plan.binding.system_table_names import (
     create,
 )
 from pyrqlite._plan.conflicts.conflict_ranges import (
-    MOST_BUCKETS,
+    MAX_BUCKETS,
     SCHEMA,
     ConflictRange,
     short_write_set,
@@ -89,7 +89,7 @@ T = TypeVar("T")
 _Outcome = list[WireResult] | Error | Interrupted | UnicodeEncodeError
 
 # How often a write is prepared at most. SQLite has the same limit for a schema that keeps changing.
-MOST_PREPARATIONS = 50
+MAX_PREPARATIONS = 50
 # The time to notice a frozen node. If an attempt has waited longer, it was slow before the fault.
 _NOTICE_SECONDS = 5.0
 # The least time for an attempt, even after the deadline: a cluster that has just answered can tell the outcome.
@@ -332,10 +332,10 @@ def _own_results(session: Session, request: WriteRequest, results: list[WireResu
         time = int(request.version_bumps[-1][1])
         session.database.record_write(time if results[-1].rows_affected else None)
     else:
-        session.database.tell_replicas()
+        session.database.notify_replicas()
     if request.form.keeps_rows and results[-1].error is None:
         stored = results[stop + 1].values  # see `IdempotencyKey.store_rows`
-        return _Counts.read(stored[0][0] if stored else None).batch_result(1)
+        return _StoredCounts.read(stored[0][0] if stored else None).batch_result(1)
     return BatchResult(results[start:stop])
 
 
@@ -350,7 +350,7 @@ def checked_version_bumps(
     database = session.database
     if _SEQUENCES in writes:
         database.row_keys.clear()  # keys may begin anew
-    if len(writes) > MOST_BUCKETS:
+    if len(writes) > MAX_BUCKETS:
         writes = short_write_set(writes)
     now = database.clock.last_sent = database.clock.next()
     version_bumps = [version_table.version_bump(writes, assertion, now, inserted)]
@@ -436,7 +436,7 @@ def retry_missing_table(session: Session, table: str, attempt: Callable[[], Flow
 # Idempotency keys
 
 
-class _Counts(NamedTuple):
+class _StoredCounts(NamedTuple):
     """How many rows an applied write has changed, the rowid that it made, and the rows of its RETURNING."""
 
     changes: int
@@ -444,7 +444,7 @@ class _Counts(NamedTuple):
     rows: list[list[str]] | None = None
 
     @classmethod
-    def read(cls, text: Any) -> _Counts:
+    def read(cls, text: Any) -> _StoredCounts:
         """Return the counts that were stored with a key; -1 if the driver has not written them."""
         with suppress(ValueError, TypeError):
             counts, has_rows, rows = str(text).partition("\n")
@@ -489,7 +489,7 @@ class IdempotentWrite:
         count = len(request.wire_statements)
         try:
             if isinstance(outcome, Error):
-                yield from self._pause_after(outcome, sent_at)
+                yield from self._back_off_after(outcome, sent_at)
                 outcome = request.results_in((yield from self.send_until_answered(request.send)))
         except OutcomeUnknownError:
             raise
@@ -548,9 +548,9 @@ class IdempotentWrite:
                 return (yield from self._in_time(send()))
             except OperationalError as error:
                 failure = error
-            yield from self._pause_after(failure, sent_at)
+            yield from self._back_off_after(failure, sent_at)
 
-    def _pause_after(self, error: Error, sent_at: float) -> Flow[None]:
+    def _back_off_after(self, error: Error, sent_at: float) -> Flow[None]:
         """Wait before the next attempt. Raise `error` unless an answer was lost and the error is operational."""
         is_lost = self.is_lost or isinstance(error, OutcomeUnknownError)
         if not (is_lost and isinstance(error, OperationalError)):
@@ -574,7 +574,7 @@ class IdempotentWrite:
         left = self._fault_began + EXACTLY_ONCE_SECONDS - time.monotonic()
         return with_deadline(attempt, max(left, _LAST_ATTEMPT_SECONDS), time.monotonic)
 
-    def invalidate(self, key: IdempotencyKey) -> Flow[_Counts | None]:
+    def invalidate(self, key: IdempotencyKey) -> Flow[_StoredCounts | None]:
         """Make the key invalid, so that no delayed request can apply the write.
 
         Returns the counts of the write if it was applied before, else None.
@@ -593,7 +593,7 @@ class IdempotentWrite:
             gone = "its idempotency key has expired, or the database was replaced"
             raise self._unknown(OperationalError(gone))
         text = batch_result.results[-1].values[0][0]
-        return None if text is None else _Counts.read(text)
+        return None if text is None else _StoredCounts.read(text)
 
     def _unknown(self, error: Error) -> OutcomeUnknownError:
         unknown = OutcomeUnknownError(

@@ -37,7 +37,7 @@ from pyrqlite._protocol.endpoints import (
 from pyrqlite._protocol.error_mapping import is_disk_error
 from pyrqlite._protocol.messages import BatchResult, WireResult, WireStatement, dumps, loads
 from pyrqlite._sql.schema import Schema
-from pyrqlite._transport.sans_io import Flow, Request, RequestKind, Response, Split
+from pyrqlite._transport.sans_io import Flow, Request, RequestKind, Response, ResponseSplitter
 
 _WRITE = RequestKind.WRITE
 # A server or a proxy has refused the body. That may be the fault of one member, or of the size of all.
@@ -173,7 +173,9 @@ class WriteRequest:
             self.session.database.clock.watermark = head[0][1]
         return results[len(head) :]
 
-    def merge(self, parts: Sequence[WriteRequest], request: Request) -> tuple[Request, Split]:
+    def merge(
+        self, parts: Sequence[WriteRequest], request: Request
+    ) -> tuple[Request, ResponseSplitter]:
         """Return the request for a group of writes, and how to split its response."""
         watermark, times = version_table.times_of_group(self.session.database.clock, len(parts))
         leave_token, assert_token = version_table.group_token()
@@ -243,10 +245,10 @@ def _head_of(session: Session, endpoint: Endpoint, ticket_id: int | None) -> lis
     if endpoint.is_queued:
         return [watermark]
     if session.options.name is None and ticket_id is None:  # each item costs both sides some time
-        return [[f"{watermark[0]}; {version_table.KEEP_SO_FAR}", watermark[1], watermark[2]]]
+        return [[f"{watermark[0]}; {version_table.COMMIT_AND_BEGIN}", watermark[1], watermark[2]]]
     kept = () if ticket_id is None else lock_tickets.leave(ticket_id)
     # These stay even if the write fails, which it may do on some nodes only.
-    return [watermark, *database_name.record(session), *kept, version_table.KEEP_SO_FAR]
+    return [watermark, *database_name.record(session), *kept, version_table.COMMIT_AND_BEGIN]
 
 
 def _split(

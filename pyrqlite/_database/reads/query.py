@@ -42,8 +42,8 @@ from pyrqlite._protocol.messages import (
 from pyrqlite._protocol.spool import SpooledStatement
 from pyrqlite._sql.pragma import pragma_name
 from pyrqlite._sql.schema import Schema
-from pyrqlite._sql.statement import Query, StatementKind
-from pyrqlite._transport.sans_io import Flow, Request, RequestKind, Response, Split
+from pyrqlite._sql.statement import ParameterizedStatement, StatementKind
+from pyrqlite._transport.sans_io import Flow, Request, RequestKind, Response, ResponseSplitter
 from pyrqlite.errors import DatabaseError, InternalError, NotSupportedError, ProgrammingError
 
 # Concurrent lookups by key are merged into one query (`_database/group_commit.py`).
@@ -52,7 +52,7 @@ from pyrqlite.errors import DatabaseError, InternalError, NotSupportedError, Pro
 # Each member gets the response that it would have got alone. If anything fails, all are sent alone.
 
 # While fewer reads by key are under way, another one goes at once, and alone.
-MOST_ALONE = 4
+MAX_UNMERGED_READS = 4
 
 
 class SharedRead:
@@ -67,7 +67,9 @@ class SharedRead:
         self._form = form
         self.kind: Hashable = (sender, form, *self._before)
 
-    def merge(self, parts: Sequence[SharedRead], request: Request) -> tuple[Request, Split]:
+    def merge(
+        self, parts: Sequence[SharedRead], request: Request
+    ) -> tuple[Request, ResponseSplitter]:
         """Return one request for these parts, and how to split its response."""
         query: list[Any] = [self._form.query(len(parts))]
         for part in parts:
@@ -94,7 +96,10 @@ def _split(count: int, response: Response) -> Sequence[Response | None]:
 
 
 def read(
-    session: Session, query: Query, options: CallOptions, snapshot: Snapshot | None = None
+    session: Session,
+    query: ParameterizedStatement,
+    options: CallOptions,
+    snapshot: Snapshot | None = None,
 ) -> Flow[CursorResult]:
     """Return the exact rows of a SELECT or VALUES, from the local replica or from a node.
 
@@ -106,7 +111,7 @@ def read(
 
 
 def _read_recent(
-    session: Session, query: Query, options: CallOptions, snapshot: Snapshot | None
+    session: Session, query: ParameterizedStatement, options: CallOptions, snapshot: Snapshot | None
 ) -> Flow[CursorResult]:
     """Read from the local file or from a node, if that has the writes that the read must see."""
     replica: Replica | None = session.database.replica
@@ -121,10 +126,12 @@ def _read_recent(
 
 def _read_not_older(
     session: Session,
-    query: Query,
+    query: ParameterizedStatement,
     options: CallOptions,
     snapshot: Snapshot | None,
-    reader: Callable[[Session, Query, CallOptions, Snapshot | None], Flow[CursorResult]],
+    reader: Callable[
+        [Session, ParameterizedStatement, CallOptions, Snapshot | None], Flow[CursorResult]
+    ],
 ) -> Flow[CursorResult]:
     """Return what `reader` returns from a node that has applied the write of `options.at_least`."""
     if session.database.replica is not None and (snapshot is None or not snapshot.wire_statements):
@@ -162,7 +169,7 @@ def send_read(
 
 
 def _read_at_node(
-    session: Session, query: Query, options: CallOptions, snapshot: Snapshot | None
+    session: Session, query: ParameterizedStatement, options: CallOptions, snapshot: Snapshot | None
 ) -> Flow[CursorResult]:
     database = session.database
     cache = database.schema_cache
@@ -182,7 +189,7 @@ def _read_at_node(
                 return (yield from read_rows(session, query, send, snapshot, packed, spools=spools))
             wire_statements = [wire_statement(packed.text, query.values)]
             share, under_way, own = None, database.reads_by_key, id(wire_statements)
-            if len(under_way) >= MOST_ALONE and packed.many is not None:
+            if len(under_way) >= MAX_UNMERGED_READS and packed.many is not None:
                 share = partial(SharedRead, (database, options.timeout), packed.many)
             try:
                 under_way.add(own)
@@ -203,7 +210,7 @@ def _read_at_node(
         except WrongForm as wrong:
             packed = _other_form(database, query, packed, wrong)
         except OldSchema:
-            if options.read_kind.led:
+            if options.read_kind.needs_leader:
                 cache.expire()
             elif packed.columns is not None:  # this node may count versions in its own way
                 database.width(hash(query.statement.text)).columns = len(packed.columns.packings)
@@ -216,7 +223,10 @@ def _read_at_node(
 
 
 def _packed(
-    database: Database[Replica], query: Query, schema: Schema | None, asks: bool = False
+    database: Database[Replica],
+    query: ParameterizedStatement,
+    schema: Schema | None,
+    asks: bool = False,
 ) -> PackedRead:
     """Return the packed form of a query. With `asks`, the request also asks the server for the columns."""
     width = database.width(hash(query.statement.text)).columns
@@ -230,7 +240,7 @@ def _packed(
 
 
 def _other_form(
-    database: Database[Replica], query: Query, tried: PackedRead, wrong: WrongForm
+    database: Database[Replica], query: ParameterizedStatement, tried: PackedRead, wrong: WrongForm
 ) -> PackedRead:
     """Return the form that a query needs, and remember its width."""
     database.width(hash(query.statement.text)).columns = wrong.width
@@ -253,7 +263,7 @@ def last_write(session: Session) -> Flow[int]:
 
 def read_rows(
     session: Session,
-    query: Query,
+    query: ParameterizedStatement,
     send: StatementSender,
     snapshot: Snapshot | None = None,
     read: PackedRead | None = None,
@@ -299,14 +309,17 @@ def read_rows(
 
 
 def read_plain(
-    session: Session, query: Query, options: CallOptions, snapshot: Snapshot | None = None
+    session: Session,
+    query: ParameterizedStatement,
+    options: CallOptions,
+    snapshot: Snapshot | None = None,
 ) -> Flow[CursorResult]:
     """Return the rows of a PRAGMA or EXPLAIN, which cannot be packed."""
     return _read_not_older(session, query, options, snapshot, _read_plain_at_node)
 
 
 def _read_plain_at_node(
-    session: Session, query: Query, options: CallOptions, snapshot: Snapshot | None
+    session: Session, query: ParameterizedStatement, options: CallOptions, snapshot: Snapshot | None
 ) -> Flow[CursorResult]:
     # Only the server's parser recognizes an EXPLAIN.
     is_explain = query.statement.kind is StatementKind.EXPLAIN

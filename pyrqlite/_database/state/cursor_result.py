@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from pyrqlite._plan.effects.change_counters import Counts
+from pyrqlite._plan.effects.change_counters import CounterEffects
 from pyrqlite.errors import (
     Error,
     IntegrityError,
@@ -60,7 +60,7 @@ class CursorResult:
     # The counts and the rowid come from a local SQLite, so nothing has to be inferred.
     is_complete: bool = False
 
-    def infer_changes(self, counts: Counts, runs: int) -> None:
+    def infer_changes(self, counts: CounterEffects, runs: int) -> None:
         """Fill in `changes` and `total_changes` of a write, as far as they follow from `rowcount`."""
         if self.rowcount < 0:
             return
@@ -73,7 +73,7 @@ class CursorResult:
         elif counts.is_one_row and self.rowcount == runs:
             self.changes = 1
 
-    def infer_rowid(self, counts: Counts) -> None:
+    def infer_rowid(self, counts: CounterEffects) -> None:
         """Mark the rowid as unknown if the write may have inserted a row, but its result has no rowid."""
         if counts.may_insert and self.rowcount and self.lastrowid is None:
             self.pending_rowid = PendingRowid(counts.is_ambiguous)
@@ -132,7 +132,7 @@ class ConnectionState:
         self._rowid = earlier if is_open else self.last_insert_rowid
         self.pending_rowid = pending
 
-    def record_failure(self, error: BaseException, counts: Counts, runs: int) -> None:
+    def record_failure(self, error: BaseException, counts: CounterEffects, runs: int) -> None:
         """Forget what a failed write may have changed. SQLite keeps even the rowid of a row that it has undone."""
         if isinstance(error, NotSupportedError) and isinstance(error.__cause__, IntegrityError):
             self.forget()  # SQLite's FAIL would have kept and counted a part of it

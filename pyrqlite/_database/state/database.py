@@ -15,7 +15,7 @@ from typing import Any, Generic, Protocol, Self, TypeVar
 
 from pyrqlite import _monotonic
 from pyrqlite._cluster.cluster import Cluster
-from pyrqlite._cluster.reference_counting import Shared
+from pyrqlite._cluster.reference_counting import RefCountedRegistry
 from pyrqlite._cluster.single_flight import SingleFlight
 from pyrqlite._database.state.key_ranges import KeyRanges
 from pyrqlite._database.state.lock_queue import LocalQueue
@@ -36,7 +36,7 @@ _LISTING_SECONDS = 3.0
 
 
 @dataclass(slots=True)
-class Width:
+class ColumnCount:
     """The number of result columns of a query, as learned from the server if the SQL text does not show it."""
 
     columns: int | None = None
@@ -155,16 +155,16 @@ class Database(Generic[ReplicaT]):
         self.writes: set[object] = set()
         with_lock(self, Database._forget_requests)
         self.replica: ReplicaT | None = None
-        self._know_nothing()
+        self._reset_state()
 
     def _forget_requests(self) -> None:
         self.reads_by_key.clear()
         self.writes.clear()
 
-    def _know_nothing(self) -> None:
+    def _reset_state(self) -> None:
         options = self._options
         # By the hash of the text, which may be long. A wrong width only costs a request.
-        self.width: Callable[[int], Width] = lru_cache(2048)(lambda _: Width())
+        self.width: Callable[[int], ColumnCount] = lru_cache(2048)(lambda _: ColumnCount())
         self.schema_cache = SchemaCache()
         self.cluster.credentials.on_refusal = self.schema_cache.forget_refusal
         self.clock = Clock()
@@ -190,7 +190,7 @@ class Database(Generic[ReplicaT]):
 
     def _forget(self) -> None:
         """Forget all that was true of the last cluster: the name leads to another one."""
-        self._know_nothing()
+        self._reset_state()
         if (old := self.replica) is not None:
             self.replica = old.reopened(self.capabilities)
             old.close()
@@ -209,9 +209,9 @@ class Database(Generic[ReplicaT]):
         """Record the time of an own write, which later reads have to see; None if it is not known."""
         if time is None and self.own_writes is not None:
             self.own_writes.record_unknown_write()
-        self.tell_replicas(time)
+        self.notify_replicas(time)
 
-    def tell_replicas(self, time: int | None = None) -> None:
+    def notify_replicas(self, time: int | None = None) -> None:
         """Have all replicas of this process show a write that it has made or seen, at this time if that is known.
 
         Other addresses may lead to the same cluster, so those of other databases are told too.
@@ -231,7 +231,7 @@ class Database(Generic[ReplicaT]):
         self.cluster.close()
 
 
-_databases: Shared[Database[Any]] = Shared(Database.close)
+_databases: RefCountedRegistry[Database[Any]] = RefCountedRegistry(Database.close)
 _with_replica: set[Database[Any]] = set()
 
 
@@ -292,6 +292,6 @@ def forget_clusters() -> None:
 
 
 @atexit.register
-def _close_what_is_left() -> None:
+def _close_remaining() -> None:
     for database in _databases.values():
         database.close()

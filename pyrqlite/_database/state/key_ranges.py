@@ -19,7 +19,7 @@ from typing import Any
 
 from pyrqlite._fork_safety import with_lock
 
-_MOST_KEYS = 1000
+_MAX_KEYS = 1000
 _FIRST_KEYS_IF_FAR = 32
 
 
@@ -60,7 +60,7 @@ class KeyRanges:
         found = self._ranges.get(table)
         if is_far and table not in self._shared:
             count = max(count, _FIRST_KEYS_IF_FAR)
-        return count if found is None else max(count, min(2 * found.size, _MOST_KEYS))
+        return count if found is None else max(count, min(2 * found.size, _MAX_KEYS))
 
     def put(self, table: str, next: int, stop: int, size: int) -> None:
         """Store what is left of a new range."""

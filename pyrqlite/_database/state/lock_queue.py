@@ -84,7 +84,7 @@ class Ticket:
 _all_tickets: weakref.WeakValueDictionary[int, Ticket] = weakref.WeakValueDictionary()
 
 
-def of_this_process(ticket: int) -> Ticket | None:
+def find_local_ticket(ticket: int) -> Ticket | None:
     """Return the ticket with this id, if any connection of this process has it."""
     return _all_tickets.get(ticket)
 
@@ -147,7 +147,7 @@ class LocalQueue:
 
     def before(self, ticket: Ticket) -> list[Ticket]:
         """Return the earlier tickets that are in the way of this one."""
-        names = tickets.in_the_way(ticket.names)
+        names = tickets.blocking_names(ticket.names)
         return [
             e for e in self.tickets() if e.place < ticket.place and not names.isdisjoint(e.names)
         ]
@@ -170,7 +170,7 @@ class LocalQueue:
             self._left_at = monotonic()
             taken: set[str] = set()
             for each in self.tickets():
-                if taken.isdisjoint(tickets.in_the_way(each.names)) and not each.wakeup.done():
+                if taken.isdisjoint(tickets.blocking_names(each.names)) and not each.wakeup.done():
                     each.wakeup.set_result(None)
                 taken |= each.names
 

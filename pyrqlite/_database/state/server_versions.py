@@ -10,7 +10,7 @@ from collections.abc import Sequence
 
 from pyrqlite import _monotonic
 from pyrqlite._cluster.discovery import NODES, nodes_in
-from pyrqlite._cluster.leader_probe import MOST_ASKED, SECONDS
+from pyrqlite._cluster.leader_probe import MAX_PROBED_NODES, SECONDS
 from pyrqlite._database.state.database import Database, ReplicaT
 from pyrqlite._transport.sans_io import Flow, Response, Send, SendAll, SendResult
 from pyrqlite.node import Node
@@ -29,7 +29,7 @@ def list_versions(database: Database[ReplicaT]) -> Flow[None]:
 
 def _list_versions(database: Database[ReplicaT]) -> Flow[None]:
     pool, capabilities = database.cluster.nodes, database.capabilities
-    known = [node for node in pool.known[:MOST_ASKED] if not pool.has_timed_out(node)]
+    known = [node for node in pool.known[:MAX_PROBED_NODES] if not pool.has_timed_out(node)]
     first = pool.proxy.node if pool.proxy else pool.leader
     results = yield from _ask([first] if first in known else [])
     if _listed(results) is None:

@@ -51,11 +51,11 @@ from pyrqlite._protocol.messages import (
 )
 from pyrqlite._protocol.spool import Spool, SpooledStatement
 from pyrqlite._sql.schema import Schema
-from pyrqlite._sql.statement import Query
+from pyrqlite._sql.statement import ParameterizedStatement
 from pyrqlite._transport.sans_io import (
     Flow,
+    MergeablePart,
     Parameters,
-    Part,
     Request,
     RequestKind,
     Response,
@@ -65,11 +65,11 @@ from pyrqlite.errors import InterfaceError, InternalError, OperationalError
 from pyrqlite.options import LEVELS, Options, check_timeout, duration, seconds_of, suggest
 
 if TYPE_CHECKING:
-    from pyrqlite._cluster.dns_pinning import Names
+    from pyrqlite._cluster.dns_pinning import PinnedAddresses
 
 DEFAULT: Any = object()
 # Returns what the statements of a request add to a request that several threads or tasks share.
-Share = Callable[[Sequence[WireStatement]], Part]
+Share = Callable[[Sequence[WireStatement]], MergeablePart]
 _READ = RequestKind.READ
 _WRITES = (RequestKind.WRITE, RequestKind.REPEATABLE_WRITE)
 _KINDS = {"none": RequestKind.ANY_NODE, "auto": RequestKind.AUTO}
@@ -128,7 +128,7 @@ class CallOptions:
         if (freshness := self.read_endpoint.freshness) is not None:
             object.__setattr__(self, "max_age", seconds_of(freshness))
         object.__setattr__(self, "allows_stale", bool(freshness) or kind is RequestKind.ANY_NODE)
-        allows_replica = self.level is None or not kind.led
+        allows_replica = self.level is None or not kind.needs_leader
         object.__setattr__(self, "allows_replica", allows_replica and not self.batch_rows)
 
     def with_pragma(self, pragma: str) -> CallOptions:
@@ -212,7 +212,7 @@ class Replica(SharedReplica, Protocol):
     """
 
     def read(
-        self, session: Session, query: Query, options: CallOptions
+        self, session: Session, query: ParameterizedStatement, options: CallOptions
     ) -> Flow[CursorResult | None]:
         """Return the rows of a query outside of a transaction. If the file is late, wait for one poll."""
 
@@ -254,7 +254,7 @@ class Session:
     # The writes of interrupted calls, whose outcome has not been reported yet.
     interrupted_writes: dict[Caller, tuple[PendingWrite, ...]] = field(default_factory=dict)
     # The addresses of the cluster that the last call has used, if its name is followed.
-    names: Names | None = None
+    names: PinnedAddresses | None = None
     # When the unit of work began, by monotonic(); inf if the next read begins one. A replica answers only after a
     # poll that began later.
     polled_after: float = field(default_factory=monotonic)
@@ -403,7 +403,7 @@ def _check_leader(
     """
     capabilities = session.database.capabilities
     leader = response.headers.get("x-rqlite-served-by", "")
-    is_read = request.kind.led and request.kind.repeatable and request.path != EXECUTE.path
+    is_read = request.kind.needs_leader and request.kind.repeatable and request.path != EXECUTE.path
     if not (is_read and leader) or leader in capabilities.leaders:
         return
     if CAPABILITIES_QUERY in wire_statements:
@@ -428,9 +428,9 @@ def _request_of(
             raise capabilities.too_old()
         if endpoint.level == "linearizable":
             endpoint = endpoint._replace(level="strong")
-    path, parameters, target = _url_of(endpoint, kind.led)
+    path, parameters, target = _url_of(endpoint, kind.needs_leader)
     body = dumps(wire_statements)
-    request = Request("POST", path, body, kind, timeout, parameters, kind.led, target)
+    request = Request("POST", path, body, kind, timeout, parameters, kind.needs_leader, target)
     if share is not None:
         request.part = share(wire_statements)
     if kind.repeatable:  # the answer to a write is never spooled

@@ -19,7 +19,7 @@ from pyrqlite._plan.binding.result_columns import MAX_ARGUMENTS
 from pyrqlite._plan.binding.system_table_names import CHANGES, VERSIONS
 from pyrqlite._plan.conflicts.conflict_ranges import READS_ALL, ConflictRange, Partition
 from pyrqlite._sql import tree
-from pyrqlite._sql.identifiers import fold, quote_name, quote_text
+from pyrqlite._sql.identifiers import fold, quote_name, quote_string
 from pyrqlite._sql.minify import one_line
 from pyrqlite._sql.operator_chains import join_terms
 from pyrqlite._sql.schema import INTERNAL_PREFIX, ROWID_NAMES, Index, Schema, Table
@@ -110,7 +110,7 @@ def is_intact(schema: Schema, name: str) -> bool:
 def log_triggers() -> Triggers:
     """Return the triggers of the log itself. One trims it. One gives the writes of other programs a version."""
     conflict_ranges = ", ".join(
-        f"new.name || {quote_text(conflict_range)}" for conflict_range in _write_set("")
+        f"new.name || {quote_string(conflict_range)}" for conflict_range in _write_set("")
     )
     trim = one_line(f"""
         AFTER INSERT ON {CHANGES} WHEN new.seq % {min(KEPT_ROWS, 1024)} = 0
@@ -136,7 +136,7 @@ def log_triggers() -> Triggers:
 
 def add_versions(table: str) -> str:
     """Return the statement that makes the rows which the log's trigger updates for a table (folded)."""
-    rows = ", ".join(f"({quote_text(conflict_range)}, 0)" for conflict_range in _write_set(table))
+    rows = ", ".join(f"({quote_string(conflict_range)}, 0)" for conflict_range in _write_set(table))
     return f"INSERT OR IGNORE INTO {VERSIONS} VALUES {rows}"
 
 
@@ -203,7 +203,7 @@ class _TriggerWriter:
         self._rowid_names = [*filter(table.is_rowid, ROWID_NAMES)]
         columns = ", ".join(key_columns(len(self._key)))
         self._append = f"INSERT INTO {CHANGES} (stamp, name, {columns})"
-        self._head = f"{STAMP}, {quote_text(fold(table.name))}"
+        self._head = f"{STAMP}, {quote_string(fold(table.name))}"
 
     def triggers(self) -> Triggers:
         table, key = self._table, self._logged.key
@@ -309,7 +309,7 @@ class _TriggerWriter:
         default = column.default_sql
         match column.default:
             case tree.Literal(value=str(text)):  # DEFAULT also takes a name for a text
-                default = quote_text(text)
+                default = quote_string(text)
         return f"coalesce({value}, {default}\n)"  # it may end with a comment
 
 

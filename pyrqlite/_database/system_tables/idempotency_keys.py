@@ -33,7 +33,7 @@ from pyrqlite._sql.minify import one_line
 GENERATION_SECONDS = 600
 KEPT_GENERATIONS = 12
 # This ends a generation that a clock from the future has begun.
-MOST_RENEWALS = 10_000
+MAX_RENEWALS = 10_000
 # A slot that was idle for so long is dropped. The process may have been restored from a snapshot, and its copies
 # would use up each other's keys. Only the wall clock shows such a pause.
 IDLE_SLOT_SECONDS = 5
@@ -67,7 +67,7 @@ _FIRST_GENERATION = (
 )
 _NEXT_GENERATION = one_line(f"""
     UPDATE {GENERATION} SET number = number + 1, began = ?1, renewals = 0
-    WHERE ?1 >= began + {GENERATION_SECONDS} OR renewals >= {MOST_RENEWALS}
+    WHERE ?1 >= began + {GENERATION_SECONDS} OR renewals >= {MAX_RENEWALS}
 """)
 _DELETE_EXPIRED = one_line(f"""
     DELETE FROM {IDEMPOTENCY_KEYS}

@@ -31,7 +31,7 @@ from pyrqlite._plan.conflicts.schema_fingerprint import Fingerprint, fingerprint
 from pyrqlite._protocol.chained_transactions import as_legacy_alter
 from pyrqlite._protocol.messages import WireResult, WireStatement
 from pyrqlite._sql import tree
-from pyrqlite._sql.identifiers import fold, quote_name, quote_text
+from pyrqlite._sql.identifiers import fold, quote_name, quote_string
 from pyrqlite._sql.schema import INTERNAL_PREFIX, Schema, Table
 from pyrqlite._sql.statement import Statement
 
@@ -159,12 +159,12 @@ def _record_reset(table: str, condition: str = "1") -> str:
 
 def _is_missing(kind: str, new: tree.Create) -> str:
     """Return the condition that a CREATE has an effect. Programs repeat IF NOT EXISTS at each start."""
-    name = quote_text(new.name.name.text)
+    name = quote_string(new.name.name.text)
     return f"NOT EXISTS (SELECT 1 FROM sqlite_schema WHERE type = '{kind}' AND name = {name} COLLATE NOCASE)"
 
 
 def _row(name: str) -> str:
-    return quote_text(_ROW + name)
+    return quote_string(_ROW + name)
 
 
 def _rows_of(table: str | None) -> str:
@@ -183,7 +183,7 @@ def log_resets(tables: Iterable[str]) -> list[WireStatement]:
     """Return the statements that tell change log readers to reload these tables, spelled as in the schema."""
     append = f"INSERT INTO {CHANGES} (stamp, name, reset)"
     return [
-        f"{append} VALUES ({STAMP}, {quote_text(fold(name))}, {quote_text(name)})"
+        f"{append} VALUES ({STAMP}, {quote_string(fold(name))}, {quote_string(name)})"
         for name in tables
     ]
 

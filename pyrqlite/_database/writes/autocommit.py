@@ -13,7 +13,7 @@ from dataclasses import replace
 
 from pyrqlite._database.delivery import database_name
 from pyrqlite._database.delivery.exactly_once import (
-    MOST_PREPARATIONS,
+    MAX_PREPARATIONS,
     LockedError,
     OldSchemaError,
     VersionConflict,
@@ -80,7 +80,7 @@ from pyrqlite._protocol.messages import (
     wire_statement,
 )
 from pyrqlite._sql import tree
-from pyrqlite._sql.identifiers import quote_text
+from pyrqlite._sql.identifiers import quote_string
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement, StatementKind
 from pyrqlite._transport.sans_io import Flow, RequestKind
@@ -95,14 +95,14 @@ def no_effect_query(statement: Statement) -> str | None:
         return None
     match statement.tree:
         case tree.Create(if_not_exists=True, kind=kind, name=tree.ObjectName(None, name)):
-            return f"SELECT EXISTS ({_objects_named(name)} AND type = {quote_text(kind)})"
+            return f"SELECT EXISTS ({_objects_named(name)} AND type = {quote_string(kind)})"
         case tree.Drop(if_exists=True, name=tree.ObjectName(None, name)):
             return f"SELECT NOT EXISTS ({_objects_named(name)})"
     return None
 
 
 def _objects_named(name: tree.Name) -> str:
-    return f"SELECT 1 FROM sqlite_schema WHERE name = {quote_text(name.text)} COLLATE NOCASE"
+    return f"SELECT 1 FROM sqlite_schema WHERE name = {quote_string(name.text)} COLLATE NOCASE"
 
 
 _MISSING = ("no such column", "has no column named", "no such table")
@@ -127,7 +127,7 @@ def write(
     if not rows:
         return CursorResult(rowcount=0)
     database, is_schema_new = session.database, False
-    for _ in range(MOST_PREPARATIONS):
+    for _ in range(MAX_PREPARATIONS):
         try:
             cache = database.schema_cache
             schema = cache.schema if cache.is_fresh() else (yield from current_schema(session))

@@ -39,7 +39,7 @@ def admit_write(session: Session, *statements: Statement) -> Flow[None]:
         return
     database = session.database
     capabilities, now = database.capabilities, _monotonic.now()
-    special = [each for each in statements if not each.suits_all_nodes]
+    special = [each for each in statements if not each.is_version_independent]
     is_decisive = any(
         _refusal(each, capabilities) or (each.feature and not each.is_dml) for each in special
     )

@@ -23,7 +23,7 @@ from pyrqlite._plan.binding.system_table_names import ROW_KEYS, VERSIONS
 from pyrqlite._plan.conflicts.conflict_ranges import ConflictRange
 from pyrqlite._plan.keys.key_injection import (
     KEY_TAKEN,
-    LARGEST_KEY,
+    MAX_KEY,
     UnkeyedInsert,
     last_keys,
     reservation,
@@ -37,7 +37,7 @@ from pyrqlite._transport.sans_io import Flow, Sleep
 from pyrqlite.errors import DatabaseError
 
 # Waiting for the reservation of another thread only saves a request, so it is short.
-_PAUSES = (0.001, 0.002, 0.002, 0.005, 0.01, 0.02, 0.04, 0.08, 0.16)
+_DELAYS = (0.001, 0.002, 0.002, 0.005, 0.01, 0.02, 0.04, 0.08, 0.16)
 
 
 class Piggyback(NamedTuple):
@@ -71,7 +71,8 @@ def reserve_keys(
     if first is not None:
         return first
     avoids_leader = (
-        session.database.replica is not None or not call_options(session.options).read_kind.led
+        session.database.replica is not None
+        or not call_options(session.options).read_kind.needs_leader
     )
     size = ranges.size(
         name, count, is_far=avoids_leader and not session.mode.locking_policy.gapless_keys
@@ -123,7 +124,7 @@ def key_to_follow(session: Session, table: Table, piggyback: Piggyback) -> Flow[
 
 def _wait_for_range(session: Session, table: str) -> Flow[None]:
     """Wait while another thread or task reserves keys. Else each would end the range of the one before."""
-    for seconds in _PAUSES:
+    for seconds in _DELAYS:
         if not session.database.row_keys.is_reserving(table):
             return
         yield Sleep(seconds)
@@ -145,7 +146,7 @@ def _reserve(
     piggyback.take(results[carried])
     *_, update, query = results[reserving]
     following: int = query.values[0][0]
-    return following if update.rows_affected and following < LARGEST_KEY else None
+    return following if update.rows_affected and following < MAX_KEY else None
 
 
 def _version_bumps(session: Session, table: Table) -> list[WireStatement]:

@@ -83,7 +83,7 @@ def finds_no_row(
     batch_result = yield from send_query(session, queries, level)
     if any(each.values or each.error for each in batch_result.results):
         return False
-    session.database.tell_replicas()  # later reads must show why there was no row
+    session.database.notify_replicas()  # later reads must show why there was no row
     return True
 
 

@@ -21,7 +21,7 @@ from pyrqlite._sql.schema import ROWID_NAMES, ForeignKey, Schema, Table, Trigger
 from pyrqlite._sql.statement import Statement
 
 
-class Change(NamedTuple):
+class TableChange(NamedTuple):
     """What a write, or the action of a foreign key, does to a table. Names are folded."""
 
     table: str
@@ -39,7 +39,7 @@ class Change(NamedTuple):
         )
 
 
-def changes_of(write: tree.Write, outer_resolution: str = "") -> Iterator[Change]:
+def changes_of(write: tree.Write, outer_resolution: str = "") -> Iterator[TableChange]:
     """Yield what a write does itself. In a trigger, `outer_resolution` is that of the change which has fired it."""
     table, chosen = write.target.name.folded, outer_resolution or write.resolution
     columns = frozenset(
@@ -47,16 +47,16 @@ def changes_of(write: tree.Write, outer_resolution: str = "") -> Iterator[Change
     )
     match write:
         case tree.Insert():
-            yield Change(table, "INSERT", chosen)
+            yield TableChange(table, "INSERT", chosen)
             if write.has_update:
-                yield Change(table, "UPDATE", "ABORT", columns)
+                yield TableChange(table, "UPDATE", "ABORT", columns)
         case tree.Update():
-            yield Change(table, "UPDATE", chosen, columns)
+            yield TableChange(table, "UPDATE", chosen, columns)
         case _:
-            yield Change(table, "DELETE")
+            yield TableChange(table, "DELETE")
 
 
-def own_changes(statement: Statement, schema: Schema) -> list[Change]:
+def own_changes(statement: Statement, schema: Schema) -> list[TableChange]:
     """Return the changes that a statement makes directly.
 
     If it is not a write that the grammar knows, assume every kind of change to every table and view that it
@@ -66,37 +66,37 @@ def own_changes(statement: Statement, schema: Schema) -> list[Change]:
         return [*changes_of(statement.tree)]
     named = {name.folded for name in statement.tree.walk(tree.Name)}
     return [
-        Change(table, event, resolution(statement))
+        TableChange(table, event, resolution(statement))
         for table in named & {*schema.tables, *schema.views}
         for event in ("INSERT", "UPDATE", "DELETE")
     ]
 
 
-def consequences(schema: Schema, changes: Iterable[Change]) -> list[Change]:
+def consequences(schema: Schema, changes: Iterable[TableChange]) -> list[TableChange]:
     """Return these changes, and all that they may lead to."""
     return reachable(changes, partial(_caused_by, schema))
 
 
-def side_effects(schema: Schema, change: Change) -> list[Change]:
+def side_effects(schema: Schema, change: TableChange) -> list[TableChange]:
     """Return all that a change may lead to. That includes the change itself only if something causes it again."""
     return consequences(schema, _caused_by(schema, change))
 
 
-def _caused_by(schema: Schema, change: Change) -> Iterator[Change]:
+def _caused_by(schema: Schema, change: TableChange) -> Iterator[TableChange]:
     for trigger in fired_by(schema, change):
         for write in writes_of(trigger):
             yield from changes_of(write, change.resolution)
     if may_replace(schema, change):
         passed_on = "REPLACE" if schema.has_recursion else ""
-        yield Change(change.table, "DELETE", passed_on, None, schema.has_recursion)
+        yield TableChange(change.table, "DELETE", passed_on, None, schema.has_recursion)
     for child, key, action in actions_after(schema, change):
         if action == "CASCADE" and change.event == "DELETE":
-            yield Change(child, "DELETE")
+            yield TableChange(child, "DELETE")
         elif action in ("CASCADE", "SET NULL", "SET DEFAULT"):
-            yield Change(child, "UPDATE", "ABORT", frozenset(key.columns))
+            yield TableChange(child, "UPDATE", "ABORT", frozenset(key.columns))
 
 
-def actions_after(schema: Schema, change: Change) -> Iterator[tuple[str, ForeignKey, str]]:
+def actions_after(schema: Schema, change: TableChange) -> Iterator[tuple[str, ForeignKey, str]]:
     """Yield the enforced foreign keys whose parents a change may remove, each with its table and its action."""
     references = schema.references.get(change.table, ()) if schema.enforces_foreign_keys else ()
     for child in {name for name, _ in references}:
@@ -105,7 +105,7 @@ def actions_after(schema: Schema, change: Change) -> Iterator[tuple[str, Foreign
                 yield child, key, action
 
 
-def fired_by(schema: Schema, change: Change) -> Iterator[Trigger]:
+def fired_by(schema: Schema, change: TableChange) -> Iterator[Trigger]:
     """Yield the triggers that a change may fire."""
     for trigger in schema.triggers_on(change.table) if change.fires_triggers else ():
         known = trigger.definition if isinstance(trigger.definition, tree.CreateTrigger) else None
@@ -120,7 +120,7 @@ def writes_of(trigger: Trigger) -> list[tree.Write]:
     return [each for each in body if isinstance(each, tree.Write)]
 
 
-def may_replace(schema: Schema, change: Change) -> bool:
+def may_replace(schema: Schema, change: TableChange) -> bool:
     """Return whether a change may delete the rows that it conflicts with, by REPLACE."""
     table = schema.tables.get(change.table)
     if table is None or change.event == "DELETE":
@@ -136,14 +136,14 @@ def may_replace(schema: Schema, change: Change) -> bool:
     )
 
 
-def action_of(schema: Schema, key: ForeignKey, change: Change) -> str:
+def action_of(schema: Schema, key: ForeignKey, change: TableChange) -> str:
     """Return the ON DELETE or ON UPDATE action that a change sets off in a foreign key; empty if there is none."""
     if not may_remove_parent(schema, key, change):
         return ""
     return key.on_delete if change.event == "DELETE" else key.on_update
 
 
-def may_remove_parent(schema: Schema, key: ForeignKey, change: Change) -> bool:
+def may_remove_parent(schema: Schema, key: ForeignKey, change: TableChange) -> bool:
     """Return whether a change may delete a row that a foreign key refers to, or give it another key."""
     parent = schema.tables.get(key.parent)
     if parent is None or key.parent != change.table:
@@ -153,7 +153,7 @@ def may_remove_parent(schema: Schema, key: ForeignKey, change: Change) -> bool:
     )
 
 
-def may_remove(table: Table, columns: Sequence[str], change: Change) -> bool:
+def may_remove(table: Table, columns: Sequence[str], change: TableChange) -> bool:
     """Return whether a change to this table may delete a row, or change its values in these columns."""
     if change.event != "UPDATE":
         return change.event == "DELETE"

@@ -35,7 +35,7 @@ CONSTANT_ROWS = "_pyrqlite_rows"
 Cells = Mapping[str, Operand | None]
 
 
-def operand_of(expression: tree.Node) -> Operand | None:
+def operand_of(expression: tree.AstNode) -> Operand | None:
     """Return a placeholder, an integer, a text or NULL as an operand; None for any other expression."""
     match expression:
         case tree.Parameter(number):
@@ -94,7 +94,7 @@ def assigned_cells(update: tree.Update, table: Table) -> Cells | None:
     return cells
 
 
-def constant_rows(write: tree.Node) -> tree.Query | None:
+def constant_rows(write: tree.AstNode) -> tree.Query | None:
     """Return the subquery that lists the rows of a write of constants; None if the write has none.
 
     `_plan/write_splitting.py` makes such writes, and marks that entry of FROM with the alias `CONSTANT_ROWS`.
@@ -107,21 +107,21 @@ def constant_rows(write: tree.Node) -> tree.Query | None:
     return None
 
 
-def has_subquery(node: tree.Node) -> bool:
+def has_subquery(node: tree.AstNode) -> bool:
     """Return whether a node contains a query. WITH has one, and `IN t` is one too."""
     return any(
         isinstance(each, tree.Subquery)
-        or (isinstance(each, tree.In) and isinstance(each.among, tree.Table))
+        or (isinstance(each, tree.In) and isinstance(each.among, tree.TableRef))
         for each in node.walk(tree.Expression)
     )
 
 
-def names_in(node: tree.Node) -> set[str]:
+def names_in(node: tree.AstNode) -> set[str]:
     """Return all names in a node, folded."""
     return {name.folded for name in node.walk(tree.Name)}
 
 
-def uses_implicit_rowid(node: tree.Node | None, table: Table) -> bool:
+def uses_implicit_rowid(node: tree.AstNode | None, table: Table) -> bool:
     """Return whether a node may use a rowid for which the table declares no column.
 
     The implicit rowid of a new row depends on all other rows of its table.

@@ -5,7 +5,7 @@ A full copy of 300 tables takes 70 ms, while a statement usually needs a few.
     rule                                           without it
     call `allow_writes` before a write             SQLite would silently skip the foreign keys of missing children
     tables keep the server's order                 the actions of foreign keys would run in another order
-    call `make_again` after a rollback             objects created since the savepoint would be missing
+    call `recreate` after a rollback             objects created since the savepoint would be missing
 
 A missing table or parent is less dangerous than a missing child: SQLite reports it as an error.
 """
@@ -70,7 +70,7 @@ class LazySchemaCopy:
                 self.allow_reads([name, *named, *self._schema.children_of(name)])
                 self.writable.add(name)
 
-    def allow_ddl(self, ddl: tree.Node) -> None:
+    def allow_ddl(self, ddl: tree.AstNode) -> None:
         """Create all that a DDL statement may use or change. Objects created later are then unaffected by it."""
         schema, names = self._schema, names_in(ddl)
         names |= {schema.owners[name] for name in names & schema.owners.keys()}
@@ -85,7 +85,7 @@ class LazySchemaCopy:
                 names.update(schema.objects)
         self.allow_reads(sorted(names))
 
-    def make_again(self, count: int) -> None:
+    def recreate(self, count: int) -> None:
         """Create again what a rollback has removed: all but the first `count` entries of `made`."""
         if count < len(self.made):
             self._create([*self.made][count:])

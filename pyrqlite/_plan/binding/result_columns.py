@@ -161,7 +161,7 @@ def known_columns(statement: Statement, schema: Schema) -> ResultColumns | None:
     )
 
 
-def _select_list(query: tree.Node) -> list[tree.ResultColumn]:
+def _select_list(query: tree.AstNode) -> list[tree.ResultColumn]:
     """Return the entries of a single SELECT without a `*`; [] for any other query."""
     if not isinstance(query, tree.Query) or query.select is None:
         return []
@@ -169,14 +169,14 @@ def _select_list(query: tree.Node) -> list[tree.ResultColumn]:
     return entries if len(entries) == len(query.select.columns) else []
 
 
-def _tables_read(query: tree.Node, schema: Schema) -> list[tuple[str, Table]] | None:
+def _tables_read(query: tree.AstNode, schema: Schema) -> list[tuple[str, Table]] | None:
     """Return the tables of FROM with their folded aliases; None if it has anything but ordinary tables."""
     # A common table may hide a table of the same name.
     if not isinstance(query, tree.Query) or query.select is None or query.with_:
         return None
     found = []
     for source in query.select.from_.sources if query.select.from_ else ():
-        if not isinstance(source.relation, tree.Table):
+        if not isinstance(source.relation, tree.TableRef):
             return None
         name = source.relation.name
         table = schema.tables.get(name.folded)
@@ -193,7 +193,7 @@ def _output(entry: tree.ResultColumn, tables: Sequence[tuple[str, Table]]) -> _O
             return _resolve(reference, tables)
         case tree.Parentheses() | tree.Subquery():
             return None  # SQLite looks inside for a name and a type
-        case tree.Call(function="count"):
+        case tree.FunctionCall(function="count"):
             return _Output(entry.label, "", PLAIN)
         case tree.Literal(int() | float()):
             return _Output(entry.label, "", STORED)
@@ -258,11 +258,11 @@ def _may_refer_to_select_list(
 
 def _is_quick(query: tree.Query, schema: Schema) -> bool:
     """Return whether a query by key surely looks at one row at most, and runs no function and no other query."""
-    for node in query.walk(tree.Node):
+    for node in query.walk(tree.AstNode):
         match node:
-            case tree.Call() | tree.Like() | tree.Subquery() | tree.IndexHint():
+            case tree.FunctionCall() | tree.Like() | tree.Subquery() | tree.IndexHint():
                 return False
-            case tree.In(among=tree.Table()):
+            case tree.In(among=tree.TableRef()):
                 return False
     # A LIMIT cannot depend on an outer query.
     if query.limit is not None and any(True for _ in query.limit.walk(tree.Parameter)):

@@ -18,7 +18,7 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING, NoReturn
 
 from pyrqlite._plan.fallback import NeedsServer
-from pyrqlite._sql.identifiers import fold, quote_text
+from pyrqlite._sql.identifiers import fold, quote_string
 from pyrqlite._sql.schema import INTERNAL_PREFIX, Schema, SchemaObject
 
 if TYPE_CHECKING:
@@ -114,7 +114,7 @@ def empty_copy(
     # As on the server, "x" is a text if there is no such column.
     connection.config(apsw.SQLITE_DBCONFIG_DQS_DDL, 1)
     connection.config(apsw.SQLITE_DBCONFIG_DQS_DML, 1)
-    connection.execute(f"PRAGMA encoding = {quote_text(encoding)}")
+    connection.execute(f"PRAGMA encoding = {quote_string(encoding)}")
     return SchemaCopy(connection)
 
 

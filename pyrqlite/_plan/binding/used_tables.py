@@ -33,14 +33,14 @@ from pyrqlite._sql.schema import Schema, Trigger, View, reachable
 from pyrqlite._sql.statement import Statement, StatementKind, parse
 
 
-class Reach(NamedTuple):
+class ReachableObjects(NamedTuple):
     """The views and triggers that a statement may run: directly, through each other, and through foreign keys."""
 
     views: Sequence[View] = ()
     triggers: Sequence[Trigger] = ()
 
     @property
-    def definitions(self) -> list[tree.Node]:
+    def definitions(self) -> list[tree.AstNode]:
         """The syntax trees of the views and triggers."""
         return [each.definition for kind in (self.views, self.triggers) for each in kind]
 
@@ -55,10 +55,10 @@ class UsedTables(NamedTuple):
     rekeyed: frozenset[str]  # the tables whose rowids it sets, or into which a trigger inserts
     deleted: frozenset[str]  # the tables of a DELETE
     vacated: frozenset[str]  # the tables in which a row may be deleted, or lose a unique value
-    reach: Reach
+    reach: ReachableObjects
 
 
-class _Action(NamedTuple):
+class _AuthorizerAction(NamedTuple):
     """What SQLite has reported to the authorizer."""
 
     verb: str  # READ, INSERT, UPDATE, DELETE; empty for all else
@@ -96,7 +96,7 @@ class UsedTablesFinder:
         self._parts = LazySchemaCopy(schema, self._copy)
         # The server may have them off. Then we find too many tables, never too few.
         self._copy.connection.pragma("recursive_triggers", True)
-        self._actions: list[_Action] = []
+        self._actions: list[_AuthorizerAction] = []
         self._copy.connection.authorizer = _recorder(self._actions)
 
     def find(self, statement: Statement) -> UsedTables | None:
@@ -126,7 +126,7 @@ class UsedTablesFinder:
         )
 
     def _tables_read(
-        self, statement: Statement, actions: Sequence[_Action], found: Reach
+        self, statement: Statement, actions: Sequence[_AuthorizerAction], found: ReachableObjects
     ) -> frozenset[str]:
         """Return the tables that SQLite has reported as read, and those that it may read without a report."""
         read = {each.table for each in actions if each.verb == "READ"}
@@ -138,15 +138,15 @@ class UsedTablesFinder:
             read |= {writer for name in read for writer in self._tracked_writers(name)}
         return frozenset(name for name in read if name in self._tables or is_catalog(name))
 
-    def _reach(self, actions: Sequence[_Action]) -> Reach:
+    def _reach(self, actions: Sequence[_AuthorizerAction]) -> ReachableObjects:
         inside = dict.fromkeys(fold(each.inside) for each in actions if each.inside is not None)
         named = inside | dict.fromkeys(each.table for each in actions if each.is_write)
-        return Reach(
+        return ReachableObjects(
             [*filter(None, map(self._views.get, named))],
             [*filter(None, map(self._trigger_named.get, inside))],
         )
 
-    def _without_recursion(self, statement: Statement, found: Reach) -> Reach:
+    def _without_recursion(self, statement: Statement, found: ReachableObjects) -> ReachableObjects:
         """Return the views and triggers that run without `recursive_triggers`: replaced rows then fire none."""
         if statement.verb == "DELETE" or not any(
             each.fires_on("DELETE") for each in found.triggers
@@ -185,7 +185,7 @@ class UsedTablesFinder:
         return {each.table for each in Counter(enforced) - Counter(ignored) if each.is_write}
 
     def _vacated(
-        self, node: tree.Node, fired: Sequence[Trigger], writes: list[_Action]
+        self, node: tree.AstNode, fired: Sequence[Trigger], writes: list[_AuthorizerAction]
     ) -> frozenset[str]:
         """Return the tables in which a row may be deleted, or lose a unique value."""
         written = frozenset(each.table for each in writes)
@@ -196,14 +196,14 @@ class UsedTablesFinder:
                 return written  # SQLite does not report the rows that it replaces
         return frozenset(each.table for each in writes if self._vacates(each))
 
-    def _vacates(self, write: _Action) -> bool:
+    def _vacates(self, write: _AuthorizerAction) -> bool:
         table = self._tables.get(write.table)
         if table is None or table.kind != "table":
             return False
         sets_key = write.verb == "UPDATE" and write.column in ("rowid", *table.unique_columns)
         return sets_key or write.verb == "DELETE" or table.resolves_conflicts
 
-    def _rekeys(self, write: _Action) -> bool:
+    def _rekeys(self, write: _AuthorizerAction) -> bool:
         """Return whether a write sets a rowid column, or is an INSERT inside a trigger."""
         if write.verb == "INSERT":
             return write.is_indirect
@@ -211,7 +211,7 @@ class UsedTablesFinder:
         key = None if table is None else table.rowid_column
         return key is not None and write.column in ("rowid", fold(key.name))
 
-    def _compile(self, statement: Statement) -> list[_Action] | None:
+    def _compile(self, statement: Statement) -> list[_AuthorizerAction] | None:
         """Return all actions of a statement; None if they are not known."""
         copy, parts = self._copy, self._parts
         if statement.kind is StatementKind.DDL:
@@ -264,16 +264,16 @@ class UsedTablesFinder:
         ]
 
 
-def _is_direct(actions: Sequence[_Action], writes: Sequence[_Action]) -> bool:
+def _is_direct(actions: Sequence[_AuthorizerAction], writes: Sequence[_AuthorizerAction]) -> bool:
     """Return whether a statement does all its actions itself, and writes once at most."""
     updates = sum(each.verb == "UPDATE" for each in writes)  # one for each column
     write_count = len(writes) - updates + bool(updates)
     return write_count <= 1 and not any(each.is_indirect for each in actions)
 
 
-def hides_reads(node: tree.Node) -> bool:
+def hides_reads(node: tree.AstNode) -> bool:
     """Return whether SQL may join by USING or NATURAL, or copy a table: SQLite reports neither as a read."""
-    for each in node.walk(tree.Node):
+    for each in node.walk(tree.AstNode):
         match each:
             case tree.Expression() | tree.Name():
                 continue  # most nodes are, and the other patterns take longer
@@ -289,7 +289,7 @@ def is_catalog(name: str) -> bool:
     return name == "sqlite_master" or name.startswith("pragma_")
 
 
-def _recorder(actions: list[_Action]) -> Callable[..., int]:
+def _recorder(actions: list[_AuthorizerAction]) -> Callable[..., int]:
     """Return an authorizer that records all actions. It keeps no reference to the copy, which can be freed."""
     import apsw
 
@@ -304,7 +304,7 @@ def _recorder(actions: list[_Action]) -> Callable[..., int]:
         code: int, table: str | None, column: str | None, _database: str | None, inside: str | None
     ) -> int:
         verb = verbs.get(code, "")
-        actions.append(_Action(verb, fold(table or ""), fold(column or ""), inside))
+        actions.append(_AuthorizerAction(verb, fold(table or ""), fold(column or ""), inside))
         return apsw.SQLITE_OK
 
     return record
@@ -315,13 +315,13 @@ def used_tables(statement: Statement, schema: Schema) -> UsedTables | None:
     return _used_tables(schema).find(statement)
 
 
-def reach(statement: Statement, schema: Schema | None) -> Reach:
+def reach(statement: Statement, schema: Schema | None) -> ReachableObjects:
     """Return the views and triggers that a statement may run.
 
     If the client's SQLite cannot compile the statement, follow the names in the syntax trees instead.
     """
     if schema is None or not (schema.views or schema.triggers):
-        return Reach()
+        return ReachableObjects()
     has_rows = statement.kind in (StatementKind.READ, StatementKind.WRITE)
     if has_rows and (found := used_tables(statement, schema)) is not None:
         return found.reach
@@ -329,13 +329,13 @@ def reach(statement: Statement, schema: Schema | None) -> Reach:
     fired = (each for change in consequences(schema, changes) for each in fired_by(schema, change))
     triggers = [*dict.fromkeys(fired)]
     nodes = [statement.tree, *(each.definition for each in triggers)]
-    return Reach(views_in(nodes, schema), triggers)
+    return ReachableObjects(views_in(nodes, schema), triggers)
 
 
-def views_in(nodes: Iterable[tree.Node], schema: Schema) -> list[View]:
+def views_in(nodes: Iterable[tree.AstNode], schema: Schema) -> list[View]:
     """Return the views that some SQL may use, by their names. It need not be a statement that SQLite compiles."""
 
-    def named(node: tree.Node) -> Iterator[View]:
+    def named(node: tree.AstNode) -> Iterator[View]:
         return filter(None, map(schema.views.get, sorted(relations_in(node))))
 
     if not schema.views:
@@ -344,11 +344,13 @@ def views_in(nodes: Iterable[tree.Node], schema: Schema) -> list[View]:
     return reachable(start, lambda view: named(view.definition))
 
 
-def relations_in(node: tree.Node) -> set[str]:
+def relations_in(node: tree.AstNode) -> set[str]:
     """Return the folded names that some SQL may use for tables and views."""
     if isinstance(node, tree.Unknown):
         return names_in(node)
-    uses = (each for each in node.walk(tree.Node) if isinstance(each, tree.Table | tree.Target))
+    uses = (
+        each for each in node.walk(tree.AstNode) if isinstance(each, tree.TableRef | tree.Target)
+    )
     return {each.name.folded for each in uses}
 
 

@@ -1,6 +1,7 @@
 """Find what WHERE and ON say about the rows of a table: `column = value`, and `column IN (value, ...)`.
 
-Each such condition is a `Term`. Terms tell which rows the sandbox has to fetch, which part of a table goes into
+Each such condition is an `EqualityTerm`. Terms tell which rows the sandbox has to fetch, which
+part of a table goes into
 a read set, and whether a query is a lookup by key. Without them, each statement would depend on whole tables.
 
 No statement is refused here. A condition that is not understood gives no term, and neither does a name that
@@ -27,7 +28,9 @@ class ScopeEntry:
     table: Table | None = None
     constants: Mapping[str, Operand] | None = None  # for (SELECT ? AS x)
     is_trigger_row: bool = False  # NEW or OLD
-    terms: list[Term] = field(default_factory=list)  # each row that takes part meets them all
+    terms: list[EqualityTerm] = field(
+        default_factory=list
+    )  # each row that takes part meets them all
 
 
 class ResolvedColumn(NamedTuple):
@@ -38,7 +41,7 @@ class ResolvedColumn(NamedTuple):
     column: Column
 
 
-class Term(NamedTuple):
+class EqualityTerm(NamedTuple):
     """A condition that a column equals one of some expressions. NULL never satisfies it."""
 
     column: Column
@@ -106,7 +109,7 @@ class Scope(NamedTuple):
                 values[0] if len(values) == 1 and isinstance(values[0], ResolvedColumn) else None
             )
             column_ref.entry.terms.append(
-                Term(column_ref.column, expressions, operands, partner, is_on_left)
+                EqualityTerm(column_ref.column, expressions, operands, partner, is_on_left)
             )
 
 
@@ -187,7 +190,7 @@ def _add_terms_of_joins(
             _add_terms_of_joins(Scope(own), entry.relation.sources, sources)
 
 
-def own_entries(node: tree.Node, schema: Schema) -> list[ScopeEntry]:
+def own_entries(node: tree.AstNode, schema: Schema) -> list[ScopeEntry]:
     """Return the FROM of a single SELECT, or the target of an UPDATE or DELETE, with their terms; else [].
 
     Subqueries and views are not followed.
@@ -206,13 +209,13 @@ def own_entries(node: tree.Node, schema: Schema) -> list[ScopeEntry]:
     return []
 
 
-def _entry(relation: tree.Node, alias: tree.Name | None, schema: Schema) -> ScopeEntry:
-    if isinstance(relation, tree.Table | tree.Target):
+def _entry(relation: tree.AstNode, alias: tree.Name | None, schema: Schema) -> ScopeEntry:
+    if isinstance(relation, tree.TableRef | tree.Target):
         return ScopeEntry((alias or relation.name).folded, schema.tables.get(relation.name.folded))
     return ScopeEntry(alias.folded if alias else "")
 
 
-def is_found_by_key(node: tree.Node, schema: Schema, *, needs_constants: bool = False) -> bool:
+def is_found_by_key(node: tree.AstNode, schema: Schema, *, needs_constants: bool = False) -> bool:
     """Return whether a statement has one table, and compares each column of a key with one expression.
 
     Only with `needs_constants` is it certain that it finds at most one row.
@@ -228,7 +231,7 @@ def is_found_by_key(node: tree.Node, schema: Schema, *, needs_constants: bool = 
     return False
 
 
-def operands_of(terms: Iterable[Term]) -> dict[str, Sequence[Operand]]:
+def operands_of(terms: Iterable[EqualityTerm]) -> dict[str, Sequence[Operand]]:
     """Return the values that some terms allow, by the folded names of their columns."""
     return {each.name: each.operands for each in terms if each.operands is not None}
 

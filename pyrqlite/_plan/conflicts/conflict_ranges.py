@@ -27,7 +27,7 @@ from pyrqlite.types import Value
 # Values share 1,024 buckets, so that the version table does not grow with the data.
 BUCKET_MASK = 1023
 # With more buckets of one partition, others would probably meet one anyway. Then one region stands for all.
-MOST_BUCKETS = 512
+MAX_BUCKETS = 512
 # About 1,024 divided by the golden ratio. It keeps composite keys of small integers apart.
 _SPREAD = 633
 _NUMBERS = [*map(str, range(BUCKET_MASK + 1))]
@@ -179,14 +179,14 @@ class Partition:
 
 def short_write_set(conflict_ranges: frozenset[ConflictRange]) -> frozenset[ConflictRange]:
     """Return a write set with `unspecified` in place of most buckets of a partition."""
-    for prefix, buckets in _crowded(conflict_ranges):
+    for prefix, buckets in _oversized_partitions(conflict_ranges):
         conflict_ranges = conflict_ranges.difference(buckets) | {Partition(prefix).unspecified}
     return conflict_ranges
 
 
 def short_read_set(conflict_ranges: set[ConflictRange]) -> set[ConflictRange]:
     """Return a read set with `vacated_keys` in place of most buckets of a partition by existence."""
-    for prefix, buckets in _crowded(conflict_ranges):
+    for prefix, buckets in _oversized_partitions(conflict_ranges):
         if prefix.endswith("-"):
             conflict_ranges = conflict_ranges.difference(buckets) | {
                 ConflictRange.vacated_keys(prefix[:-1])
@@ -194,12 +194,14 @@ def short_read_set(conflict_ranges: set[ConflictRange]) -> set[ConflictRange]:
     return conflict_ranges
 
 
-def _crowded(conflict_ranges: Iterable[ConflictRange]) -> list[tuple[str, list[ConflictRange]]]:
-    """Return the prefix and the regions of each partition that has more than MOST_BUCKETS among these."""
+def _oversized_partitions(
+    conflict_ranges: Iterable[ConflictRange],
+) -> list[tuple[str, list[ConflictRange]]]:
+    """Return the prefix and the regions of each partition that has more than MAX_BUCKETS among these."""
     partitions: dict[str, list[ConflictRange]] = {}
     for conflict_range in conflict_ranges:
         partitions.setdefault(partition_range(conflict_range)[0], []).append(conflict_range)
-    return [each for each in partitions.items() if len(each[1]) > MOST_BUCKETS]
+    return [each for each in partitions.items() if len(each[1]) > MAX_BUCKETS]
 
 
 # Every read depends on it. A write that may change any table has it in its write set.

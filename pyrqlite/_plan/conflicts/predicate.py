@@ -4,7 +4,8 @@ A transaction runs its statements in the sandbox, a private SQLite with only som
 would not tell whether a missing one does not exist or was never fetched. So the unit of fetching is a predicate
 with all of its rows, even if there are none.
 
-A `Layout` has what is needed to fetch, identify and store the rows of one table. A `Shape` has what the
+A `TableLayout` has what is needed to fetch, identify and store the rows of one table. A
+`PredicateShape` has what the
 predicates on the same columns share.
 """
 
@@ -69,23 +70,25 @@ class Predicate(NamedTuple):
 make_predicate: Callable[[tuple[object, ...]], Predicate] = partial(tuple.__new__, Predicate)
 
 
-class Limits(NamedTuple):
+class FetchLimits(NamedTuple):
     """The size of the largest predicate that is fetched."""
 
     rows: int
     bytes: int
 
 
-class Shape:
+class PredicateShape:
     """All that the predicates of a table by the same columns have in common. They differ only in their values."""
 
-    def __init__(self, layout: Layout, columns: tuple[str, ...]) -> None:
+    def __init__(self, layout: TableLayout, columns: tuple[str, ...]) -> None:
         self.source = _source(layout.name, columns)
         self.is_unique = columns in layout.keys
         key = layout.by_key
-        partitions = [] if key is None else _entrances(layout, key, columns)
+        partitions = [] if key is None else _partition_entries(layout, key, columns)
         # One of these notes any row that enters a predicate. Each comes with the picker of its values.
-        self.entrances = [(each, picker(map(columns.index, each.names))) for each in partitions]
+        self.partition_entries = [
+            (each, picker(map(columns.index, each.names))) for each in partitions
+        ]
         self.unspecified = {each.unspecified for each in (key, *partitions) if each}
         self.has_primary_key = partitions == [key]
         # If its columns are those of the primary key, this puts the values of a predicate in that order.
@@ -94,7 +97,9 @@ class Shape:
             self.as_primary_key = picker(map(columns.index, key.names))
 
 
-def _entrances(layout: Layout, key: Partition, columns: Collection[str]) -> list[Partition]:
+def _partition_entries(
+    layout: TableLayout, key: Partition, columns: Collection[str]
+) -> list[Partition]:
     """Return partitions of which one notes any row that enters a predicate; none if a row may enter unnoted."""
     if {*columns}.issuperset(key.names):
         return [key]
@@ -117,7 +122,7 @@ def reduction(columns: tuple[str, ...], fewer: tuple[str, ...]) -> Picker | None
     return picker(map(columns.index, fewer)) if {*fewer} <= {*columns} else None
 
 
-class Layout:
+class TableLayout:
     """How the rows of a table travel, and how they are told apart. Raises NeedsServer if they cannot."""
 
     def __init__(self, table: Table) -> None:
@@ -142,7 +147,9 @@ class Layout:
         self.primary_key = self.picker(self.by_key.names if self.by_key else ())
         self.by_existence = Partition.by_existence(self.name)
         self.any_deleted = self.by_existence.unspecified
-        self.shape: Callable[[tuple[str, ...]], Shape] = lru_cache(128)(partial(Shape, self))
+        self.shape: Callable[[tuple[str, ...]], PredicateShape] = lru_cache(128)(
+            partial(PredicateShape, self)
+        )
         self.fetch_query = sized_cache(self._fetch_query)
         self.row_query = lru_cache(16)(self._row_query)
 
@@ -212,7 +219,7 @@ class Layout:
         return predicates
 
     def _fetch_query(
-        self, columns: tuple[str, ...], condition: str, limits: Limits, has_exact_reals: bool
+        self, columns: tuple[str, ...], condition: str, limits: FetchLimits, has_exact_reals: bool
     ) -> str:
         """Return the query for the rows of a predicate, as one text: JSON arrays joined by a comma and a newline.
 
@@ -229,10 +236,10 @@ class Layout:
             f"FROM (SELECT {size} AS size FROM {source} LIMIT {limits.rows + 1})"
         )
 
-    def _row_query(self, key: tuple[str, ...], most_bytes: int) -> str:
+    def _row_query(self, key: tuple[str, ...], max_bytes: int) -> str:
         """Return the query for the row with a key, unpacked. A larger row is left out."""
         columns = ", ".join(map(_strict, self.columns))
-        return f"SELECT {columns} FROM {self.shape(key).source} AND {self._size} <= {most_bytes}"
+        return f"SELECT {columns} FROM {self.shape(key).source} AND {self._size} <= {max_bytes}"
 
     @cached_property
     def move(self) -> str:
@@ -262,21 +269,21 @@ class Layout:
         return join_terms("+", sizes) or "0"
 
 
-class Layouts(dict[str, Layout]):
+class TableLayouts(dict[str, TableLayout]):
     """The layouts of a schema's tables, by folded names. A lookup raises NeedsServer for any other name."""
 
     def __init__(self, schema: Schema) -> None:
         self._tables = schema.tables
 
-    def __missing__(self, name: str) -> Layout:
+    def __missing__(self, name: str) -> TableLayout:
         if name not in self._tables:
             raise NeedsServer(f"{name} is not an ordinary table")
-        return self.setdefault(name, Layout(self._tables[name]))
+        return self.setdefault(name, TableLayout(self._tables[name]))
 
 
-def layouts_of(schema: Schema) -> Layouts:
+def layouts_of(schema: Schema) -> TableLayouts:
     """Return the layouts that a schema keeps."""
-    layouts: Layouts = schema.keep(Layouts, schema)
+    layouts: TableLayouts = schema.keep(TableLayouts, schema)
     return layouts
 
 

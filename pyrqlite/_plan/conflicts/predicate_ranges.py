@@ -20,9 +20,9 @@ from typing import Any, NamedTuple
 
 from pyrqlite._plan.binding.column_values import Operand
 from pyrqlite._plan.binding.where_terms import (
+    EqualityTerm,
     ResolvedColumn,
     ScopeEntry,
-    Term,
     compare_unconverted,
     operands_of,
 )
@@ -33,24 +33,24 @@ from pyrqlite._plan.conflicts.conflict_ranges import (
     bucket_sql,
     has_buckets,
 )
-from pyrqlite._plan.conflicts.predicate import Layout, Predicate, Row, picker_of
+from pyrqlite._plan.conflicts.predicate import Predicate, Row, TableLayout, picker_of
 from pyrqlite._sql.identifiers import fold, quote_name
 from pyrqlite._sql.operator_chains import join_terms
 from pyrqlite._sql.schema import Table
 
 # If a statement or a predicate has more rows, it gets the whole table.
-MOST_KEYS = 100
+MAX_KEYS = 100
 
 
 # Fetched predicates
 
 
-def ranges_of(layout: Layout, predicate: Predicate, rows: Sequence[Row]) -> set[ConflictRange]:
+def ranges_of(layout: TableLayout, predicate: Predicate, rows: Sequence[Row]) -> set[ConflictRange]:
     """Return the read set of a predicate with these rows."""
     shape, key = layout.shape(predicate.columns), layout.by_key
-    if key is not None and shape.entrances and len(rows) <= MOST_KEYS:
+    if key is not None and shape.partition_entries and len(rows) <= MAX_KEYS:
         found: set[Any] = {*shape.unspecified}
-        for partition, pick in shape.entrances:
+        for partition, pick in shape.partition_entries:
             found.add(partition.range_of(pick(predicate.values)))
         if not shape.has_primary_key:
             found.update(map(key.range_of, map(layout.primary_key, rows)))
@@ -69,7 +69,7 @@ def predicate_of_keys(table: Table, keys: range) -> tuple[Predicate, set[Conflic
     return Predicate(name, (), (keys[0], keys[-1]), condition), conflict_ranges | {key.unspecified}
 
 
-def existence_of(layout: Layout, predicate: Predicate | None) -> set[ConflictRange]:
+def existence_of(layout: TableLayout, predicate: Predicate | None) -> set[ConflictRange]:
     """Return the regions that change if the row with a unique value is deleted or gets another.
 
     `predicate` has that value, if it is known.
@@ -102,7 +102,7 @@ class Match:
         return found
 
 
-def match_of(entry: ScopeEntry, layout: Layout) -> Match | None:
+def match_of(entry: ScopeEntry, layout: TableLayout) -> Match | None:
     """Return how a table's conditions fix its primary key, or else an index or foreign key; None if they do not."""
     found = operands_of(entry.terms)
     if (partition := next(layout.partitions(found), None)) is None:
@@ -121,7 +121,7 @@ class _KeyColumns(NamedTuple):
 
 
 def key_query(
-    tables: Mapping[ScopeEntry, Layout], match: Match
+    tables: Mapping[ScopeEntry, TableLayout], match: Match
 ) -> tuple[str, tuple[Partition, ...]] | None:
     """Return the key query, and the partitions of its columns; None if a table has no narrow regions.
 
@@ -151,13 +151,13 @@ def key_query(
     )
     text = (
         f"SELECT {', '.join(shown)} FROM {' '.join(clauses)} "
-        f"WHERE {join_terms(' AND ', conditions)} LIMIT {MOST_KEYS + 1}"
+        f"WHERE {join_terms(' AND ', conditions)} LIMIT {MAX_KEYS + 1}"
     )
     return text, tuple(each.partition for each in columns)
 
 
 def _join(
-    entry: ScopeEntry, layout: Layout, earlier: Sequence[ScopeEntry]
+    entry: ScopeEntry, layout: TableLayout, earlier: Sequence[ScopeEntry]
 ) -> tuple[str, list[_KeyColumns]] | None:
     """Return the JOIN and the columns that a table adds to the key query.
 
@@ -182,21 +182,21 @@ def _join(
     return clause, [joined, *_missing_key(entry, layout, partition)]
 
 
-def _shares_buckets(term: Term, partner: ResolvedColumn) -> bool:
+def _shares_buckets(term: EqualityTerm, partner: ResolvedColumn) -> bool:
     """Return whether two columns are equal only if their values share a bucket."""
     return compare_unconverted(term.column, partner.column) and has_buckets(
         partner.table, partner.column
     )
 
 
-def _missing_key(entry: ScopeEntry, layout: Layout, found_by: Partition) -> list[_KeyColumns]:
+def _missing_key(entry: ScopeEntry, layout: TableLayout, found_by: Partition) -> list[_KeyColumns]:
     """Return the primary key columns that the key query must add; none if the rows are looked up by that key."""
     if (key := layout.by_key) is None or found_by is key:
         return []
     return [_KeyColumns(key, [ResolvedColumn(entry, layout.table, each) for each in key.columns])]
 
 
-def _sql_of_entry(entry: ScopeEntry, layout: Layout) -> str:
+def _sql_of_entry(entry: ScopeEntry, layout: TableLayout) -> str:
     return f"{quote_name(layout.table.name)} {quote_name(entry.alias)}"
 
 

@@ -17,24 +17,27 @@ from pyrqlite._sql import tree
 from pyrqlite._sql.pragma import shows_connection
 from pyrqlite._sql.schema import Schema, Table, written_table
 from pyrqlite._sql.statement import Statement
-from pyrqlite._sql.volatile_functions import JSON_TABLES, Source, sources_of
+from pyrqlite._sql.volatile_functions import JSON_TABLES, Volatility, sources_of
 
 # fmt: off
 _ALLOWED_NODES = frozenset({
     tree.Name, tree.NameList, tree.ObjectName, tree.TypeName,
-    tree.Literal, tree.Parameter, tree.Reference, tree.Call, tree.Unary, tree.Binary, tree.Like, tree.Between,
+    tree.Literal, tree.Parameter, tree.Reference, tree.FunctionCall, tree.Unary, tree.Binary,
+    tree.Like, tree.Between,
     tree.In, tree.Collate, tree.Cast, tree.Case, tree.When, tree.Parentheses, tree.Subquery, tree.Exists,
-    tree.Query, tree.Select, tree.Values, tree.Star, tree.ResultColumn, tree.From, tree.Source, tree.Table,
+    tree.Query, tree.Select, tree.Values, tree.Star, tree.ResultColumn, tree.From, tree.Source, tree.TableRef,
     tree.OrderingTerm, tree.Limit, tree.Window,
     tree.Insert, tree.Update, tree.Delete, tree.Target, tree.Assignment, tree.Upsert, tree.Returning,
     tree.DefaultValues,
 })
 # fmt: on
 _ALLOWED_JOINS = frozenset({",", "CROSS", "INNER", "LEFT", "OUTER", "JOIN"})
-_VOLATILE = Source.CLOCK | Source.RANDOM | Source.STATE
+_VOLATILE = Volatility.CLOCK | Volatility.RANDOM | Volatility.STATE
 
 
-def has_complete_read_set(root: tree.Node, schema: Schema | None, rw_sets: ReadWriteSets) -> bool:
+def has_complete_read_set(
+    root: tree.AstNode, schema: Schema | None, rw_sets: ReadWriteSets
+) -> bool:
     """Return whether the read set is known to include all that the result of a statement depends on.
 
     Triggers and cascades are allowed, since their tables are in the read set as a whole.
@@ -43,12 +46,12 @@ def has_complete_read_set(root: tree.Node, schema: Schema | None, rw_sets: ReadW
         return True  # it tells only that it has succeeded, and the commit runs it anyway
     if schema is None or not rw_sets.has_known_tables:
         return False
-    return all(_is_allowed_node(node, root, schema) for node in root.walk(tree.Node))
+    return all(_is_allowed_node(node, root, schema) for node in root.walk(tree.AstNode))
 
 
-def _is_allowed_node(node: tree.Node, root: tree.Node, schema: Schema) -> bool:
+def _is_allowed_node(node: tree.AstNode, root: tree.AstNode, schema: Schema) -> bool:
     match node:
-        case tree.Table(name=name) | tree.Target(name=name):
+        case tree.TableRef(name=name) | tree.Target(name=name):
             table = schema.table(name.folded)
             if table is None or name.folded.startswith("sqlite_"):
                 return name.folded in JSON_TABLES
@@ -94,14 +97,16 @@ def is_volatile(statement: Statement, schema: Schema | None) -> bool:
     if schema is not None:
         inserted = (name for trigger in found.triggers for name in trigger.inserts)
         reached += [table.definition for table in filter(None, map(schema.table, inserted))]
-    if isinstance(root, tree.Query | tree.Unknown) and sources_of(root) & Source.RANDOM:
+    if isinstance(root, tree.Query | tree.Unknown) and sources_of(root) & Volatility.RANDOM:
         return True  # all other calls in its own text become constants
     return any(sources_of(node) & _VOLATILE for node in reached if node is not root) or any(
-        shows_connection(table.name.folded) for node in reached for table in node.walk(tree.Table)
+        shows_connection(table.name.folded)
+        for node in reached
+        for table in node.walk(tree.TableRef)
     )
 
 
-def steady_table(root: tree.Node, schema: Schema | None, rw_sets: ReadWriteSets) -> str | None:
+def steady_table(root: tree.AstNode, schema: Schema | None, rw_sets: ReadWriteSets) -> str | None:
     """Return the target of a write if it copies from no table, and its triggers only write to others."""
     if schema is None or not isinstance(root, tree.Write) or not rw_sets.has_known_tables:
         return None
@@ -112,7 +117,7 @@ def steady_table(root: tree.Node, schema: Schema | None, rw_sets: ReadWriteSets)
         or any(target.name.folded == name for target in trigger.walk(tree.Target))
         for trigger in triggers
     )
-    return None if is_rewritten or root.has(tree.Table) or name in schema.views else name
+    return None if is_rewritten or root.has(tree.TableRef) or name in schema.views else name
 
 
 def shows_implicit_rowid(
@@ -134,13 +139,13 @@ def promises_order(statement: Statement, schema: Schema | None) -> bool:
     )
 
 
-def _orders_result(node: tree.Node) -> bool:
+def _orders_result(node: tree.AstNode) -> bool:
     """Return whether there is an ORDER BY outside of IN, where it only chooses the members of a set."""
     terms = {*node.walk(tree.OrderingTerm)}
     in_sets = (each.among.walk(tree.OrderingTerm) for each in node.walk(tree.In))
     return bool(terms and terms.difference(*in_sets))
 
 
-def with_views(statement: Statement, schema: Schema | None) -> list[tree.Node]:
+def with_views(statement: Statement, schema: Schema | None) -> list[tree.AstNode]:
     """Return the tree of a statement, and the definitions of its views."""
     return [statement.tree, *(view.definition for view in reach(statement, schema).views)]

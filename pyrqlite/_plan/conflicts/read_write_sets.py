@@ -26,7 +26,7 @@ from pyrqlite._plan.binding.column_values import (
 from pyrqlite._plan.binding.used_tables import UsedTables, used_tables
 from pyrqlite._plan.binding.where_terms import ScopeEntry, own_entries
 from pyrqlite._plan.conflicts.conflict_ranges import (
-    MOST_BUCKETS,
+    MAX_BUCKETS,
     READS_ALL,
     SCHEMA,
     WRITES_ALL,
@@ -34,8 +34,8 @@ from pyrqlite._plan.conflicts.conflict_ranges import (
     Partition,
     joint_bucket,
 )
-from pyrqlite._plan.conflicts.predicate import Layout, Picker, layouts_of, picker_of
-from pyrqlite._plan.conflicts.predicate_ranges import MOST_KEYS, key_query, match_of
+from pyrqlite._plan.conflicts.predicate import Picker, TableLayout, layouts_of, picker_of
+from pyrqlite._plan.conflicts.predicate_ranges import MAX_KEYS, key_query, match_of
 from pyrqlite._plan.fallback import NeedsServer
 from pyrqlite._protocol.messages import WireStatement, wire_statement
 from pyrqlite._sql import tree
@@ -71,7 +71,7 @@ class ReadWriteSets(NamedTuple):
 
     def with_keys(self, rows: Sequence[Sequence[Value]]) -> frozenset[ConflictRange]:
         """Return the complete read set, given the rows of the query `keys`."""
-        if len(rows) > MOST_KEYS:
+        if len(rows) > MAX_KEYS:
             return self.wide
         conflict_ranges = set()
         for row in rows:
@@ -114,7 +114,7 @@ def bind_rw_sets(
     wide, narrow = plan
     if narrow is None:
         return wide
-    if len(rows) > MOST_KEYS:
+    if len(rows) > MAX_KEYS:
         if statement.verb != "INSERT":
             return wide
         # An INSERT reads only if it may leave the keys to SQLite.
@@ -148,7 +148,7 @@ def rw_sets_of_key_check(child: str, schema: Schema | None) -> ReadWriteSets:
     )
 
 
-def _rw_sets_of_ddl(node: tree.Node) -> ReadWriteSets:
+def _rw_sets_of_ddl(node: tree.AstNode) -> ReadWriteSets:
     match node:
         case tree.AlterTable(name, "RENAME TO" | "RENAME COLUMN"):
             # Until the commit, other clients write the regions of the old name.
@@ -174,7 +174,7 @@ def _plan_rows(statement: Statement, schema: Schema) -> ReadWriteSetsPlan:
 
 
 def _narrow(
-    node: tree.Node, schema: Schema, found: UsedTables, wide: ReadWriteSets
+    node: tree.AstNode, schema: Schema, found: UsedTables, wide: ReadWriteSets
 ) -> _Narrow | None:
     # Views, triggers, cascades and subqueries use rows that the statement's condition does not describe.
     if not found.is_direct or has_subquery(node):
@@ -199,7 +199,7 @@ def _narrow(
 # Writes
 
 
-class _Entrance(NamedTuple):
+class _PartitionEntry(NamedTuple):
     """A partition that a row enters with new values. Without its region it would be a phantom to a lookup."""
 
     partition: Partition
@@ -207,20 +207,22 @@ class _Entrance(NamedTuple):
     is_known: bool  # the statement has all of them
 
 
-def _entrance(partition: Partition, cells: Cells) -> _Entrance:
+def _partition_entry(partition: Partition, cells: Cells) -> _PartitionEntry:
     operands = [each for each in map(cells.get, partition.names) if each is not None]
-    return _Entrance(partition, picker_of(operands), len(operands) == len(partition.names))
+    return _PartitionEntry(partition, picker_of(operands), len(operands) == len(partition.names))
 
 
 def _enter(
-    conflict_ranges: set[ConflictRange], entrances: Sequence[_Entrance], values: Sequence[Value]
+    conflict_ranges: set[ConflictRange],
+    partition_entries: Sequence[_PartitionEntry],
+    values: Sequence[Value],
 ) -> None:
-    for lookup, pick, is_known in entrances:
+    for lookup, pick, is_known in partition_entries:
         if None not in (known := pick(values)):  # NULL equals nothing
             conflict_ranges.add((is_known and lookup.range_of(known)) or lookup.unspecified)
 
 
-def _narrow_insert(insert: tree.Insert, target: Layout, wide: ReadWriteSets) -> _Narrow | None:
+def _narrow_insert(insert: tree.Insert, target: TableLayout, wide: ReadWriteSets) -> _Narrow | None:
     rows = inserted_rows(insert, target.table)
     if rows is None or uses_implicit_rowid(insert.returning, target.table):
         return None
@@ -230,7 +232,7 @@ def _narrow_insert(insert: tree.Insert, target: Layout, wide: ReadWriteSets) -> 
         ConflictRange.unspecified_rows(target.name),
     )
     keys = [picker_of([row[name] or NULL for name in key.names]) for row in rows] if key else []
-    entrances = [_entrance(lookup, row) for row in rows for lookup in target.lookups]
+    partition_entries = [_partition_entry(lookup, row) for row in rows for lookup in target.lookups]
     always, all_rows = frozenset({whole} if key else {whole, unspecified}), frozenset({whole})
     tables, written = wide.tables, wide.written
 
@@ -246,8 +248,8 @@ def _narrow_insert(insert: tree.Insert, target: Layout, wide: ReadWriteSets) -> 
                 write_set.add((key and key.range_of(given)) or unspecified)
         if inserted is not None and len(rows) > 1:  # SQLite tells only the last key
             return wide._replace(read_set=read_set)
-        if entrances:
-            _enter(write_set, entrances, values)
+        if partition_entries:
+            _enter(write_set, partition_entries, values)
         return _rw_sets((read_set, frozenset(write_set), tables, written, None, (), inserted))
 
     names = {name for each in (key, *target.lookups) if each for name in each.names}
@@ -261,7 +263,7 @@ def _narrow_insert(insert: tree.Insert, target: Layout, wide: ReadWriteSets) -> 
 def _narrow_change(
     write: tree.Update | tree.Delete,
     entry: ScopeEntry,
-    target: Layout,
+    target: TableLayout,
     found: UsedTables,
     wide: ReadWriteSets,
 ) -> _Narrow | None:
@@ -286,7 +288,7 @@ def _narrow_change(
         for name, each in zip(key.names, match.operands, strict=True)
         if len(each) == 1
     }
-    entrances = [_entrance(lookup, {**known, **cells}) for lookup in lookups]
+    partition_entries = [_partition_entry(lookup, {**known, **cells}) for lookup in lookups]
     unspecified, tables, written = key.unspecified, wide.tables, wide.written
     always = frozenset(
         {ConflictRange.whole_table(target.name), *map(ConflictRange.vacated_keys, found.vacated)}
@@ -302,8 +304,8 @@ def _narrow_change(
             write_set.add(conflict_range)
             if is_delete:
                 write_set.add(target.by_existence.conflict_range(number))
-        if entrances:
-            _enter(write_set, entrances, values)
+        if partition_entries:
+            _enter(write_set, partition_entries, values)
         return _rw_sets(
             (frozenset(read_set), frozenset(write_set), tables, written, None, (), None)
         )
@@ -315,7 +317,7 @@ def _narrow_change(
 
 
 def _narrow_query(
-    query: tree.Query, tables: Mapping[ScopeEntry, Layout], wide: ReadWriteSets
+    query: tree.Query, tables: Mapping[ScopeEntry, TableLayout], wide: ReadWriteSets
 ) -> _Narrow | None:
     if any(uses_implicit_rowid(query, layout.table) for layout in tables.values()):
         return None
@@ -330,7 +332,7 @@ def _narrow_query(
             return None
         read_set, keys = unspecified.union(map(match.partition.conflict_range, buckets)), None
         if partitions:
-            if len(read_set) > MOST_BUCKETS:  # not worth sending the values twice
+            if len(read_set) > MAX_BUCKETS:  # not worth sending the values twice
                 return None
             bound = bind_stored(
                 [each.value(values) for operands in match.operands for each in operands]

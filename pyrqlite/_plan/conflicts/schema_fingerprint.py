@@ -16,7 +16,7 @@ from typing import NamedTuple
 from pyrqlite._plan.binding.column_values import names_in
 from pyrqlite._plan.binding.used_tables import reach
 from pyrqlite._sql import tree
-from pyrqlite._sql.identifiers import fold, quote_text
+from pyrqlite._sql.identifiers import fold, quote_string
 from pyrqlite._sql.minify import one_line
 from pyrqlite._sql.schema import INTERNAL_PREFIX, Schema
 from pyrqlite._sql.schema_queries import SIZE_OF_TABLES, ActionSearch
@@ -104,7 +104,7 @@ def _fingerprint(schema: Schema, names: frozenset[str]) -> Fingerprint:
 
 
 def _literals(names: Iterable[str]) -> str:
-    return ",".join(map(quote_text, names))
+    return ",".join(map(quote_string, names))
 
 
 def _new_actions(schema: Schema, parents: set[str]) -> Fingerprint | None:

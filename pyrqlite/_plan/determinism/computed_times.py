@@ -20,7 +20,7 @@ from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement, parse_once
 from pyrqlite._sql.text_edits import Edit, splice
 from pyrqlite._sql.volatile_functions import (
-    Source,
+    Volatility,
     is_computed,
     may_have_calls,
     modifiers_of,
@@ -65,7 +65,7 @@ def guard_computed_times(statement: Statement, schema: Schema | None) -> Stateme
     edits = keep_names(unnamed_results(root), list(guards))
     # Inner arguments come first, so that the copy of an outer one has their guards too.
     for argument in sorted(guards, key=lambda argument: argument.stop):
-        if sources_of(argument) & Source.RANDOM:
+        if sources_of(argument) & Volatility.RANDOM:
             raise NotSupportedError(
                 f"the random text {statement.text_of(argument)} could make a date function read the clock of "
                 "each node: compute the time in the program and bind it"
@@ -82,7 +82,7 @@ def _guards(
 ) -> Iterator[tuple[tree.Expression, _Guard]]:
     """Yield the arguments that need a guard, each with its guard."""
     exempt = set(_exempt_calls(root, schema)) if isinstance(root, tree.Write) else set()
-    for call in root.walk(tree.Call):
+    for call in root.walk(tree.FunctionCall):
         if call not in exempt:
             for time in filter(is_computed, times_of(call)):
                 yield time, _STORED_TIME if time.has(tree.Reference) else _OTHER_TIME
@@ -90,30 +90,32 @@ def _guards(
                 yield modifier, _MODIFIER
 
 
-def _exempt_calls(write: tree.Write, schema: Schema | None) -> Iterator[tree.Call]:
+def _exempt_calls(write: tree.Write, schema: Schema | None) -> Iterator[tree.FunctionCall]:
     """Yield the calls whose result is not stored, and those by which SQLite finds an index.
 
     A guard would keep SQLite from using the index. SQLite itself refuses 'now' in an indexed expression.
     """
-    parts: list[tree.Node | None] = [write.returning]
+    parts: list[tree.AstNode | None] = [write.returning]
     for upsert in write.upserts if isinstance(write, tree.Insert) else ():
         parts += (*upsert.index, upsert.index_where)
     for part in filter(None, parts):
-        yield from part.walk(tree.Call)
+        yield from part.walk(tree.FunctionCall)
     table = schema.table(write.target.name.folded) if schema else None
     if table and not isinstance(write, tree.Insert) and write.where:
         indexes = filter(None, (index.definition for index in table.indexes))
-        indexed = [_outline(call) for index in indexes for call in index.walk(tree.Call)]
-        yield from (call for call in write.where.walk(tree.Call) if _outline(call) in indexed)
+        indexed = [_outline(call) for index in indexes for call in index.walk(tree.FunctionCall)]
+        yield from (
+            call for call in write.where.walk(tree.FunctionCall) if _outline(call) in indexed
+        )
 
 
-def _outline(call: tree.Call) -> list[object]:
+def _outline(call: tree.FunctionCall) -> list[object]:
     """Return what two spellings of the same call have in common."""
     parts: list[object] = []
     for node in call.walk(tree.Expression):
         match node:
             case (
-                tree.Call(word)
+                tree.FunctionCall(word)
                 | tree.Binary(operator=word)
                 | tree.Reference(name=tree.Name(folded=word))
             ):
@@ -125,7 +127,7 @@ def _outline(call: tree.Call) -> list[object]:
     return parts
 
 
-def _copy(statement: Statement, node: tree.Node, edits: Sequence[Edit]) -> str:
+def _copy(statement: Statement, node: tree.AstNode, edits: Sequence[Edit]) -> str:
     """Return the text of a node with the edits inside it, and a number after each `?`."""
     numbers = [
         Edit(each.start, each.stop, f"?{each.number}")

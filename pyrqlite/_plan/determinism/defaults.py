@@ -19,7 +19,7 @@ from pyrqlite._sql.identifiers import fold, quote_name
 from pyrqlite._sql.schema import Column, Schema, Table
 from pyrqlite._sql.statement import Statement, StatementKind, parse
 from pyrqlite._sql.text_edits import Edit, splice
-from pyrqlite._sql.volatile_functions import Source
+from pyrqlite._sql.volatile_functions import Volatility
 from pyrqlite.errors import NotSupportedError
 
 
@@ -103,7 +103,7 @@ def _append(end: int, items: str) -> Edit:
 def _refuse_random(table: Table, omitted: list[Column]) -> None:
     """Refuse to add a random value to rows that the query compares: equal rows would then differ."""
     for column in omitted:
-        if column.default_source & Source.RANDOM:
+        if column.default_source & Volatility.RANDOM:
             raise NotSupportedError(
                 f"column {column.name} of {table.name} has a random DEFAULT, which would differ on every "
                 "node for rows that come from a query: list the column and give its values, or read "
@@ -144,7 +144,7 @@ def _replace_assigned_nulls(update: tree.Update, table: Table) -> Iterator[Edit]
             if column is None or not replaces_null(table, column, update.resolution):
                 continue
             edits = _or_default(assignment.value, column)
-            if edits and (len(assignment.columns) > 1 or column.default_source & ~Source.CLOCK):
+            if edits and (len(assignment.columns) > 1 or column.default_source & ~Volatility.CLOCK):
                 raise NotSupportedError(
                     f"a NULL for {table.name}.{column.name} would be replaced by its DEFAULT, which differs on "
                     "every node: write UPDATE OR ABORT"

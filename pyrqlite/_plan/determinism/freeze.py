@@ -18,14 +18,14 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from pyrqlite._fork_safety import cached_property
-from pyrqlite._plan.determinism.volatile_calls import Calls, calls_in, keep_names
+from pyrqlite._plan.determinism.volatile_calls import VolatileCalls, calls_in, keep_names
 from pyrqlite._sql import tree
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import STATE_FUNCTIONS, Statement, StatementKind
 from pyrqlite._sql.text_edits import Edit, splice
 from pyrqlite._sql.volatile_functions import (
     CURRENT_TIME,
-    Meaning,
+    TimeArgument,
     bare,
     blob_size,
     known_meaning,
@@ -38,9 +38,9 @@ from pyrqlite.errors import NotSupportedError, ProgrammingError
 from pyrqlite.types import Value
 
 # A literal has to fit into the text of a statement, and the text into memory several times over.
-_LARGEST_BLOB = 1 << 20
-_LARGEST_INTEGER = 2**63 - 1
-_MOST_VALUES = 990  # of a statement that gets a few more, in any SQLite
+_MAX_BLOB = 1 << 20
+_MAX_INTEGER = 2**63 - 1
+_MAX_VALUES = 990  # of a statement that gets a few more, in any SQLite
 _WHOLE = slice(None)
 # Where the values of CURRENT_TIMESTAMP and the others are in `2026-11-23 12:00:00.123`.
 _CURRENT = {
@@ -90,8 +90,8 @@ def freeze(
     statement: Statement,
     rows: Sequence[Sequence[Value]],
     context: Context,
-    original: tuple[Statement, Calls] | None = None,
-    calls: Calls | None = None,
+    original: tuple[Statement, VolatileCalls] | None = None,
+    calls: VolatileCalls | None = None,
 ) -> Frozen:
     """Return a statement and its rows of values, with constants in place of calls. All rows share one time.
 
@@ -125,16 +125,18 @@ class BoundTimes(NamedTuple):
     parts: Sequence[slice]  # their values, as parts of `time_text`
 
 
-def bind_times(statement: Statement, calls: Calls, schema: Schema | None) -> BoundTimes | None:
+def bind_times(
+    statement: Statement, calls: VolatileCalls, schema: Schema | None
+) -> BoundTimes | None:
     """Return a write with placeholders for the clock; None if it has no clock to replace, or needs `freeze`.
 
     Raises ProgrammingError for a "now" in double quotes that may be a column.
     """
     given, parts = statement.placeholders, list[slice]()
-    if not statement.is_dml or calls.randoms or calls.uses_state or given.count > _MOST_VALUES:
+    if not statement.is_dml or calls.randoms or calls.uses_state or given.count > _MAX_VALUES:
         return None
     for call in calls.all:
-        if call.has(tree.Parameter) or Meaning.ZONE in map(known_meaning, modifiers_of(call)):
+        if call.has(tree.Parameter) or TimeArgument.ZONE in map(known_meaning, modifiers_of(call)):
             return None
 
     def placeholder(part: slice) -> str:
@@ -150,7 +152,7 @@ def bind_times(statement: Statement, calls: Calls, schema: Schema | None) -> Bou
 
 
 def _freeze_randoms(
-    statement: Statement, calls: Calls, rows: list[list[Value]], context: Context
+    statement: Statement, calls: VolatileCalls, rows: list[list[Value]], context: Context
 ) -> list[Edit]:
     """Draw the random values. Several rows share the text, so each gets its own appended to its values."""
     if len(rows) == 1:
@@ -162,7 +164,7 @@ def _freeze_randoms(
 
 
 def _freeze_bound_clocks(
-    statement: Statement, calls: Calls, rows: list[list[Value]], context: Context
+    statement: Statement, calls: VolatileCalls, rows: list[list[Value]], context: Context
 ) -> list[Edit]:
     """Replace bound values such as 'now' in `rows`, in place. Return the edits that the text needs as well."""
     edits: list[Edit] = []
@@ -184,7 +186,10 @@ def _freeze_bound_clocks(
 
 
 def _known_times(
-    statement: Statement, calls: Calls, schema: Schema | None, sql_of: Callable[[slice], str]
+    statement: Statement,
+    calls: VolatileCalls,
+    schema: Schema | None,
+    sql_of: Callable[[slice], str],
 ) -> list[Edit]:
     """Replace the clocks that the text shows. `sql_of` returns SQL for a part of the `time_text`."""
     edits = []
@@ -200,7 +205,7 @@ def _known_times(
     return edits
 
 
-def _state(function: str, calls: Calls, context: Context) -> str:
+def _state(function: str, calls: VolatileCalls, context: Context) -> str:
     value: int | str | None = getattr(context.connection, function)
     if value is None:
         raise unknown_state(function)
@@ -221,11 +226,11 @@ def unknown_state(function: str) -> NotSupportedError:
     )
 
 
-def _replace(node: tree.Node, text: str) -> Edit:
+def _replace(node: tree.AstNode, text: str) -> Edit:
     return Edit(node.start, node.stop, text)
 
 
-def _literal(value: int | bytes, calls: Calls) -> str:
+def _literal(value: int | bytes, calls: VolatileCalls) -> str:
     if isinstance(value, bytes):
         return f"x'{value.hex()}'"
     if calls.has_order:
@@ -236,27 +241,27 @@ def _literal(value: int | bytes, calls: Calls) -> str:
 # Random values
 
 
-def _draw(call: tree.Call, context: Context) -> int | bytes:
+def _draw(call: tree.FunctionCall, context: Context) -> int | bytes:
     """Return a value as random() or randomblob() would."""
     if call.function == "random":
         number = int.from_bytes(context.random_bytes(8), "big", signed=True)
         # As in SQLite, so that abs(random()) never overflows.
-        return -(number & _LARGEST_INTEGER) if number < 0 else number
+        return -(number & _MAX_INTEGER) if number < 0 else number
     if call.function != "randomblob":
         raise NotSupportedError(
             f"{call.function}() would give another value on every node: "
             "make the value in the program (with uuid.uuid4(), say) and bind it"
         )
     size = blob_size(call)
-    if size is None or size > _LARGEST_BLOB:
+    if size is None or size > _MAX_BLOB:
         raise NotSupportedError(
             "randomblob() would give another value on every node; it can be replaced only with a "
-            f"literal size up to {_LARGEST_BLOB}: bind os.urandom(n) instead"
+            f"literal size up to {_MAX_BLOB}: bind os.urandom(n) instead"
         )
     return context.random_bytes(int(size))
 
 
-def _add_placeholders(statement: Statement, calls: Sequence[tree.Call]) -> list[Edit]:
+def _add_placeholders(statement: Statement, calls: Sequence[tree.FunctionCall]) -> list[Edit]:
     """Replace calls with placeholders for further values. The given ones keep their numbers."""
     given = statement.placeholders
     first_call = calls[0].start if calls else len(statement.text)
@@ -272,8 +277,8 @@ def _add_placeholders(statement: Statement, calls: Sequence[tree.Call]) -> list[
 
 
 def _bound_clocks(
-    calls: Calls, values: Sequence[Value]
-) -> Iterator[tuple[tree.Call, tree.Parameter, Meaning]]:
+    calls: VolatileCalls, values: Sequence[Value]
+) -> Iterator[tuple[tree.FunctionCall, tree.Parameter, TimeArgument]]:
     """Yield the placeholders whose values mean the current time."""
     for call in calls.all:
         for time in map(bare, times_of(call)):
@@ -283,16 +288,16 @@ def _bound_clocks(
                     yield call, time, meaning
 
 
-def _show_milliseconds(call: tree.Call, meaning: Meaning) -> list[Edit]:
+def _show_milliseconds(call: tree.FunctionCall, meaning: TimeArgument) -> list[Edit]:
     """Append the modifier 'subsec' if the replaced time was 'subsec', so that the result keeps its milliseconds.
 
     It goes last, because some other modifiers must be the first.
     """
-    is_needed = meaning is Meaning.SUBSECOND and call.function != "timediff"
+    is_needed = meaning is TimeArgument.SUBSECOND and call.function != "timediff"
     return [_add_argument(call, "'subsec'")] if is_needed else []
 
 
-def _add_argument(call: tree.Call, sql: str) -> Edit:
+def _add_argument(call: tree.FunctionCall, sql: str) -> Edit:
     closing = call.stop - 1
     return Edit(closing, closing, f", {sql}" if call.arguments else sql)
 
@@ -317,10 +322,10 @@ def _refuse_column(statement: Statement, time: tree.Expression, schema: Schema |
             )
 
 
-def _refuse_zones(statement: Statement, calls: Calls, values: Sequence[Value]) -> None:
+def _refuse_zones(statement: Statement, calls: VolatileCalls, values: Sequence[Value]) -> None:
     for call in calls.all:
         for modifier in modifiers_of(call):
-            if known_meaning(modifier, values) is Meaning.ZONE:
+            if known_meaning(modifier, values) is TimeArgument.ZONE:
                 raise NotSupportedError(
                     f"{call.function}() with the modifier {statement.text_of(modifier)} depends on the time "
                     "zone of each node: convert the time in the program and bind it"

@@ -48,9 +48,9 @@ class RelationScope(NamedTuple):
         entered = {each: None for each, found in self.ctes.items() if found is None}
         return defined._replace(ctes={**defined.ctes, **entered, name: None})
 
-    def reads_stored_rows(self, node: tree.Node) -> bool:
+    def reads_stored_rows(self, node: tree.AstNode) -> bool:
         """Return whether a node may read a table or a view. If not, no statistics change its plan."""
-        for table in node.walk(tree.Table):
+        for table in node.walk(tree.TableRef):
             name = table.name.folded
             if name in self.schema.tables or name in self.schema.views:
                 return True
@@ -349,7 +349,7 @@ class ResolvedQuery:
             (self.column_ref(node) or (node.table and node.table.folded, node.name.folded))
             if isinstance(node, tree.Reference)
             else (type(node), *(_plain(getattr(node, name)) for name in node.__match_args__))
-            for node in tree.unwrap(value).walk(tree.Node)
+            for node in tree.unwrap(value).walk(tree.AstNode)
             if not isinstance(node, tree.Name)
         )
 
@@ -519,16 +519,16 @@ def _plain(value: object) -> object:
     """Return a field of a node for a signature, without the nodes in it."""
     if isinstance(value, tree.Name):
         return value.folded
-    return len(value) if isinstance(value, list) else isinstance(value, tree.Node) or value
+    return len(value) if isinstance(value, list) else isinstance(value, tree.AstNode) or value
 
 
-def own_calls(node: tree.Node) -> Iterator[tree.Call]:
+def own_calls(node: tree.AstNode) -> Iterator[tree.FunctionCall]:
     """Yield the calls in a node, without those in subqueries."""
-    inner = {call for query in node.walk(tree.Query) for call in query.walk(tree.Call)}
-    return (call for call in node.walk(tree.Call) if call not in inner)
+    inner = {call for query in node.walk(tree.Query) for call in query.walk(tree.FunctionCall)}
+    return (call for call in node.walk(tree.FunctionCall) if call not in inner)
 
 
-def is_aggregate(call: tree.Call) -> bool:
+def is_aggregate(call: tree.FunctionCall) -> bool:
     """Return whether it is one of SQLite's aggregates, without a window."""
     is_extreme = call.function in ("min", "max") and len(call.arguments) == 1
     return call.over is None and (is_extreme or call.function in _AGGREGATES)

@@ -55,7 +55,7 @@ def has_one_row(insert: tree.Insert) -> bool:
     return False
 
 
-def _parts(root: tree.Node) -> Iterator[tuple[tree.Node, _Loop | None]]:
+def _parts(root: tree.AstNode) -> Iterator[tuple[tree.AstNode, _Loop | None]]:
     """Yield parts of a write, each with the loop that evaluates it for each row, or None if it runs once."""
     match root:
         case tree.Update() if not _is_target_hidden(root):
@@ -84,7 +84,7 @@ def _filters_by_alias(select: tree.Select) -> bool:
     aliases = {
         column.alias.folded
         for column in select.columns
-        if isinstance(column, tree.ResultColumn) and column.alias and column.has(tree.Call)
+        if isinstance(column, tree.ResultColumn) and column.alias and column.has(tree.FunctionCall)
     }
     return any(
         reference.table is None and reference.name.folded in aliases
@@ -94,10 +94,12 @@ def _filters_by_alias(select: tree.Select) -> bool:
     )
 
 
-def _single_calls(part: tree.Node) -> set[tree.Call]:
+def _single_calls(part: tree.AstNode) -> set[tree.FunctionCall]:
     """Return the calls in a part, without those in subqueries that read rows."""
     readers = (query for query in part.walk(tree.Query) if query.has(tree.From) or query.with_)
-    return set(part.walk(tree.Call)).difference(*(query.walk(tree.Call) for query in readers))
+    return set(part.walk(tree.FunctionCall)).difference(
+        *(query.walk(tree.FunctionCall) for query in readers)
+    )
 
 
 def _allow_one_row(statement: Statement, loop: _Loop) -> list[Edit]:

@@ -29,7 +29,7 @@ from pyrqlite._sql.statement import Statement
 from pyrqlite._sql.text_edits import Edit, splice
 
 
-class _Term(NamedTuple):
+class _TieBreaker(NamedTuple):
     """A new entry of ORDER BY."""
 
     relation: Relation
@@ -70,7 +70,7 @@ def break_ties(statement: Statement, schema: Schema, *, by_rowid: bool = True) -
     return statement.variant(splice(statement.text, edits)) if edits else statement
 
 
-def find_ties(root: tree.Node, schema: Schema, by_rowid: bool = True) -> list[Edit | None]:
+def find_ties(root: tree.AstNode, schema: Schema, by_rowid: bool = True) -> list[Edit | None]:
     """Return an entry for each choice among rows that can tie: the edit that adds a key, or None if none can."""
     if not (root.has(tree.From) or root.has(tree.Limit)):
         return []
@@ -97,7 +97,7 @@ def depends_on_order(insert: tree.Insert, table: Table | None) -> bool:
 # Where the order of rows matters
 
 
-def _choices(root: tree.Node, schema: Schema) -> Iterator[ResolvedQuery]:
+def _choices(root: tree.AstNode, schema: Schema) -> Iterator[ResolvedQuery]:
     """Yield the queries whose order matters: by a LIMIT, as a scalar subquery, or as the source of an INSERT."""
     waiting = [(root, RelationScope(schema, {}), False)]
     while waiting:
@@ -135,7 +135,7 @@ def _choices(root: tree.Node, schema: Schema) -> Iterator[ResolvedQuery]:
 
 def _parts(
     query: tree.Query, scope: RelationScope
-) -> Iterator[tuple[tree.Node, RelationScope, bool]]:
+) -> Iterator[tuple[tree.AstNode, RelationScope, bool]]:
     for part in query.children():
         resolved = ResolvedQuery(query, scope, part if isinstance(part, tree.Select) else None)
         yield (
@@ -148,7 +148,7 @@ def _parts(
 def _as_query(write: tree.Write) -> tree.Query:
     """Return a query for the rows that an UPDATE or DELETE finds; for an INSERT, one for its table."""
     target = write.target
-    source = tree.Source((), tree.Table(target.name, None), target.alias, None, None, None)
+    source = tree.Source((), tree.TableRef(target.name, None), target.alias, None, None, None)
     where, order, limit = (
         (None, [], None)
         if isinstance(write, tree.Insert)
@@ -188,9 +188,9 @@ def _add_key(resolved: ResolvedQuery, by_rowid: bool) -> Edit | None:
     if not resolved.is_plain:
         return None
     keys = {each: _key_terms(resolved, each) for each in resolved.relations}
-    terms: list[_Term] = []
+    terms: list[_TieBreaker] = []
 
-    def closure(more: Sequence[_Term] = ()) -> Closure:
+    def closure(more: Sequence[_TieBreaker] = ()) -> Closure:
         return resolved.closure([*resolved.order, *(term.value for term in (*terms, *more))])
 
     # In most joins, the key of one table gives the rows of all.
@@ -213,7 +213,7 @@ def _add_key(resolved: ResolvedQuery, by_rowid: bool) -> Edit | None:
     return Edit(query.stop, query.stop, f" ORDER BY {text}")
 
 
-def _key_terms(resolved: ResolvedQuery, relation: Relation) -> list[_Term]:
+def _key_terms(resolved: ResolvedQuery, relation: Relation) -> list[_TieBreaker]:
     """Return terms that tell the rows of a table apart. Those at the end may be needless."""
     table = relation.table
     if table is None or table.kind != "table":
@@ -229,9 +229,9 @@ def _key_terms(resolved: ResolvedQuery, relation: Relation) -> list[_Term]:
     if primary:
         terms += _index_terms(relation, table, primary, is_reversed=is_reversed)
     elif table.keys:
-        terms += (_Term(relation, column.name, is_reversed) for column in table.keys[0])
+        terms += (_TieBreaker(relation, column.name, is_reversed) for column in table.keys[0])
     if table.rowid_name:  # a primary key may be NULL in several rows
-        terms.append(_Term(relation, table.rowid_name, is_reversed))
+        terms.append(_TieBreaker(relation, table.rowid_name, is_reversed))
     return terms
 
 
@@ -240,7 +240,7 @@ class _IndexScan(NamedTuple):
 
     rank: tuple[int, ...]  # the higher, the more likely
     is_reversed: bool
-    rest: list[_Term]  # its columns after those that the query compares and sorts by
+    rest: list[_TieBreaker]  # its columns after those that the query compares and sorts by
 
 
 def _scan_of(
@@ -290,7 +290,7 @@ def _varying_order(
 
 
 def _served_prefix(
-    order: Sequence[tuple[RelationColumn | None, bool]], index_terms: Sequence[_Term]
+    order: Sequence[tuple[RelationColumn | None, bool]], index_terms: Sequence[_TieBreaker]
 ) -> tuple[int, bool]:
     """Return how many leading terms of an order a scan of an index gives, and whether it runs backwards."""
     served, is_reversed = 0, False
@@ -318,7 +318,7 @@ def _ranges(resolved: ResolvedQuery) -> Iterator[RelationColumn | None]:
 
 def _index_terms(
     relation: Relation, table: Table, index: Index, *, is_reversed: bool
-) -> list[_Term]:
+) -> list[_TieBreaker]:
     """Return the order of an index. An expression has an empty name."""
     terms = []
     directions = _directions(table, index)
@@ -328,7 +328,9 @@ def _index_terms(
         column = table.column(name or "")
         is_own = column is not None and table.collation(column) == collation.upper()
         terms.append(
-            _Term(relation, name or "", is_descending != is_reversed, "" if is_own else collation)
+            _TieBreaker(
+                relation, name or "", is_descending != is_reversed, "" if is_own else collation
+            )
         )
     return terms
 

@@ -17,7 +17,7 @@ from pyrqlite._sql.identifiers import quote_name
 from pyrqlite._sql.statement import Statement, StatementKind
 from pyrqlite._sql.text_edits import Edit
 from pyrqlite._sql.volatile_functions import (
-    Source,
+    Volatility,
     bare,
     may_have_calls,
     source_of_call,
@@ -28,11 +28,11 @@ from pyrqlite.errors import DatabaseError, InvalidStatementError, NotSupportedEr
 
 
 @dataclass(frozen=True)
-class Calls:
+class VolatileCalls:
     """What `freeze` has to know about a statement."""
 
-    all: Sequence[tree.Call] = ()  # in the order of the text
-    randoms: Sequence[tree.Call] = ()  # those that read a random source
+    all: Sequence[tree.FunctionCall] = ()  # in the order of the text
+    randoms: Sequence[tree.FunctionCall] = ()  # those that read a random source
     unnamed: Sequence[tree.ResultColumn] = ()  # the results that are named after their text
     only_times: frozenset[int] = frozenset()  # the placeholders that are nothing but a time
     has_order: bool = False  # a bare integer could be taken for the number of a column
@@ -40,15 +40,15 @@ class Calls:
     is_random: bool = False  # it may read a random source
 
     @property
-    def lasts_a_second(self) -> bool:
+    def has_second_precision(self) -> bool:
         """Whether all calls are CURRENT_* keywords. Then the frozen text recurs for a second."""
         return all(call.function.upper() in tree.CLOCK_KEYWORDS for call in self.all)
 
 
-_NONE = Calls()
+_NONE = VolatileCalls()
 
 
-def calls_in(statement: Statement) -> Calls:
+def calls_in(statement: Statement) -> VolatileCalls:
     """Return the calls in a statement; none if it only defines what is evaluated later.
 
     Raises the error of `refusal` if the statement needs constants, but the grammar does not know it.
@@ -60,29 +60,31 @@ def calls_in(statement: Statement) -> Calls:
         return _calls_in_unknown(root, statement.kind)
     if not isinstance(root, tree.Query | tree.Write | tree.CreateTableAs):
         return _NONE
-    sources = {call: source for call in root.walk(tree.Call) if (source := source_of_call(call))}
+    sources = {
+        call: source for call in root.walk(tree.FunctionCall) if (source := source_of_call(call))
+    }
     if not sources:
         return _NONE
-    return Calls(
+    return VolatileCalls(
         all=list(sources),
-        randoms=[call for call, source in sources.items() if source is Source.RANDOM],
+        randoms=[call for call, source in sources.items() if source is Volatility.RANDOM],
         unnamed=unnamed_results(root),
         only_times=_only_times(statement, sources),
         has_order=root.has(tree.OrderingTerm) or any(s.group for s in root.walk(tree.Select)),
-        uses_state=Source.STATE in sources.values(),
-        is_random=Source.RANDOM in sources.values(),
+        uses_state=Volatility.STATE in sources.values(),
+        is_random=Volatility.RANDOM in sources.values(),
     )
 
 
-def _calls_in_unknown(root: tree.Unknown, kind: StatementKind) -> Calls:
+def _calls_in_unknown(root: tree.Unknown, kind: StatementKind) -> VolatileCalls:
     sources = sources_of(root)
     words = {name.folded for name in root.names if not name.quote}
     copies_rows = kind is StatementKind.DDL and "table" in words and words & {"select", "values"}
     if sources and (kind is StatementKind.WRITE or copies_rows):
         raise refusal(root)
-    if kind is StatementKind.READ and sources & Source.STATE:
+    if kind is StatementKind.READ and sources & Volatility.STATE:
         raise refusal(root)
-    return Calls(is_random=bool(sources & Source.RANDOM))
+    return VolatileCalls(is_random=bool(sources & Volatility.RANDOM))
 
 
 def refusal(unknown: tree.Unknown) -> DatabaseError:
@@ -99,14 +101,14 @@ def refusal(unknown: tree.Unknown) -> DatabaseError:
     )
 
 
-def _only_times(statement: Statement, calls: Iterable[tree.Call]) -> frozenset[int]:
+def _only_times(statement: Statement, calls: Iterable[tree.FunctionCall]) -> frozenset[int]:
     times = (bare(time) for call in calls for time in times_of(call))
     numbers = {time.start: time.number for time in times if isinstance(time, tree.Parameter)}
     others = {each.number for each in statement.placeholders.all if each.start not in numbers}
     return frozenset(numbers.values()) - others
 
 
-def unnamed_results(root: tree.Node) -> list[tree.ResultColumn]:
+def unnamed_results(root: tree.AstNode) -> list[tree.ResultColumn]:
     """Return the results without an alias. Those that an INSERT stores are left out: nobody sees their names."""
     cores = root.query.cores if isinstance(root, tree.Insert) and root.query else []
     stored = {child for core in cores for child in core.children()}
@@ -114,7 +116,7 @@ def unnamed_results(root: tree.Node) -> list[tree.ResultColumn]:
 
 
 def keep_names(
-    unnamed: Iterable[tree.ResultColumn], changed: Sequence[Edit | tree.Node]
+    unnamed: Iterable[tree.ResultColumn], changed: Sequence[Edit | tree.AstNode]
 ) -> list[Edit]:
     """Return an alias for each result whose text changes, because SQLite names it after that text."""
     return [

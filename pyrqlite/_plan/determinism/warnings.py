@@ -21,9 +21,9 @@ from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import ROWID_NAMES, Schema, Table, Trigger
 from pyrqlite._sql.statement import STATE_FUNCTIONS, Statement
-from pyrqlite._sql.volatile_functions import EXTENSION_CLOCKS, Source, sources_of
+from pyrqlite._sql.volatile_functions import EXTENSION_CLOCKS, Volatility, sources_of
 
-_VARIES = Source.CLOCK | Source.RANDOM | Source.ZONE
+_VARIES = Volatility.CLOCK | Volatility.RANDOM | Volatility.ZONE
 _INSTEAD = "make the value in the program and bind it"
 _MESSAGES = {
     "extension": "{}() reads the clock of each node, and the driver cannot replace it: " + _INSTEAD,
@@ -92,12 +92,12 @@ def schema_causes(schema: Schema) -> tuple[Cause, ...]:
     for table in schema.tables.values():
         if table.check_sources:
             causes.append(_cause("check", table.name))
-        local = (column for column in table.columns if column.default_source & Source.ZONE)
+        local = (column for column in table.columns if column.default_source & Volatility.ZONE)
         causes += (_cause("zone", table.name, column.name) for column in local)
     return tuple(dict.fromkeys(causes))
 
 
-def extension_clocks(calls: Iterable[tree.Call]) -> list[Cause]:
+def extension_clocks(calls: Iterable[tree.FunctionCall]) -> list[Cause]:
     """Return a cause for each call that reads the clock of an extension."""
     return [
         _cause("extension", call.function) for call in calls if call.function in EXTENSION_CLOCKS
@@ -139,7 +139,7 @@ def _of_triggers(triggers: Iterable[Trigger], schema: Schema) -> Iterator[Cause]
         uses_default = any(_uses_default(write, schema) for write in writes_of(trigger))
         if uses_default or trigger.sources & _VARIES:
             yield _cause("trigger", trigger.name)
-        if trigger.sources & Source.STATE and _reads_shared_counter(trigger.definition, schema):
+        if trigger.sources & Volatility.STATE and _reads_shared_counter(trigger.definition, schema):
             yield _cause("counter", "trigger", trigger.name)
         if schema.keep(find_ties, trigger.definition, schema):
             yield _cause("stored ties", "trigger", trigger.name)
@@ -149,11 +149,13 @@ def _of_triggers(triggers: Iterable[Trigger], schema: Schema) -> Iterator[Cause]
 def _reads_shared_counter(trigger: tree.CreateTrigger | tree.Unknown, schema: Schema) -> bool:
     """Return whether a trigger reads a counter, other than the rowid of a row that was just inserted."""
     if isinstance(trigger, tree.Unknown):
-        return bool(sources_of(trigger) & Source.STATE)
+        return bool(sources_of(trigger) & Volatility.STATE)
     is_after_insert = (trigger.timing, trigger.event) == ("AFTER", "INSERT")
     has_own_rowid = is_after_insert and _has_rowid(trigger.table.folded, schema)
     for part in filter(None, (trigger.when, *trigger.body)):
-        counters = STATE_FUNCTIONS.intersection(call.function for call in part.walk(tree.Call))
+        counters = STATE_FUNCTIONS.intersection(
+            call.function for call in part.walk(tree.FunctionCall)
+        )
         if counters and not (has_own_rowid and counters == {"last_insert_rowid"}):
             return True
         if isinstance(part, tree.Insert) and _always_inserts(part, schema):
@@ -184,11 +186,11 @@ def _uses_default(write: tree.Write, schema: Schema) -> bool:
     return any(replaces_null(table, column, write.resolution) for column in table.columns)
 
 
-def _of_views(nodes: Iterable[tree.Node], schema: Schema) -> Iterator[Cause]:
+def _of_views(nodes: Iterable[tree.AstNode], schema: Schema) -> Iterator[Cause]:
     for view in views_in(nodes, schema):
         if view.sources & _VARIES:
             yield _cause("view", view.name)
-        if view.sources & Source.STATE:
+        if view.sources & Volatility.STATE:
             yield _cause("counter", "view", view.name)
         if schema.keep(find_ties, view.definition, schema):
             yield _cause("stored ties", "view", view.name)
@@ -197,7 +199,7 @@ def _of_views(nodes: Iterable[tree.Node], schema: Schema) -> Iterator[Cause]:
 def _of_defaults(insert: tree.Insert, table: Table) -> Iterator[Cause]:
     """Yield DEFAULTs in a time zone, and those that REPLACE puts in place of a NULL from a query."""
     for column in omitted_defaults(insert, table):
-        if column.default_source & Source.ZONE:
+        if column.default_source & Volatility.ZONE:
             yield _cause("zone", table.name, column.name)
     for column in table.columns if insert.query else ():
         if replaces_null(table, column, insert.resolution):

@@ -15,7 +15,7 @@ from typing import NamedTuple
 from pyrqlite._plan.binding.statement_shape import resolution
 from pyrqlite._plan.binding.system_table_names import LAST_ROWID, create
 from pyrqlite._plan.binding.used_tables import used_tables
-from pyrqlite._plan.determinism.volatile_calls import Calls, calls_in
+from pyrqlite._plan.determinism.volatile_calls import VolatileCalls, calls_in
 from pyrqlite._protocol.messages import WireStatement
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold
@@ -35,7 +35,7 @@ def set_rowid(rowid: int = NO_ROWID) -> list[WireStatement]:
     ]
 
 
-class Counts(NamedTuple):
+class CounterEffects(NamedTuple):
     """What the row count of a write implies for the counters of its connection."""
 
     # It may insert a row that has a rowid.
@@ -50,25 +50,25 @@ class Counts(NamedTuple):
     is_view: bool = False
 
 
-def plan_counts(statement: Statement, schema: Schema | None) -> Counts:
+def plan_counts(statement: Statement, schema: Schema | None) -> CounterEffects:
     """Return what the row count of a write implies. Without a schema, assume that it has side effects."""
     node = statement.tree
     if not isinstance(node, tree.Write):
         may_insert = statement.kind is StatementKind.WRITE and statement.verb != "DELETE"
-        return Counts(may_insert, is_ambiguous=may_insert)
+        return CounterEffects(may_insert, is_ambiguous=may_insert)
     name, table = node.target.name.folded, written_table(statement, schema)
     if schema is not None and name in schema.views:
-        return Counts(is_view=True)
+        return CounterEffects(is_view=True)
     has_side_effects = (
         schema is None
         or table is None
         or _has_side_effects(node, table, schema, resolution(statement))
     )
     if not isinstance(node, tree.Insert):
-        return Counts(has_side_effects=has_side_effects)
+        return CounterEffects(has_side_effects=has_side_effects)
     may_insert = table is None or not table.without_rowid
     is_ambiguous = may_insert and (node.has_update or table is None)
-    return Counts(may_insert, is_ambiguous, _is_one_row(node), has_side_effects)
+    return CounterEffects(may_insert, is_ambiguous, _is_one_row(node), has_side_effects)
 
 
 def _has_side_effects(write: tree.Write, table: Table, schema: Schema, on_conflict: str) -> bool:
@@ -108,7 +108,9 @@ def _is_one_row(insert: tree.Insert) -> bool:
     return False
 
 
-def changing_call(statement: Statement, calls: Calls, counts: Counts, runs: int) -> str | None:
+def changing_call(
+    statement: Statement, calls: VolatileCalls, counts: CounterEffects, runs: int
+) -> str | None:
     """Return the name of a counter function whose value may change while the write runs; else None.
 
     No single constant can replace such a call. `runs` is the number of rows of parameters.
@@ -125,7 +127,7 @@ def changing_call(statement: Statement, calls: Calls, counts: Counts, runs: int)
     return None
 
 
-def reads_rowid(calls: Calls) -> bool:
+def reads_rowid(calls: VolatileCalls) -> bool:
     """Return whether one of the calls is `last_insert_rowid()`."""
     return any(call.function == "last_insert_rowid" for call in calls.all)
 

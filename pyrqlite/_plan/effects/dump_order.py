@@ -27,7 +27,9 @@ def filled_before_parents(statements: Sequence[Statement]) -> list[str]:
     for statement in statements:
         match node := statement.tree:
             case tree.CreateTable(if_not_exists=False, name=name) if not _replaces(node):
-                parents[name.folded] = {key.parent.folded for key in node.walk(tree.ForeignKey)}
+                parents[name.folded] = {
+                    key.parent.folded for key in node.walk(tree.ForeignKeyClause)
+                }
                 is_early |= name.folded in needed
             case tree.Insert() | tree.Delete() if node.target.name.folded.startswith("sqlite_"):
                 continue

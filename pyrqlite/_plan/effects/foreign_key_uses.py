@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from pyrqlite._plan.binding.cascades import (
-    Change,
+    TableChange,
     actions_after,
     changes_of,
     consequences,
@@ -34,7 +34,7 @@ def ddl_uses_keys(definition: Statement) -> bool:
         case tree.AlterTable(action="RENAME TO"):
             return definition.is_legacy_alter  # references then follow only with foreign keys on
         case tree.AlterTable() as node:
-            return node.has(tree.ForeignKey)
+            return node.has(tree.ForeignKeyClause)
     return False
 
 
@@ -49,7 +49,9 @@ def may_use_keys(statements: Sequence[Statement], schema: Schema | None) -> bool
     if writes and schema.keep(_has_unknown_keys, schema):
         return True
     if definitions and writes:  # the schema lacks their tables and triggers
-        return bool(schema.references) or any(d.tree.has(tree.ForeignKey) for d in definitions)
+        return bool(schema.references) or any(
+            d.tree.has(tree.ForeignKeyClause) for d in definitions
+        )
     return bool(schema.references) and any(
         schema.keep(_write_uses_keys, each, schema)
         if each.recurs
@@ -83,7 +85,7 @@ def _is_linked(name: str, schema: Schema) -> bool:
     return table is not None and bool(table.foreign_keys or name in schema.references)
 
 
-def _meets_key(change: Change, schema: Schema) -> bool:
+def _meets_key(change: TableChange, schema: Schema) -> bool:
     """Return whether a change may remove a parent row, or set the foreign key of a child row."""
     table = schema.tables[change.table]
     if any(actions_after(schema, change)):

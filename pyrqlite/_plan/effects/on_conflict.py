@@ -18,7 +18,13 @@ import re
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
-from pyrqlite._plan.binding.cascades import Change, changes_of, consequences, fired_by, own_changes
+from pyrqlite._plan.binding.cascades import (
+    TableChange,
+    changes_of,
+    consequences,
+    fired_by,
+    own_changes,
+)
 from pyrqlite._plan.binding.where_terms import is_found_by_key
 from pyrqlite._protocol.error_mapping import is_built_in_message
 from pyrqlite._sql import tree
@@ -58,13 +64,13 @@ def violation_of(text: str, statement: Statement, schema: Schema) -> Violation:
 # Triggers
 
 
-def trigger_definitions(schema: Schema | None) -> list[tree.Node]:
+def trigger_definitions(schema: Schema | None) -> list[tree.AstNode]:
     """Return the trees of all triggers."""
     by_table = () if schema is None else schema.triggers.values()
     return [trigger.definition for triggers in by_table for trigger in triggers]
 
 
-def raised_resolutions(text: str, definitions: Iterable[tree.Node]) -> set[str]:
+def raised_resolutions(text: str, definitions: Iterable[tree.AstNode]) -> set[str]:
     """Return the resolution of each RAISE in these trees that can have this message."""
     computed = "(?!)" if is_built_in_message(text) else ".*"
     return {
@@ -90,7 +96,7 @@ def _pattern(message: tree.Expression, computed: str) -> str:
 
 
 def _fails_before_any_change(
-    text: str, statement: Statement, schema: Schema, changes: Iterable[Change]
+    text: str, statement: Statement, schema: Schema, changes: Iterable[TableChange]
 ) -> bool:
     """Return whether the statement writes one row, and the error comes before that and any other write."""
     node, table = statement.tree, written_table(statement, schema)

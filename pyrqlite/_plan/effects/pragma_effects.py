@@ -19,7 +19,7 @@ from dataclasses import replace
 from operator import call
 
 from pyrqlite._plan.binding.cascades import (
-    Change,
+    TableChange,
     changes_of,
     consequences,
     fired_by,
@@ -97,7 +97,7 @@ def mixed_recursion() -> NotSupportedError:
 
 def _may_recurse(statement: Statement, schema: Schema) -> bool:
     return any(
-        (may_replace(schema, change) and any(fired_by(schema, Change(change.table, "DELETE"))))
+        (may_replace(schema, change) and any(fired_by(schema, TableChange(change.table, "DELETE"))))
         or any(_fires_itself(schema, trigger) for trigger in fired_by(schema, change))
         for change in _all_changes(statement, schema)
     )
@@ -126,30 +126,30 @@ def definition_with_like(statement: Statement, schema: Schema) -> str | None:
     return next((name for name, node in used if depends_on_case(node)), None)
 
 
-def _may_read_generated(code: Sequence[tree.Node], table: Table) -> bool:
+def _may_read_generated(code: Sequence[tree.AstNode], table: Table) -> bool:
     generated = {fold(each.name) for each in table.columns if each.generated}
     return bool(generated) and any(
         _reads_unnamed_columns(node) or not generated.isdisjoint(names_in(node)) for node in code
     )
 
 
-def _reads_unnamed_columns(node: tree.Node) -> bool:
+def _reads_unnamed_columns(node: tree.AstNode) -> bool:
     return (
         node.has(tree.Star)
         or any("NATURAL" in each.join for each in node.walk(tree.Source))
-        or any(isinstance(each.among, tree.Table) for each in node.walk(tree.In))
+        or any(isinstance(each.among, tree.TableRef) for each in node.walk(tree.In))
     )
 
 
-def may_read_view(node: tree.Node, schema: Schema) -> bool:
+def may_read_view(node: tree.AstNode, schema: Schema) -> bool:
     """Return whether some SQL names a view, or something that the schema does not know."""
     own = {each.name.folded for each in node.walk(tree.CTE)}
-    own |= {each.name.name.folded for each in node.walk(tree.Table) if each.arguments}
+    own |= {each.name.name.folded for each in node.walk(tree.TableRef) if each.arguments}
     others = relations_in(node).difference(own, schema.tables)
     return any(not name.startswith("sqlite_") for name in others)
 
 
-def ddl_may_run_like(node: tree.Node) -> bool:
+def ddl_may_run_like(node: tree.AstNode) -> bool:
     """Return whether a node is DDL that may evaluate a LIKE on existing rows, with an effect on the outcome."""
     if isinstance(node, tree.CreateIndex):
         return node.is_unique and depends_on_case(node)
@@ -158,7 +158,7 @@ def ddl_may_run_like(node: tree.Node) -> bool:
     return isinstance(node, tree.CreateTableAs)
 
 
-def _run_by_writes(statement: Statement, schema: Schema) -> Iterator[tuple[str, tree.Node]]:
+def _run_by_writes(statement: Statement, schema: Schema) -> Iterator[tuple[str, tree.AstNode]]:
     for change in _all_changes(statement, schema):
         yield from ((each.name, each.definition) for each in fired_by(schema, change))
         table = schema.tables.get(change.table)
@@ -171,7 +171,7 @@ def _run_by_writes(statement: Statement, schema: Schema) -> Iterator[tuple[str, 
                     yield index.name, node
 
 
-def _all_changes(statement: Statement, schema: Schema) -> list[Change]:
+def _all_changes(statement: Statement, schema: Schema) -> list[TableChange]:
     changes = own_changes(statement, schema) if statement.kind is StatementKind.WRITE else []
     if isinstance(statement.tree, tree.Unknown):  # it may be a REPLACE
         changes = [each._replace(resolution="REPLACE") for each in changes]

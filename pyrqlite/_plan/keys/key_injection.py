@@ -28,7 +28,7 @@ from pyrqlite._plan.binding.used_tables import used_tables
 from pyrqlite._protocol.messages import WireStatement, wire_statement
 from pyrqlite._protocol.sql_errors import fail_with_value
 from pyrqlite._sql import tree
-from pyrqlite._sql.identifiers import fold, quote_name, quote_text
+from pyrqlite._sql.identifiers import fold, quote_name, quote_string
 from pyrqlite._sql.schema import ROWID_NAMES, Schema, Table, written_table
 from pyrqlite._sql.statement import Statement, parse
 from pyrqlite._sql.text_edits import Edit, splice
@@ -36,8 +36,8 @@ from pyrqlite.types import Value
 
 SEQUENCES = "sqlite_sequence"
 # The driver gives no larger key. After the largest integer SQLite chooses keys at random.
-LARGEST_KEY = 1 << 62
-_MOST_PLACEHOLDERS = 32766
+MAX_KEY = 1 << 62
+_MAX_PLACEHOLDERS = 32766
 # Part of the error if another row has the reserved key, for an INSERT that might not fail by itself.
 KEY_TAKEN = "pyrqlite:key taken"
 # The alias of the table in the check that all keys of an INSERT of several rows are free.
@@ -124,7 +124,7 @@ def _with_key_placeholders(
     """Rewrite an INSERT so that each row has a placeholder for the column `key`; None if that is not possible."""
     given = statement.placeholders.count
     place, keys, edits = _key_slots(insert, table, key, given)
-    if not keys or given + len(keys) > _MOST_PLACEHOLDERS:
+    if not keys or given + len(keys) > _MAX_PLACEHOLDERS:
         return None
     existing = {_Slot(each.number, each.start, each.stop) for each in statement.placeholders.all}
     others = existing - {*keys}
@@ -202,7 +202,7 @@ def _resolves_conflicts(insert: tree.Insert, table: Table) -> bool:
     return bool(insert.resolution or insert.upserts or table.resolves_conflicts)
 
 
-def spends_every_key(table: Table) -> bool:
+def consumes_every_key(table: Table) -> bool:
     """Return whether each row of an INSERT uses up a key, even if it is skipped, and no trigger runs first."""
     definitions = (each.definition for each in table.triggers if each.fires_on("INSERT"))
     return table.autoincrement and all(
@@ -291,7 +291,7 @@ def with_key(statement: Statement, place: int, key: str) -> Statement:
 
 def next_key(table: Table) -> str:
     """Return SQL for a key after all that exist or are reserved."""
-    reserved = f"SELECT next FROM {ROW_KEYS} WHERE name = {quote_text(fold(table.name))}"
+    reserved = f"SELECT next FROM {ROW_KEYS} WHERE name = {quote_string(fold(table.name))}"
     return f"max({_largest_key(table)} + 1, coalesce(({reserved}), 0))"
 
 
@@ -306,9 +306,9 @@ def key_past_reserved(table: Table) -> str:
 def last_keys(table: Table, *, has_reservations: bool = True) -> str:
     """Return the query for the largest key of a table, and the last reserved one or NULL."""
     if table.autoincrement:
-        reserved = f"SELECT seq FROM {SEQUENCES} WHERE name = {quote_text(table.name)}"
+        reserved = f"SELECT seq FROM {SEQUENCES} WHERE name = {quote_string(table.name)}"
     elif has_reservations:
-        reserved = f"SELECT next - 1 FROM {ROW_KEYS} WHERE name = {quote_text(fold(table.name))}"
+        reserved = f"SELECT next - 1 FROM {ROW_KEYS} WHERE name = {quote_string(fold(table.name))}"
     else:
         reserved = "NULL"
     return f"SELECT {_largest_key(table)}, CAST(({reserved}) AS INTEGER)"
@@ -327,7 +327,7 @@ def reservation(table: Table, count: int, after: int) -> list[WireStatement]:
     """
     last = f"max({_largest_key(table)}, ?2)"
     if table.autoincrement:  # SQLite's own sequence, which all clients respect
-        name = quote_text(table.name)
+        name = quote_string(table.name)
         taken = f"max(seq, {last})"
         return [
             f"INSERT INTO sqlite_sequence (name, seq) SELECT {name}, 0 "
@@ -338,7 +338,7 @@ def reservation(table: Table, count: int, after: int) -> list[WireStatement]:
             ),
             f"SELECT seq + 1 FROM sqlite_sequence WHERE name = {name}",
         ]
-    name = quote_text(fold(table.name))
+    name = quote_string(fold(table.name))
     return [
         wire_statement(
             f"INSERT INTO {ROW_KEYS} VALUES ({name}, {last} + 1 + ?1) "

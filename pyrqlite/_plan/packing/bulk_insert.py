@@ -16,7 +16,7 @@ from contextlib import suppress
 from typing import Any
 
 from pyrqlite._plan.binding.cascades import (
-    Change,
+    TableChange,
     changes_of,
     consequences,
     may_remove,
@@ -35,7 +35,7 @@ from pyrqlite.errors import DataError
 from pyrqlite.types import Value
 
 # For wider rows one statement for each row is faster: ->> searches the row from its start for each column.
-_MOST_COLUMNS = 40
+_MAX_COLUMNS = 40
 _CHUNK_ROWS = 1000  # measured: the server takes a tenth less time than for 4000 and more
 # Not jsonb_each, which is faster: a node before 9.3.7 that joins later would replay the log without these rows.
 _ROWS = "temp.json_each(?)"
@@ -57,9 +57,9 @@ def is_packable(statement: Statement) -> bool:
             with_=None, source=tree.Query(with_=None), rows=[row], upserts=upserts, returning=None
         ):
             return (
-                0 < statement.placeholders.count <= _MOST_COLUMNS
+                0 < statement.placeholders.count <= _MAX_COLUMNS
                 and all(map(_runs_for_each_row, upserts))
-                and all(map(_is_self_contained, row.walk(tree.Node)))
+                and all(map(_is_self_contained, row.walk(tree.AstNode)))
             )
     return False
 
@@ -91,19 +91,26 @@ def has_independent_rows(statement: Statement, schema: Schema | None) -> bool:
     )
 
 
-def _only_aborts(code: Sequence[tree.Node], changes: Sequence[Change], schema: Schema) -> bool:
+def _only_aborts(
+    code: Sequence[tree.AstNode], changes: Sequence[TableChange], schema: Schema
+) -> bool:
     """Return whether all errors resolve by ABORT, as a foreign key violation does. Then any may come first."""
     tables = filter(None, (schema.tables.get(change.table) for change in changes))
     return not any(table.resolves_conflicts for table in tables) and not any(
         node.resolution in ("ROLLBACK", "FAIL")
         for each in code
-        for node in each.walk(tree.Node)
+        for node in each.walk(tree.AstNode)
         if isinstance(node, tree.Insert | tree.Update | tree.Raise)
     )
 
 
 def _keeps_orphans(
-    schema: Schema, child: Table, key: ForeignKey, changes: Sequence[Change], *, only_aborts: bool
+    schema: Schema,
+    child: Table,
+    key: ForeignKey,
+    changes: Sequence[TableChange],
+    *,
+    only_aborts: bool,
 ) -> bool:
     """Return whether a violation of this foreign key by one row is sure to remain until after the last row.
 
@@ -126,10 +133,10 @@ def _keeps_orphans(
 
 def _runs_for_each_row(upsert: tree.Upsert) -> bool:
     """Return whether a packed upsert runs anew for each row. SQLite runs a subquery once in a statement."""
-    return not any(map(upsert.has, (tree.Parameter, tree.Subquery, tree.Table)))
+    return not any(map(upsert.has, (tree.Parameter, tree.Subquery, tree.TableRef)))
 
 
-def _is_self_contained(node: tree.Node) -> bool:
+def _is_self_contained(node: tree.AstNode) -> bool:
     """Return whether a part of a row has the same value in a SELECT.
 
     There a name could mean a column of json_each, a subquery would miss the earlier rows, and an aggregate would
@@ -140,7 +147,7 @@ def _is_self_contained(node: tree.Node) -> bool:
             return True
         case tree.Unary() | tree.Binary():
             return node.operator in _OPERATORS
-        case tree.Call(function):
+        case tree.FunctionCall(function):
             return function in _FUNCTIONS
     return False
 

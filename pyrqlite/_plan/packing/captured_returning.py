@@ -8,7 +8,7 @@ it would have shown. The trigger is made and dropped in the transaction of the w
     only ordinary tables                                views and virtual tables have no AFTER trigger
     no trigger or foreign key makes the same change     their rows would be captured too
     collect rows in a table, and join them once         appending to one text takes quadratic time
-    abort beyond MOST_BYTES                             a huge result would stay in the database
+    abort beyond MAX_BYTES                             a huge result would stay in the database
     measure the values, not their JSON                  versions of SQLite print a REAL differently, so only some
                                                         nodes might abort
 
@@ -30,9 +30,9 @@ from pyrqlite._sql.operator_chains import join_terms
 from pyrqlite._sql.schema import INTERNAL_PREFIX, Schema, written_table
 from pyrqlite._sql.statement import Statement
 
-MOST_BYTES = 256 * 1024
+MAX_BYTES = 256 * 1024
 TOO_LARGE = "pyrqlite: the rows of RETURNING are too large to keep"
-_BYTES_OF_VALUE = 8  # besides those of a text or blob
+_BYTES_PER_VALUE = 8  # besides those of a text or blob
 
 _ROWS = f"FROM {IDEMPOTENCY_KEYS} WHERE slot < 0"
 # SQL for all captured rows as one text. JSON has neither a raw tab nor a raw line break.
@@ -57,7 +57,7 @@ class Capture(NamedTuple):
     def begin(self, packing: str) -> str:
         """Return the statements that make the triggers, with a packing of `_plan/binding/result_columns.py`."""
         values = self.packed.values
-        size = f"{_BYTES_OF_VALUE * len(values)}+" + join_terms(
+        size = f"{_BYTES_PER_VALUE * len(values)}+" + join_terms(
             "+",
             (
                 f"iif(typeof({each}) IN ('text','blob'),length(CAST({each} AS BLOB)),0)"
@@ -68,7 +68,7 @@ class Capture(NamedTuple):
         # Beside min(), `sequence` is that of the same row: the last one that was captured.
         body = (
             f"INSERT INTO {IDEMPOTENCY_KEYS} SELECT n, 0,"
-            f" iif(size > {MOST_BYTES}, RAISE(ABORT, '{TOO_LARGE}'), size), {row}"
+            f" iif(size > {MAX_BYTES}, RAISE(ABORT, '{TOO_LARGE}'), size), {row}"
             f" FROM (SELECT ifnull(min(slot), 0) - 1 AS n, ifnull(sequence, 0) + {size} AS size {_ROWS})"
         )
         return "; ".join(

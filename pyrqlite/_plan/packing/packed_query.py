@@ -40,9 +40,9 @@ from pyrqlite._plan.binding.result_columns import (
 )
 from pyrqlite._protocol.error_mapping import statement_error
 from pyrqlite._protocol.messages import Rows, WireResult, WireStatement, loads, wire_statement
-from pyrqlite._protocol.spool import LongText
+from pyrqlite._protocol.spool import LongString
 from pyrqlite._sql import tree
-from pyrqlite._sql.statement import Query, Statement
+from pyrqlite._sql.statement import ParameterizedStatement, Statement
 from pyrqlite._sql.text_edits import Edit, splice
 from pyrqlite.errors import DataError, NotSupportedError, OperationalError
 from pyrqlite.types import Value
@@ -86,7 +86,7 @@ class PackedRead:
 
     def __init__(
         self,
-        query: Query,
+        query: ParameterizedStatement,
         columns: ResultColumns | None,
         width: int | None,
         packing: str = EXACT,
@@ -326,12 +326,14 @@ def unpack_spooled(
 
     Otherwise this is `unpack_columns`, and raises its errors.
     """
-    if LongText in map(type, texts) or (len(texts[0]) > _MAX_EAGER_ROWS and _has_many_rows(texts)):
+    if LongString in map(type, texts) or (
+        len(texts[0]) > _MAX_EAGER_ROWS and _has_many_rows(texts)
+    ):
         return SpooledRows(texts, [name for name, _ in columns], errors)
     return unpack_columns(texts, columns, errors)
 
 
-def _count_without_decoding(texts: Iterable[str | LongText]) -> int | None:
+def _count_without_decoding(texts: Iterable[str | LongString]) -> int | None:
     """Return the number of rows if a column has only numbers and NULLs, so that every comma is a separator."""
     for text in texts:
         if isinstance(text, str) and '"' not in text:
@@ -351,10 +353,10 @@ class SpooledRows(Sequence[tuple[Any, ...]]):
     """Rows that stay packed, in memory or in a temporary file. Each iteration decodes them again, in chunks."""
 
     def __init__(
-        self, texts: Sequence[str | LongText], names: Sequence[str], errors: str = "strict"
+        self, texts: Sequence[str | LongString], names: Sequence[str], errors: str = "strict"
     ) -> None:
         self._columns = [(text, name, errors) for text, name in zip(texts, names, strict=True)]
-        self.is_in_file = LongText in map(type, texts)
+        self.is_in_file = LongString in map(type, texts)
         self.may_have_replacement = any(
             "\ufffd" in text if isinstance(text, str) else text.may_have_replacement
             for text in texts
@@ -378,11 +380,11 @@ class SpooledRows(Sequence[tuple[Any, ...]]):
         return next(islice(self, range(len(self))[index], None))
 
 
-def _values(text: str | LongText, column: str, errors: str) -> Iterator[list[Any]]:
+def _values(text: str | LongString, column: str, errors: str) -> Iterator[list[Any]]:
     """Yield the values of a packed column, some at a time."""
     starts = range(0, len(text), _CHUNK_LENGTH)
     chunks = (
-        (text[n : n + _CHUNK_LENGTH] for n in starts) if isinstance(text, str) else text.pieces()
+        (text[n : n + _CHUNK_LENGTH] for n in starts) if isinstance(text, str) else text.chunks()
     )
     for array in _split_array(chunks):
         values = loads(array)
@@ -393,11 +395,11 @@ def _values(text: str | LongText, column: str, errors: str) -> Iterator[list[Any
         )
 
 
-def _split_array(pieces: Iterable[str]) -> Iterator[str]:
+def _split_array(chunks: Iterable[str]) -> Iterator[str]:
     """Yield short JSON arrays with the values of a long one."""
     text, searched = "", 0
-    for piece in pieces:
-        text += piece
+    for chunk in chunks:
+        text += chunk
         if len(text) < 2 * searched:  # else a value of many pieces takes quadratic time
             continue
         if (comma := _last_separator(text)) >= 0:
@@ -446,7 +448,7 @@ def _decode_marked(value: Any, column: str, errors: str) -> Any:
     return _decode(data, encoding, column, errors if encoding == "utf-8" else "strict")
 
 
-def check_texts(rows: Iterable[Sequence[Any]], names: Iterable[str] = ()) -> None:
+def check_strings(rows: Iterable[Sequence[Any]], names: Iterable[str] = ()) -> None:
     """Raise OperationalError if a text has bytes that `surrogateescape` has let through."""
     for row in rows:
         for value, name in zip(row, chain(names, repeat("")), strict=False):

@@ -15,13 +15,13 @@ from typing import NamedTuple
 
 from pyrqlite._plan.binding.column_values import Operand, has_subquery, operand_of
 from pyrqlite._plan.binding.where_terms import ResolvedColumn, Scope, ScopeEntry
-from pyrqlite._plan.conflicts.predicate import Layout, Predicate, Row
+from pyrqlite._plan.conflicts.predicate import Predicate, Row, TableLayout
 from pyrqlite._plan.determinism.functional_dependencies import is_aggregate
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold, quote_name
 from pyrqlite._sql.text_edits import Edit, splice
 
-_LARGEST_LIMIT = 1 << 32
+_MAX_LIMIT = 1 << 32
 
 
 class Prefix(Predicate):
@@ -44,7 +44,7 @@ class FirstRows(NamedTuple):
     def needed(self, values: Row) -> int | None:
         """Return after how many rows the query stops; None if that is not known."""
         limits = [each.value(values) for each in self.limits]
-        known = [each for each in limits if type(each) is int and 0 <= each < _LARGEST_LIMIT]
+        known = [each for each in limits if type(each) is int and 0 <= each < _MAX_LIMIT]
         return sum(known) if len(known) == len(limits) else None
 
     def condition(self, length: int) -> str:
@@ -64,7 +64,7 @@ def first_rows(
     query: tree.Query,
     text: str,
     scope: Scope,
-    layout: Layout,
+    layout: TableLayout,
     *,
     is_in_exists: bool,
     is_in_from: bool,
@@ -73,10 +73,14 @@ def first_rows(
     select, [entry] = query.select, scope.sources
     if select is None or select.is_distinct or select.group or select.having:
         return None
-    calls = [call for each in (*select.columns, *query.order) for call in each.walk(tree.Call)]
+    calls = [
+        call for each in (*select.columns, *query.order) for call in each.walk(tree.FunctionCall)
+    ]
     limits: list[Operand | None] = [Operand(None, 1)]
     match [each for each in calls if each.over or is_aggregate(each)]:
-        case [tree.Call("min" | "max" as name, _, [value], [], None, None)] if not query.order:
+        case [tree.FunctionCall("min" | "max" as name, _, [value], [], None, None)] if (
+            not query.order
+        ):
             if any(map(has_subquery, select.columns)) or not _shows_only(select, value):
                 return None
             order = [(value, "DESC" if name == "max" else "NULLS LAST")]
@@ -99,7 +103,7 @@ def first_rows(
     values = [value for value, _ in order]
     if None in limits or not all(_is_sortable(each, scope) for each in values):
         return None
-    if select.where and not stands_alone(select.where, entry, scope):
+    if select.where and not is_row_local(select.where, entry, scope):
         return None
     arguments: list[Operand] = []
     where = excerpt(select.where, text, arguments) if select.where else "1"
@@ -122,7 +126,7 @@ def first_rows(
     )
 
 
-def stands_alone(
+def is_row_local(
     value: tree.Expression, entry: ScopeEntry, scope: Scope, *, allow_rowid: bool = False
 ) -> bool:
     """Return whether an expression can be evaluated from one row of this FROM entry.
@@ -178,4 +182,4 @@ def _is_sortable(value: tree.Expression, scope: Scope) -> bool:
     """Return whether a value of an order means the same with other result columns."""
     references = [*value.walk(tree.Reference)]
     may_be_alias = any(not each.table and each.name.folded in scope.aliases for each in references)
-    return bool(references) and not may_be_alias and stands_alone(value, scope.sources[0], scope)
+    return bool(references) and not may_be_alias and is_row_local(value, scope.sources[0], scope)

@@ -18,17 +18,17 @@ from pyrqlite._sql.identifiers import fold, words
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement
 
-_TAKE_TEXTS = words(
+_TAKE_STRINGS = words(
     """
     concat format glob group_concat hex instr length like lower ltrim octet_length printf quote replace rtrim
     string_agg substr substring trim unhex unicode upper
     json json_array json_group_array json_insert json_object json_patch json_quote json_replace json_set
     """
 )
-_GIVE_NO_REAL = _TAKE_TEXTS | words(
+_GIVE_NO_REAL = _TAKE_STRINGS | words(
     "char count current_date current_time current_timestamp date datetime json_remove strftime time typeof"
 )
-_MOST_ARGUMENTS = 127
+_MAX_ARGUMENTS = 127
 _REASON = "the server's SQLite writes a REAL as another text"
 
 
@@ -54,7 +54,7 @@ class _Conversions:
         roots = [statement.tree, *reach(statement, schema).definitions]
         for table in tables:
             roots += [table.definition, *filter(None, (each.definition for each in table.indexes))]
-        nodes = [each for root in roots for each in root.walk(tree.Node)]
+        nodes = [each for root in roots for each in root.walk(tree.AstNode)]
         self._texts, rowids, others = set[str](), set[str](), set[str]()
         for table in tables:
             for column in table.columns:
@@ -64,15 +64,15 @@ class _Conversions:
         for each in nodes:
             if _is_newer(each):
                 raise NeedsServer("the server's SQLite is too old to do the same")
-            for value in self._made_texts(each):
+            for value in self._computed_strings(each):
                 self._check(value)
 
-    def _made_texts(self, node: tree.Node) -> Iterator[tree.Node]:
+    def _computed_strings(self, node: tree.AstNode) -> Iterator[tree.AstNode]:
         """Yield the expressions that a node may turn into texts."""
         match node:
             case tree.Binary(operator="||") | tree.Like():
                 yield from node.children()
-            case tree.Call(function, arguments=arguments) if function in _TAKE_TEXTS:
+            case tree.FunctionCall(function, arguments=arguments) if function in _TAKE_STRINGS:
                 yield from arguments
             case tree.Cast(operand, tree.TypeName(name)):
                 if any(part in fold(name) for part in ("char", "clob", "text", "blob")):
@@ -85,14 +85,14 @@ class _Conversions:
                     c.value for c in clauses if isinstance(c, tree.Default | tree.Generated)
                 )
             case tree.Insert():
-                yield from self._inserted_texts(node)
+                yield from self._inserted_strings(node)
             case _:
                 operands = [*map(tree.unwrap, compared(node))]
                 references = [each for each in operands if isinstance(each, tree.Reference)]
                 if any(each.name.folded in self._texts for each in references):
                     yield from (each for each in operands if each not in references)
 
-    def _inserted_texts(self, insert: tree.Insert) -> Iterator[tree.Node]:
+    def _inserted_strings(self, insert: tree.Insert) -> Iterator[tree.AstNode]:
         table = self._schema.table(insert.target.name.folded)
         if table is None:
             return
@@ -103,13 +103,13 @@ class _Conversions:
                 if insert.query:
                     yield insert.query
 
-    def _check(self, value: tree.Node) -> None:
+    def _check(self, value: tree.AstNode) -> None:
         waiting = [value]
         while waiting:
             match node := waiting.pop():
                 case tree.Parameter(number):
                     self.parameters.add(number)
-                case tree.Parentheses(items) | tree.Call(
+                case tree.Parentheses(items) | tree.FunctionCall(
                     "coalesce" | "ifnull" | "nullif", _, items
                 ):
                     waiting += items
@@ -122,13 +122,13 @@ class _Conversions:
                 case _ if self._may_be_real(node):
                     raise NeedsServer(_REASON)
 
-    def _may_be_real(self, node: tree.Node) -> bool:
+    def _may_be_real(self, node: tree.AstNode) -> bool:
         match node:
             case tree.Literal(value) | tree.Unary(_, tree.Literal(int(value))):
                 return isinstance(value, float)
             case tree.Reference(name=name):
                 return name.folded not in self._never_real
-            case tree.Call(function):
+            case tree.FunctionCall(function):
                 return function not in _GIVE_NO_REAL
             case tree.Binary(operator=operator):
                 return operator in ("+", "-", "*", "/", "%", "->>")
@@ -137,7 +137,7 @@ class _Conversions:
         return True
 
 
-def _new_names(node: tree.Node) -> Sequence[str]:
+def _new_names(node: tree.AstNode) -> Sequence[str]:
     """Return the names that a node gives to other things than columns of that name."""
     match node:
         case tree.ResultColumn(value, tree.Name(folded=alias)):
@@ -145,17 +145,19 @@ def _new_names(node: tree.Node) -> Sequence[str]:
             return () if is_same else [alias]
         case tree.CTE(columns=names) | tree.CreateView(columns=names) if names:
             return names.folded
-        case tree.Table(arguments=tree.Parentheses()):  # json_each
+        case tree.TableRef(arguments=tree.Parentheses()):  # json_each
             return "value", "atom"
     return ()
 
 
-def _is_newer(node: tree.Node) -> bool:
+def _is_newer(node: tree.AstNode) -> bool:
     match node:
-        case tree.Call("concat_ws" | "json_group_object"):  # for an empty text, and for NULL
+        case tree.FunctionCall(
+            "concat_ws" | "json_group_object"
+        ):  # for an empty text, and for NULL
             return True
-        case tree.Call(function, arguments=arguments):
-            return len(arguments) != 3 if function == "iif" else len(arguments) > _MOST_ARGUMENTS
+        case tree.FunctionCall(function, arguments=arguments):
+            return len(arguments) != 3 if function == "iif" else len(arguments) > _MAX_ARGUMENTS
         case tree.Binary(_, "->" | "->>", tree.Unary("-")):
             return True
         case tree.Literal(float(number)):  # it may be read as its neighbor

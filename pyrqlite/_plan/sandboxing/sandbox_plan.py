@@ -1,7 +1,8 @@
 """Plan how a statement runs in the sandbox, the client's private SQLite with some of the server's rows.
 
 A plan lists the rows to fetch first (`scans`), the tables that are written, and what the result depends on
-(`Shows`). The commit validates only that: claiming too little would hide a conflict, and claiming too much would
+(`ResultScope`). The commit validates only that: claiming too little would hide a conflict, and
+claiming too much would
 make two increments of one counter conflict.
 
 `plan_cached_read` tells how the result of a query can supply rows to the sandbox, which saves a later fetch.
@@ -26,7 +27,7 @@ from pyrqlite._plan.binding.column_values import (
 )
 from pyrqlite._plan.binding.used_tables import UsedTables, reach, used_tables
 from pyrqlite._plan.conflicts.conflict_ranges import WRITES_ALL
-from pyrqlite._plan.conflicts.predicate import Layout, Picker, Row, layouts_of, picker
+from pyrqlite._plan.conflicts.predicate import Picker, Row, TableLayout, layouts_of, picker
 from pyrqlite._plan.fallback import NeedsServer
 from pyrqlite._plan.keys.key_injection import inserted_columns
 from pyrqlite._plan.sandboxing.scans import Scan, Scans
@@ -43,7 +44,7 @@ from pyrqlite._sql.schema import Schema, Table, Trigger
 from pyrqlite._sql.statement import Statement
 
 
-class Shows(enum.Enum):
+class ResultScope(enum.Enum):
     """What the result of a successful statement depends on. The commit validates no more than that."""
 
     NOTHING = enum.auto()  # an INSERT of values: it has this result, or the commit fails
@@ -58,9 +59,9 @@ class SandboxPlan:
     text: str
     schema: Schema
     scans: Sequence[Scan]
-    shows: Shows = Shows.ROWS
-    target: Layout | None = None  # None for a query
-    written: Sequence[Layout] = ()  # also by triggers and foreign keys
+    shows: ResultScope = ResultScope.ROWS
+    target: TableLayout | None = None  # None for a query
+    written: Sequence[TableLayout] = ()  # also by triggers and foreign keys
     may_replace: bool = False  # a conflict may delete a row
     is_direct: bool = True  # it fires no trigger
     # Its triggers update rows. If it finds several rows itself, their order may decide what is stored.
@@ -121,12 +122,14 @@ def _plan_write(
     resolutions = {each.resolution for each in (node, *steps)}
     resolutions = resolutions.union(*(resolutions_of(each.table) for each in tables))
     shows = (
-        Shows.ROWS if _may_skip_rows(resolutions, triggers) else _shows(node, target.table, scans)
+        ResultScope.ROWS
+        if _may_skip_rows(resolutions, triggers)
+        else _shows(node, target.table, scans)
     )
-    if shows is Shows.EXISTENCE and not _has_certain_keys(
+    if shows is ResultScope.EXISTENCE and not _has_certain_keys(
         node, target, used_tables(statement, schema)
     ):
-        shows = Shows.ROWS
+        shows = ResultScope.ROWS
     only_inserts = "REPLACE" not in resolutions and all(
         isinstance(each, tree.Insert) and not each.upserts for each in (node, *steps)
     )
@@ -147,7 +150,8 @@ def _plan_write(
         plain_rows=() if triggers else _plain_rows(node, target.table, schema),
         changed=scans.target,
         only_inserts=only_inserts,
-        counts_all=len(tables) == len(written) and (shows is Shows.ROWS or not has_side_effects),
+        counts_all=len(tables) == len(written)
+        and (shows is ResultScope.ROWS or not has_side_effects),
     )
 
 
@@ -176,7 +180,7 @@ def plan_on_new_tables(statement: Statement, schema: Schema) -> SandboxPlan:
         raise NeedsServer(
             "it uses a view, a trigger or WITH in a way that the driver cannot follow"
         )
-    names = {each.name.folded for each in node.walk(tree.Table)} | found.read | found.written
+    names = {each.name.folded for each in node.walk(tree.TableRef)} | found.read | found.written
     scans = [Scan(layouts[name]) for name in sorted(names)]
     if not isinstance(node, tree.Write):
         return SandboxPlan(statement.text, schema, scans)
@@ -190,7 +194,7 @@ def plan_on_new_tables(statement: Statement, schema: Schema) -> SandboxPlan:
         statement.text,
         schema,
         scans,
-        Shows.ROWS,
+        ResultScope.ROWS,
         target,
         [target],
         may_replace=True,
@@ -198,21 +202,21 @@ def plan_on_new_tables(statement: Statement, schema: Schema) -> SandboxPlan:
     )
 
 
-def _shows(write: tree.Write, table: Table, scans: Scans) -> Shows:
+def _shows(write: tree.Write, table: Table, scans: Scans) -> ResultScope:
     match write:
         case tree.Insert(query=None, upserts=[]) if not has_subquery(write):
-            return Shows.NOTHING
+            return ResultScope.NOTHING
         case tree.Update(returning=None) if scans.target and _is_only_by_key(
             scans.target, write.where
         ):
-            return Shows.EXISTENCE
+            return ResultScope.EXISTENCE
         case tree.Insert(query=None, returning=None, rows=[_], upserts=[upsert]):
             if _updates_by_values(write, upsert, table):
-                return Shows.EXISTENCE
-    return Shows.ROWS
+                return ResultScope.EXISTENCE
+    return ResultScope.ROWS
 
 
-def _has_certain_keys(write: tree.Write, target: Layout, found: UsedTables | None) -> bool:
+def _has_certain_keys(write: tree.Write, target: TableLayout, found: UsedTables | None) -> bool:
     """Return whether the unique values that a write leaves in its table do not depend on other columns.
 
     Else a trigger might delete the row before it is counted, or `SET id = n` move it away from a later UPDATE.
@@ -272,7 +276,7 @@ def _plain_rows(write: tree.Write, table: Table, schema: Schema) -> Sequence[Cel
 
 
 def changed_columns(
-    node: tree.Node, schema: Schema, written: frozenset[str]
+    node: tree.AstNode, schema: Schema, written: frozenset[str]
 ) -> dict[str, frozenset[str] | None]:
     """Return the tables of a write that only the server runs, with the columns that it may set; None for all."""
     if WRITES_ALL in written:
@@ -311,7 +315,7 @@ def plan_cached_read(statement: Statement, plan: SandboxPlan) -> CachedRead | No
             layout = scan.layout
         case _:
             return None
-    if not isinstance(source.relation, tree.Table) or source.relation.name.folded != layout.name:
+    if not isinstance(source.relation, tree.TableRef) or source.relation.name.folded != layout.name:
         return None
     alias, names = (source.alias or source.relation.name).folded, list[str]()
     of_fetch = CachedRead(scan, itemgetter(slice(None)), None, is_only_by_key=True)

@@ -21,10 +21,10 @@ from pyrqlite._plan.binding.column_values import (
     operand_of,
 )
 from pyrqlite._plan.binding.where_terms import (
+    EqualityTerm,
     ResolvedColumn,
     Scope,
     ScopeEntry,
-    Term,
     compare_like_parameter,
     own_entries,
     scope_of_select,
@@ -32,16 +32,16 @@ from pyrqlite._plan.binding.where_terms import (
     without_parentheses,
 )
 from pyrqlite._plan.conflicts.predicate import (
-    Layout,
     Picker,
     Predicate,
     Row,
+    TableLayout,
     make_predicate,
     picker_of,
 )
 from pyrqlite._plan.fallback import NeedsServer
 from pyrqlite._plan.keys.key_injection import TAKEN_KEYS, key_placeholders
-from pyrqlite._plan.sandboxing.first_rows import FirstRows, excerpt, first_rows, stands_alone
+from pyrqlite._plan.sandboxing.first_rows import FirstRows, excerpt, first_rows, is_row_local
 from pyrqlite._plan.sandboxing.supported_sql import check_supported
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold, quote_name
@@ -65,7 +65,7 @@ class Link(NamedTuple):
 class Scan:
     """The rows of a table in which each column of `terms` has one of the values of its term."""
 
-    layout: Layout
+    layout: TableLayout
     terms: dict[str, Sequence[Operand] | Link] = field(default_factory=dict)
     condition: str = ""  # as in a `Predicate`, if it may select fewer rows than the terms
     arguments: Sequence[Operand] = ()  # of the condition
@@ -144,10 +144,10 @@ class Scans:
 
     def __init__(
         self,
-        node: tree.Node,
+        node: tree.AstNode,
         text: str,
         schema: Schema,
-        layout: Callable[[str], Layout],
+        layout: Callable[[str], TableLayout],
         fired_on: Table | None = None,
         *,
         narrows: bool = False,
@@ -174,10 +174,10 @@ class Scans:
         self._visit(node, Scope(rows) if fired_on else None)
         self._check_rowids(node, fired_on)
 
-    def _check(self, node: tree.Node) -> None:
+    def _check(self, node: tree.AstNode) -> None:
         check_supported(node)
 
-    def _visit(self, root: tree.Node, scope: Scope | None) -> None:
+    def _visit(self, root: tree.AstNode, scope: Scope | None) -> None:
         """Add the scans of a node and of all inside it."""
         waiting = [root]
         while waiting:
@@ -193,7 +193,7 @@ class Scans:
                 case tree.In(operand, _, tree.Subquery(query)):
                     self._query(query, scope, is_set=True)
                     waiting.append(operand)
-                case tree.Table():
+                case tree.TableRef():
                     self._join([self._source(node, None)])
                     waiting += node.children()
                 case tree.With() | tree.Upsert() | tree.Returning() if scope is not None:
@@ -233,7 +233,9 @@ class Scans:
                 each.constants or ((scan := self._scan_of.get(each)) and scan.is_single)
                 for each in sources
             )
-            is_plain = not core.group and not any(each.has(tree.Call) for each in core.columns)
+            is_plain = not core.group and not any(
+                each.has(tree.FunctionCall) for each in core.columns
+            )
             is_whole_set = is_set and is_plain and (may_limit or query.limit is None)
             self.depends_on_order |= not (is_single or is_whole_set or _is_aggregate(core))
         for clause in filter(None, (query.with_, *query.order, query.limit)):
@@ -256,7 +258,9 @@ class Scans:
             if node is not select.from_:
                 self._visit(node, scope)
         for entry in found:
-            arguments = entry.relation.arguments if isinstance(entry.relation, tree.Table) else None
+            arguments = (
+                entry.relation.arguments if isinstance(entry.relation, tree.TableRef) else None
+            )
             for node in filter(None, (entry.on, arguments)):
                 # Inside of parentheses, names may mean other columns.
                 self._visit(node, scope if entry in entries else None)
@@ -278,7 +282,7 @@ class Scans:
             self._visit(node, scope)
 
     def _source(
-        self, relation: tree.Table | tree.Subquery | tree.From, alias: tree.Name | None
+        self, relation: tree.TableRef | tree.Subquery | tree.From, alias: tree.Name | None
     ) -> ScopeEntry:
         if isinstance(relation, tree.From):
             return ScopeEntry(alias.folded if alias else "")  # its tables are entries of their own
@@ -325,7 +329,7 @@ class Scans:
             del waiting[best]
             self.all.append(best)
 
-    def _add_term(self, scan: Scan, term: Term) -> None:
+    def _add_term(self, scan: Scan, term: EqualityTerm) -> None:
         if (name := term.name) in scan.terms:
             return
         if term.operands is not None:
@@ -409,7 +413,7 @@ class Scans:
             return
         parts = [*tree.conjuncts(where)]
         scan.has_only_terms = len(parts) == len(scan.terms)
-        own = [each for each in parts if stands_alone(each, source, scope)]
+        own = [each for each in parts if is_row_local(each, source, scope)]
         if not self._narrows:  # the clock of a view would move on after the fetch
             own = [each for each in own if not sources_of(each)]
         if len(own) > len(scan.terms) and (beside_terms or not scan.terms):
@@ -420,7 +424,7 @@ class Scans:
                 arguments,
             )
 
-    def _check_rowids(self, node: tree.Node, fired_on: Table | None) -> None:
+    def _check_rowids(self, node: tree.AstNode, fired_on: Table | None) -> None:
         """Refuse a rowid that is not a column: the server gives new rows other ones."""
         names = {each.folded for each in node.walk(tree.Name)}.intersection(ROWID_NAMES)
         tables = [fired_on, *(scan.layout.table for scan in self.all)]
@@ -435,7 +439,7 @@ def _is_self_contained(query: tree.Query, schema: Schema) -> bool:
     """Return whether all names in a subquery are certainly those of its own tables."""
     scope = Scope(own_entries(query, schema))
     return all(
-        any(stands_alone(each, entry, scope) for entry in scope.sources)
+        any(is_row_local(each, entry, scope) for entry in scope.sources)
         for each in query.walk(tree.Reference)
     )
 
@@ -471,10 +475,10 @@ def _is_aggregate(select: tree.Select) -> bool:
 
 def _is_of_all_rows(value: tree.Expression) -> bool:
     match tree.unwrap(value):
-        case tree.Call("coalesce" | "ifnull", arguments=[inner, tree.Literal()]):
+        case tree.FunctionCall("coalesce" | "ifnull", arguments=[inner, tree.Literal()]):
             return _is_of_all_rows(inner)
         case tree.Binary(inner, _, tree.Literal()):
             return _is_of_all_rows(inner)
-        case tree.Call(function, arguments=[] | [_], over=None):
+        case tree.FunctionCall(function, arguments=[] | [_], over=None):
             return function in _UNORDERED_AGGREGATES
     return False

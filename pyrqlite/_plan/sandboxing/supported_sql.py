@@ -33,18 +33,18 @@ FUNCTIONS = words(
 )
 
 
-def is_supported_ddl(node: tree.Node) -> bool:
+def is_supported_ddl(node: tree.AstNode) -> bool:
     """Return whether the two SQLites do the same for the text of DDL, given the same rows."""
     # The sandbox's date functions accept 'now' in an index or a generated column; SQLite's do not.
     if isinstance(node, tree.CreateIndex | tree.AlterTable) and any(
-        call.function in DATE_FUNCTIONS for call in node.walk(tree.Call)
+        call.function in DATE_FUNCTIONS for call in node.walk(tree.FunctionCall)
     ):
         return False
     match node:
         case tree.AlterTable(action=action):  # only the latest versions know the other forms
             return action in ("RENAME TO", "RENAME COLUMN", "ADD COLUMN", "DROP COLUMN")
         case tree.CreateTableAs():
-            functions = {call.function for call in node.walk(tree.Call)}
+            functions = {call.function for call in node.walk(tree.FunctionCall)}
             names = (name.folded for name in node.walk(tree.Name))
             return (
                 functions <= {"coalesce", "count", "ifnull", "max", "min", "nullif"}
@@ -57,17 +57,19 @@ def is_supported_ddl(node: tree.Node) -> bool:
     return not isinstance(node, tree.Unknown)
 
 
-def check_supported(node: tree.Node) -> None:
+def check_supported(node: tree.AstNode) -> None:
     """Raise NeedsServer if the two SQLites may differ in a statement."""
-    for each in node.walk(tree.Node):
+    for each in node.walk(tree.AstNode):
         match each:
             case tree.Unknown():
                 raise NeedsServer("the driver cannot read its syntax")
-            case tree.Call(function) if function not in FUNCTIONS:
+            case tree.FunctionCall(function) if function not in FUNCTIONS:
                 raise NeedsServer(f"it calls {function}()")
             case tree.Like(operator="MATCH" | "REGEXP" as operator):
                 raise NeedsServer(f"it uses {operator}")
-            case tree.Unary("+", tree.Call()):  # an index on the call may lose its JSON subtype
+            case tree.Unary(
+                "+", tree.FunctionCall()
+            ):  # an index on the call may lose its JSON subtype
                 raise NeedsServer("versions of SQLite differ in a unary plus before a function")
             case tree.Binary(tree.Subquery(), _, tree.Parentheses([_, _, *_])):
                 raise NeedsServer("versions of SQLite differ in the collation of a row value")
@@ -86,7 +88,7 @@ def check_supported(node: tree.Node) -> None:
 
 def _is_row_in_table(node: tree.In) -> bool:
     is_row = isinstance(node.operand, tree.Parentheses) and len(node.operand.items) > 1
-    return is_row and node.among.has(tree.Table)
+    return is_row and node.among.has(tree.TableRef)
 
 
 def check_parent_keys(write: tree.Write, schema: Schema) -> None:
@@ -142,7 +144,7 @@ def is_supported_call(function: str, arguments: Sequence[Value], result: Value) 
 _COMPUTING = ("+", "-", "*", "/", "%", "||", "&", "|", "<<", ">>", "->", "->>", "AND", "OR")
 
 
-def compared(node: tree.Node) -> Sequence[tree.Expression]:
+def compared(node: tree.AstNode) -> Sequence[tree.Expression]:
     """Return the expressions that a node compares with each other."""
     match node:
         case tree.Binary(left, operator, right) if operator not in _COMPUTING:
@@ -153,14 +155,14 @@ def compared(node: tree.Node) -> Sequence[tree.Expression]:
             return operand, *(among.items if isinstance(among, tree.Parentheses) else ())
         case tree.Case(tree.Expression() as operand, branches):
             return operand, *(each.condition for each in branches)
-        case tree.Call("min" | "max" | "nullif", arguments=arguments):
+        case tree.FunctionCall("min" | "max" | "nullif", arguments=arguments):
             return arguments
     return ()
 
 
 def check_upsert(upsert: tree.Upsert, table: Table) -> None:
     """Raise NeedsServer if it matters that `excluded.x` has an affinity and a collation only since SQLite 3.55."""
-    parents = {child: node for node in upsert.walk(tree.Node) for child in node.children()}
+    parents = {child: node for node in upsert.walk(tree.AstNode) for child in node.children()}
     # Before, a conflict of the rowid is even found before the new values are converted.
     targets = [name.folded for term in upsert.index for name in term.walk(tree.Name)]
     is_converted = table.rowid_column is None or any(
@@ -177,7 +179,7 @@ def check_upsert(upsert: tree.Upsert, table: Table) -> None:
 
 
 def _meets_own_column(
-    node: tree.Node, parents: Mapping[tree.Node, tree.Node], column: Column
+    node: tree.AstNode, parents: Mapping[tree.AstNode, tree.AstNode], column: Column
 ) -> bool:
     """Return whether a value is only compared with its column or stored in it, which converts it anyway."""
     name, is_text = fold(column.name), column.affinity == "TEXT"
@@ -191,7 +193,11 @@ def _meets_own_column(
         match parent := parents[node]:
             case tree.Assignment(columns):
                 return [each.folded for each in columns] == [name]
-            case tree.Parentheses() | tree.Call("coalesce" | "ifnull") | tree.Case(operand=None):
+            case (
+                tree.Parentheses()
+                | tree.FunctionCall("coalesce" | "ifnull")
+                | tree.Case(operand=None)
+            ):
                 node = parent
             case tree.When(result=result) if result is node:
                 node = parent
@@ -201,13 +207,13 @@ def _meets_own_column(
                 return False
 
 
-def _ignores_column(value: tree.Node, user: tree.Node, column: Column, table: Table) -> bool:
+def _ignores_column(value: tree.AstNode, user: tree.AstNode, column: Column, table: Table) -> bool:
     """Return whether the user of a value does the same without the affinity and the collation of its column."""
     if not (operands := compared(user)):
-        return isinstance(user, tree.Assignment | tree.Binary | tree.Call | tree.Like)
+        return isinstance(user, tree.Assignment | tree.Binary | tree.FunctionCall | tree.Like)
     kinds = str if column.affinity == "TEXT" else (int, float)
     fits = len(operands) > 1 and all(
         each is value or (isinstance(each, tree.Literal) and isinstance(each.value, kinds))
         for each in operands
     )
-    return table.collation(column) == "BINARY" and (fits or isinstance(user, tree.Call))
+    return table.collation(column) == "BINARY" and (fits or isinstance(user, tree.FunctionCall))

@@ -15,7 +15,7 @@ The sandbox, the client's private SQLite, has only the fetched rows and none of 
 from __future__ import annotations
 
 from pyrqlite._plan.binding.column_values import has_subquery
-from pyrqlite._plan.conflicts.predicate import Layout
+from pyrqlite._plan.conflicts.predicate import TableLayout
 from pyrqlite._plan.fallback import NeedsServer
 from pyrqlite._plan.sandboxing.scans import ORDER_OF_ROWS, Scans
 from pyrqlite._plan.sandboxing.supported_sql import check_upsert
@@ -37,7 +37,7 @@ def is_search_index(table: Table | None) -> bool:
     )
 
 
-def check_write(write: tree.Write, layout: Layout, scans: Scans) -> None:
+def check_write(write: tree.Write, layout: TableLayout, scans: Scans) -> None:
     """Raise NeedsServer if a write cannot run in the sandbox."""
     table = layout.table
     check_resolutions(write, table)
@@ -73,7 +73,7 @@ def depends_on_order(table: Table, assigned: set[str], scans: Scans) -> bool:
     return bool(assigned) and (reads_itself or not table.unique_columns.isdisjoint(assigned))
 
 
-def keeps_rows(ddl: tree.Node) -> bool:
+def keeps_rows(ddl: tree.AstNode) -> bool:
     """Return whether the rows that the server has without this DDL can still be loaded after it."""
     match ddl:
         case tree.AlterTable(action="ADD COLUMN", new=tree.ColumnDefinition() as column):
@@ -95,7 +95,7 @@ def _has_one_default(column: tree.ColumnDefinition) -> bool:
     )
 
 
-def redefined_table(ddl: tree.Node) -> str | None:
+def redefined_table(ddl: tree.AstNode) -> str | None:
     """Return the table, folded, whose rows on the server are of no use after this DDL."""
     return (
         ddl.name.folded

@@ -20,7 +20,7 @@ class DDLRules(WriteRules):
     """Reads DDL after its verb. The caller gives a statement its span."""
 
     # SQLite applies DEFERRABLE to the latest foreign key of the table, wherever that is.
-    _latest_key: tree.ForeignKey | None = None
+    _latest_key: tree.ForeignKeyClause | None = None
 
     def create(self) -> tree.Create:
         is_temporary = bool(self.accept("TEMP", "TEMPORARY"))
@@ -181,7 +181,7 @@ class DDLRules(WriteRules):
 
     # Foreign keys
 
-    def _references(self, columns: list[tree.Name]) -> tree.ForeignKey:
+    def _references(self, columns: list[tree.Name]) -> tree.ForeignKeyClause:
         self.expect("REFERENCES")
         parent = self.name()
         parent_columns = self.name_list().names if self.peek() == "(" else []
@@ -192,7 +192,9 @@ class DDLRules(WriteRules):
             else:
                 event = self.expect("DELETE", "UPDATE", "INSERT")
                 actions[event] = self._action()
-        key = tree.ForeignKey(columns, parent, parent_columns, actions["DELETE"], actions["UPDATE"])
+        key = tree.ForeignKeyClause(
+            columns, parent, parent_columns, actions["DELETE"], actions["UPDATE"]
+        )
         self._latest_key = key
         self._deferrable()
         return key

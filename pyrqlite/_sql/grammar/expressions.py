@@ -9,7 +9,7 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 
 from pyrqlite._sql import tree
-from pyrqlite._sql.grammar.token_reader import Reader
+from pyrqlite._sql.grammar.token_reader import TokenReader
 from pyrqlite._sql.tokenizer import TokenKind, unquote
 
 QUERY_START = ("SELECT", "VALUES", "WITH")
@@ -32,7 +32,7 @@ _PATTERN_OPERATORS = ("LIKE", "GLOB", "MATCH", "REGEXP")
 _FRAMES = ("ROWS", "RANGE", "GROUPS")
 
 
-class ExpressionRules(Reader, ABC):
+class ExpressionRules(TokenReader, ABC):
     """Reads expressions."""
 
     @abstractmethod
@@ -126,7 +126,7 @@ class ExpressionRules(Reader, ABC):
                 return self.enclosed(self._cast)
             case "RAISE":
                 return self.enclosed(self._raise)
-        return tree.Call(word.lower(), False, [], [], None, None)
+        return tree.FunctionCall(word.lower(), False, [], [], None, None)
 
     def _reference(self) -> tree.Reference:
         schema, table, name = None, None, self.name()
@@ -144,10 +144,10 @@ class ExpressionRules(Reader, ABC):
         self.expect(")")
         return self.span(first, tree.Parentheses(items))
 
-    def table(self) -> tree.Table:
+    def table(self) -> tree.TableRef:
         first, name = self.position, self.object_name()
         arguments = self.parentheses() if self.peek() == "(" else None
-        return self.span(first, tree.Table(name, arguments))
+        return self.span(first, tree.TableRef(name, arguments))
 
     def _case(self) -> tree.Case:
         operand = None if self.peek() == "WHEN" else self.expression()
@@ -187,7 +187,7 @@ class ExpressionRules(Reader, ABC):
 
     # Calls and windows
 
-    def _call(self) -> tree.Call:
+    def _call(self) -> tree.FunctionCall:
         function = self.name().folded
         self.expect("(")
         is_distinct = self.accept("DISTINCT", "ALL") == "DISTINCT"
@@ -195,7 +195,9 @@ class ExpressionRules(Reader, ABC):
         arguments = [] if is_empty else self.list_of(self.expression)
         order = self.order_by()
         self.expect(")")
-        return tree.Call(function, is_distinct, arguments, order, self._filter(), self._over())
+        return tree.FunctionCall(
+            function, is_distinct, arguments, order, self._filter(), self._over()
+        )
 
     def _filter(self) -> tree.Expression | None:
         if not self.phrase("FILTER", "(", "WHERE"):

@@ -16,10 +16,10 @@ from pyrqlite._sql.grammar.ddl import DDLRules
 from pyrqlite._sql.grammar.token_reader import UnknownSyntaxError
 from pyrqlite._sql.tokenizer import Token, TokenKind, significant
 
-N = TypeVar("N", bound=tree.Node)
+N = TypeVar("N", bound=tree.AstNode)
 
 
-def parse_tokens(text: str, tokens: Sequence[Token], numbers: Mapping[int, int]) -> tree.Node:
+def parse_tokens(text: str, tokens: Sequence[Token], numbers: Mapping[int, int]) -> tree.AstNode:
     """Return the tree of one statement; `tree.Unknown` if the grammar does not know it.
 
     `numbers` has the number of each placeholder by its start in the text.
@@ -57,10 +57,10 @@ def parse_default(sql: str) -> tree.Expression | tree.Unknown:
 class Parser(DDLRules):
     """Reads any statement."""
 
-    def statement(self) -> tree.Node:
+    def statement(self) -> tree.AstNode:
         first = self.position
         if self.peek() in ("WITH", "SELECT", "VALUES", "INSERT", "REPLACE", "UPDATE", "DELETE"):
-            found: tree.Node = self.query_or_write()
+            found: tree.AstNode = self.query_or_write()
         else:
             found = self.span(first, self._transaction_control() or self._other())
         if self.peek():
@@ -84,7 +84,7 @@ class Parser(DDLRules):
         self.position = 0
         return self.span(0, tree.Unknown(reason, self.remaining_names(), keywords, into))
 
-    def _other(self) -> tree.Node:
+    def _other(self) -> tree.AstNode:
         if verb := self.accept("ANALYZE", "REINDEX", "VACUUM"):
             name = self.object_name() if self.is_name() else None
             return tree.Maintenance(verb, name, self.clause("INTO"))
@@ -104,7 +104,7 @@ class Parser(DDLRules):
         self.phrase("QUERY", "PLAN")
         return tree.Explain(self.statement())
 
-    def _transaction_control(self) -> tree.Node | None:
+    def _transaction_control(self) -> tree.AstNode | None:
         # The server never sees these statements, so here the grammar takes no more than SQLite.
         match self.accept("BEGIN", "COMMIT", "END", "ROLLBACK", "SAVEPOINT", "RELEASE"):
             case "BEGIN":

@@ -132,7 +132,7 @@ class QueryRules(ExpressionRules):
         )
         return self.span(first, source)
 
-    def _relation(self) -> tree.Table | tree.Subquery | tree.From:
+    def _relation(self) -> tree.TableRef | tree.Subquery | tree.From:
         first = self.position
         if self.peek() != "(":
             return self.table()

@@ -13,7 +13,7 @@ from pyrqlite._sql.identifiers import fold, words
 from pyrqlite._sql.tokenizer import Token, TokenKind
 
 T = TypeVar("T")
-N = TypeVar("N", bound=tree.Node)
+N = TypeVar("N", bound=tree.AstNode)
 
 # Any other keyword is a name wherever the keyword does not fit.
 _RESERVED = words(
@@ -34,7 +34,7 @@ class UnknownSyntaxError(Exception):
     """No rule fits the next token."""
 
 
-class Reader:
+class TokenReader:
     """A position in the tokens of one statement. `numbers` has the number of each placeholder by its start."""
 
     def __init__(self, text: str, tokens: Sequence[Token], numbers: Mapping[int, int]) -> None:

@@ -31,7 +31,7 @@ from dataclasses import dataclass
 from pyrqlite import _monotonic
 from pyrqlite._database.system_tables import version_table
 from pyrqlite._plan.conflicts.conflict_ranges import (
-    MOST_BUCKETS,
+    MAX_BUCKETS,
     READS_ALL,
     WRITES_ALL,
     ConflictRange,
@@ -43,9 +43,9 @@ from pyrqlite._transaction.log.log_entries import LoggedPredicate, LoggedStateme
 
 # A larger read set is asked for by its partitions, so that requests do not grow with the transaction.
 # The server then scans all buckets of each.
-_MOST_LISTED = 64
+_MAX_LISTED = 64
 # With more regions a commit would take longer than an occasional refusal.
-_MOST_ASSERTED = 5_000
+_MAX_ASSERTED = 5_000
 
 
 class Dependency(enum.IntEnum):
@@ -206,9 +206,9 @@ class ReadSet:
         Very many regions are replaced by coarser ones, unless `is_exact`.
         """
         conflict_ranges = self._observed
-        if len(conflict_ranges) > MOST_BUCKETS and not is_exact:
+        if len(conflict_ranges) > MAX_BUCKETS and not is_exact:
             conflict_ranges = short_read_set(self._with_whole_tables(conflict_ranges))
-        if len(conflict_ranges) > _MOST_ASSERTED and not is_exact:
+        if len(conflict_ranges) > _MAX_ASSERTED and not is_exact:
             conflict_ranges = {READS_ALL, WRITES_ALL}
         return dict.fromkeys(conflict_ranges, self.time or 0)
 
@@ -219,7 +219,7 @@ class ReadSet:
             if type(entry) is LoggedPredicate:
                 of_tables.setdefault(entry.predicate.table, set()).update(entry.conflict_ranges)
         for table, found in of_tables.items():
-            if len(found) > MOST_BUCKETS:
+            if len(found) > MAX_BUCKETS:
                 conflict_ranges = conflict_ranges - found | {ConflictRange.whole_table(table)}
         return conflict_ranges
 
@@ -268,7 +268,7 @@ class ReadSet:
         since = self._constraints_since
         if since is None or (self.time is not None and self.time < since):
             since = self.time or 0
-        if len(self._conflict_ranges) <= _MOST_LISTED:
+        if len(self._conflict_ranges) <= _MAX_LISTED:
             query = version_table.changed_ranges(since, [*self._conflict_ranges])
         else:
             self._index()

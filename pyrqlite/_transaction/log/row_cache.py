@@ -19,7 +19,7 @@ from pyrqlite._transaction.log.log_entries import LoggedStatement
 from pyrqlite._transaction.log.read_set import ReadSet
 
 # A connection that only reads may never commit.
-_MOST_ROWS, _MOST_BYTES = 2000, 4 << 20
+_MAX_ROWS, _MAX_BYTES = 2000, 4 << 20
 
 
 @dataclass(slots=True)
@@ -60,15 +60,15 @@ class RowCache:
         size: int,
     ) -> None:
         """Keep the rows of a query, and evict the oldest. `size` is their approximate size in bytes."""
-        if size > _MOST_BYTES:
+        if size > _MAX_BYTES:
             return
-        found = CachedRows(rows[:_MOST_ROWS], read, read.time)
+        found = CachedRows(rows[:_MAX_ROWS], read, read.time)
         self._reads.append((cached_read, values, found, size))
         self._rows += len(found.rows) or 1
         self._bytes += size
-        if self._bytes + self._known_bytes > _MOST_BYTES:
+        if self._bytes + self._known_bytes > _MAX_BYTES:
             self._known, self._siblings, self._known_bytes = {}, {}, 0
-        while self._rows > _MOST_ROWS or self._bytes > _MOST_BYTES:
+        while self._rows > _MAX_ROWS or self._bytes > _MAX_BYTES:
             _, _, oldest, size = self._reads.popleft()
             self._rows -= len(oldest.rows) or 1
             self._bytes -= size

@@ -57,7 +57,7 @@ from pyrqlite._plan.sandboxing.sandbox_plan import CachedRead
 from pyrqlite._protocol.endpoints import NO_PRAGMAS
 from pyrqlite._protocol.messages import WireResult, WireStatement
 from pyrqlite._sql.identifiers import fold
-from pyrqlite._sql.statement import Query
+from pyrqlite._sql.statement import ParameterizedStatement
 from pyrqlite._transaction.log.deferred_copies import DeferredCopies
 from pyrqlite._transaction.log.known_keys import GivenKeys, OwnKeys
 from pyrqlite._transaction.log.log_entries import (
@@ -73,9 +73,9 @@ from pyrqlite._transport.sans_io import Flow
 from pyrqlite.errors import DatabaseError, InvalidStatementError, ProgrammingError
 
 # A connection that only reads may never commit. After so many statements only their regions are kept.
-_MOST_READ_ONLY_ENTRIES = 20_000
+_MAX_READ_ONLY_ENTRIES = 20_000
 # A larger result is replaced by its digest at once, unless it is still packed.
-_MOST_KEPT_ROWS, _MOST_KEPT_BYTES = 20_000, 4 << 20
+_MAX_KEPT_ROWS, _MAX_KEPT_BYTES = 20_000, 4 << 20
 # A packed result up to this size is kept in preference to smaller results that follow it.
 _MAX_PACKED_BYTES = 64 << 20
 _SMALL_ROW = 256  # bytes
@@ -83,7 +83,7 @@ _NO_RANGES = frozenset[ConflictRange]()
 _SERIALIZABLE = Isolation.SERIALIZABLE
 
 
-class _Savepoint(NamedTuple):
+class _SavepointState(NamedTuple):
     """A savepoint, with the state that ROLLBACK TO restores. The integers are lengths of the log's collections."""
 
     name: str  # folded
@@ -104,7 +104,7 @@ class ReplicaReads(Protocol):
         session: Session,
         log: StatementLog,
         plan: ReadPlan,
-        query: Query,
+        query: ParameterizedStatement,
         rw_sets: ReadWriteSets,
         options: CallOptions,
         *,
@@ -163,7 +163,7 @@ class StatementLog:
         self.read_set = ReadSet()
         self.schema = UsedSchema()
         # The savepoints that are set, the innermost last.
-        self.savepoints: list[_Savepoint] = []
+        self.savepoints: list[_SavepointState] = []
         # The last of `writes` that is DDL, and whether there is one.
         self.last_ddl: Write | None = None
         self.changes_schema = False
@@ -244,7 +244,7 @@ class StatementLog:
             entry.has_complete_read_set, self.has_complete_read_set = False, False
         self.entries.append(entry)
         self.add_result(entry, keys, is_wide=entry.is_error, is_partial=is_partial)
-        if len(self.entries) > _MOST_READ_ONLY_ENTRIES:
+        if len(self.entries) > _MAX_READ_ONLY_ENTRIES:
             self._compact()
 
     def mark_deferred_read(self) -> None:
@@ -383,11 +383,7 @@ class StatementLog:
 
     def _compact(self) -> None:
         """Replace very many reads by their regions. A change in those is then a conflict, without a comparison."""
-        if (
-            len(self.entries) <= _MOST_READ_ONLY_ENTRIES
-            or self._tables_of_writes
-            or self._keeps_all
-        ):
+        if len(self.entries) <= _MAX_READ_ONLY_ENTRIES or self._tables_of_writes or self._keeps_all:
             return
         self._merge()
 
@@ -480,7 +476,7 @@ class StatementLog:
             kept.seal()
         self._unsealed = entry
         if type(entry.observed) is list and (
-            len(entry.observed) > _MOST_KEPT_ROWS or entry.size > _MOST_KEPT_BYTES
+            len(entry.observed) > _MAX_KEPT_ROWS or entry.size > _MAX_KEPT_BYTES
         ):
             entry.seal()
 
@@ -530,7 +526,7 @@ class StatementLog:
         """Set a savepoint."""
         self.entries.append(LoggedSavepoint("SAVEPOINT", name, len(self.savepoints)))
         self.savepoints.append(
-            _Savepoint(
+            _SavepointState(
                 fold(name),
                 len(self.entries),
                 len(self.writes),
@@ -579,7 +575,7 @@ class StatementLog:
             self.keys.rollback_to(savepoint.keys)
         return undone
 
-    def _undo(self, entries: Sequence[LoggedStatement], savepoint: _Savepoint) -> None:
+    def _undo(self, entries: Sequence[LoggedStatement], savepoint: _SavepointState) -> None:
         """Mark steps as undone. What the program has learned from them is still validated."""
         kept = savepoint.written_tables
         # At READ COMMITTED that holds only if a query may have shown rows that were written before the savepoint.

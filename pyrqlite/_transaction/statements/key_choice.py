@@ -26,7 +26,7 @@ from pyrqlite._plan.binding.system_table_names import ROW_KEYS
 from pyrqlite._plan.conflicts.conflict_ranges import WRITES_ALL, ConflictRange
 from pyrqlite._plan.conflicts.predicate_ranges import predicate_of_keys
 from pyrqlite._plan.conflicts.read_write_sets import EMPTY_RW_SETS, ONLY_SCHEMA
-from pyrqlite._plan.keys.key_injection import LARGEST_KEY, SEQUENCES, last_keys, spends_every_key
+from pyrqlite._plan.keys.key_injection import MAX_KEY, SEQUENCES, consumes_every_key, last_keys
 from pyrqlite._plan.plan import Plan, WritePlan
 from pyrqlite._protocol.messages import WireResult, wire_statement
 from pyrqlite._sql import tree
@@ -63,7 +63,7 @@ def choose_keys(
         if table.autoincrement and _reads_sequences(plan):  # it would see its own reservation
             return KeyedRows(plan, rows)
         first = yield from _reserved_key(session, transaction, insert.table, count)
-    elif insert.may_skip_rows and not spends_every_key(table):
+    elif insert.may_skip_rows and not consumes_every_key(table):
         first = None  # SQLite gives the key of a skipped row to the next one
     else:
         first = yield from _key_of_sqlite(session, transaction, plan.schema, insert.table, count)
@@ -215,4 +215,4 @@ def _key_of_sqlite(
             own.last[name] = largest
     if name not in own.last:
         return (yield from _reserved_key(session, transaction, table, count))
-    return own.last[name] + 1 if own.last[name] < LARGEST_KEY else None
+    return own.last[name] + 1 if own.last[name] < MAX_KEY else None

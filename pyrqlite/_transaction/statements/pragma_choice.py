@@ -117,7 +117,7 @@ def _parent_tables(schema: Schema, statements: Sequence[Statement]) -> set[str]:
     """Return the tables that a foreign key may refer to, before or after these statements."""
     parents = {key.parent for table in schema.tables.values() for key in table.foreign_keys}
     for node in (each.tree for each in statements):
-        parents.update(key.parent.folded for key in node.walk(tree.ForeignKey))
+        parents.update(key.parent.folded for key in node.walk(tree.ForeignKeyClause))
         if isinstance(node, tree.AlterTable) and isinstance(node.new, tree.Name):
             parents.add(node.new.folded)  # references follow a table that is renamed
     return parents
@@ -141,7 +141,9 @@ def turn_keys_off(
         return
     if session.state.foreign_keys is False:
         # A later write may be planned with a schema that lacks this key.
-        adds_key = schema and schema.enforces_foreign_keys and statement.tree.has(tree.ForeignKey)
+        adds_key = (
+            schema and schema.enforces_foreign_keys and statement.tree.has(tree.ForeignKeyClause)
+        )
         if not (adds_key or may_use_keys([statement], schema)):
             return
         if session.compatibility.keys_start_off:  # they were off for all earlier writes too

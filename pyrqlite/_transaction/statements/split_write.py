@@ -17,10 +17,10 @@ from pyrqlite._plan.conflicts.predicate import Row
 from pyrqlite._plan.effects.change_counters import changing_call
 from pyrqlite._plan.fallback import NeedsServer
 from pyrqlite._plan.packing.bulk_insert import too_large
-from pyrqlite._plan.packing.packed_query import check_texts
+from pyrqlite._plan.packing.packed_query import check_strings
 from pyrqlite._plan.plan import WritePlan, plan
 from pyrqlite._plan.provisional_values import check_use
-from pyrqlite._plan.write_splitting import NullInKey, Split
+from pyrqlite._plan.write_splitting import NullInKey, SplitWrite
 from pyrqlite._protocol.messages import wire_statement
 from pyrqlite._sql import tree
 from pyrqlite._sql.statement import Statement
@@ -32,11 +32,11 @@ from pyrqlite.errors import DatabaseError, OperationalError
 # Runs a statement in the transaction, once for each row of values.
 Run = Callable[[Statement, Rows], Flow[CursorResult]]
 # For more, a dry run is faster than to fetch the rows and to send them back.
-_MOST_ROWS, _MOST_BYTES = 1000, 1 << 20
+_MAX_ROWS, _MAX_BYTES = 1000, 1 << 20
 
 
 def run_split(
-    session: Session, transaction: Transaction | None, split: Split, rows: Rows, run: Run
+    session: Session, transaction: Transaction | None, split: SplitWrite, rows: Rows, run: Run
 ) -> Flow[CursorResult]:
     """Run a write for each row of values, all or nothing. Raises NeedsServer; then nothing is written.
 
@@ -65,7 +65,7 @@ def run_split(
 
 
 def _constants(
-    session: Session, transaction: Transaction | None, split: Split, values: Row, run: Run
+    session: Session, transaction: Transaction | None, split: SplitWrite, values: Row, run: Run
 ) -> Flow[tuple[Statement, Row]]:
     """Run the query, and return the write of its rows with the values for that."""
     with transaction.validating_reads() if transaction else nullcontext():
@@ -86,7 +86,7 @@ def _constants(
 def try_split(
     session: Session,
     transaction: Transaction,
-    split: Split,
+    split: SplitWrite,
     rows: Rows,
     options: CallOptions,
     run: Run,
@@ -100,7 +100,7 @@ def try_split(
             raise NeedsServer("nodes may count its rowids differently")
         try:
             found = yield from run(statement, values)
-            check_texts(found.rows)
+            check_strings(found.rows)
         except OperationalError as error:
             if "UTF-8" in str(error):  # the server can copy such a text, but it cannot travel
                 raise NeedsServer(str(error)) from None
@@ -122,7 +122,7 @@ def try_split(
 
 
 def _saves_dry_runs(
-    session: Session, transaction: Transaction, split: Split, rows: Rows, options: CallOptions
+    session: Session, transaction: Transaction, split: SplitWrite, rows: Rows, options: CallOptions
 ) -> Flow[bool]:
     """Return whether the sandbox can probably run the write of constants. Raises NeedsServer."""
     write, schema, log = split.statement.tree, split.schema, transaction.log
@@ -138,8 +138,8 @@ def _saves_dry_runs(
     if is_found_by_key(write, schema) and not (isinstance(write, tree.Update) and write.from_):
         return True
     # This is only an estimate, so it need not see the transaction's writes, and nothing rests on it.
-    most = 1 if split.allows_one_row or sandbox.allows_one_row else _MOST_ROWS
-    size = plan(split.statement.variant(split.size_query(width, most)), schema)
+    maximum = 1 if split.allows_one_row or sandbox.allows_one_row else _MAX_ROWS
+    size = plan(split.statement.variant(split.size_query(width, maximum)), schema)
     prepared = prepare(session, size, [split.query_values(rows[0])], options)
     try:
         batch_result = yield from send_query(
@@ -150,7 +150,7 @@ def _saves_dry_runs(
         if error.sqlite_errorname is None:
             raise
         return False  # the write itself tells whether it has this error
-    return bool(count <= most and length <= _MOST_BYTES)
+    return bool(count <= maximum and length <= _MAX_BYTES)
 
 
 def add_cursor_result(total: CursorResult, cursor_result: CursorResult) -> None:

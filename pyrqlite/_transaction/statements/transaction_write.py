@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial
 
-from pyrqlite._database.delivery.exactly_once import MOST_PREPARATIONS
+from pyrqlite._database.delivery.exactly_once import MAX_PREPARATIONS
 from pyrqlite._database.delivery.request_builder import SqlRequest
 from pyrqlite._database.prepare import Prepared, Rows, prepare
 from pyrqlite._database.schema_loader import schema_in
@@ -24,7 +24,7 @@ from pyrqlite._plan.packing.packed_returning import makes_key
 from pyrqlite._plan.plan import Plan, WritePlan
 from pyrqlite._plan.provisional_values import check_use
 from pyrqlite._protocol.messages import WireResult, wire_statement
-from pyrqlite._sql.schema_queries import Changes
+from pyrqlite._sql.schema_queries import SchemaDiffQuery
 from pyrqlite._sql.statement import StatementKind
 from pyrqlite._transaction.log.digest import ResultRows
 from pyrqlite._transaction.log.log_entries import BEGIN_UNDONE, END_UNDONE, LoggedStatement, Write
@@ -80,7 +80,7 @@ def write_in(
         except KeyTakenError as taken:
             session.database.row_keys.clear()
             log.keys.forget_last()
-            if (preparations := preparations + 1) > MOST_PREPARATIONS:
+            if (preparations := preparations + 1) > MAX_PREPARATIONS:
                 raise taken.error from None
         except IntegrityError:
             yield from transaction.check_consistent()
@@ -220,7 +220,7 @@ def _run(
     log, request = transaction.log, SqlRequest()
     own = request.extend(write.wire_statements)
     known = transaction.pending_schema.current or session.database.schema_cache.schema
-    changes = Changes(known) if write.changes_schema else None
+    changes = SchemaDiffQuery(known) if write.changes_schema else None
     described = request.extend([changes.wire_statement] if changes else ())
     found = yield from transaction.run_after_writes(request.wire_statements)
     results, read = found.results[own], partial(_rows_of, read_results)

@@ -5,7 +5,7 @@ fails, nothing is applied. That need not be a conflict, since a region holds man
 steps again, and if their results are the same, the request is sent again. A transaction without writes validates
 only if it has doubts, or results from different times.
 
-Who owns what: a `Commit` lives for one commit, and owns only its count of `conflicts`. It borrows the log, the
+Who owns what: a `Committer` lives for one commit, and owns only its count of `conflicts`. It borrows the log, the
 workspace and the lock from the `Transaction`, which sets the status and cleans up whatever the outcome.
 `send_write` owns delivery: it applies a request at most once, even if an answer is lost.
 
@@ -63,7 +63,7 @@ from pyrqlite._transaction.log.log_entries import LoggedStatement, Write
 from pyrqlite._transaction.log.read_set import OBSERVED
 from pyrqlite._transaction.log.statement_log import StatementLog
 from pyrqlite._transaction.validation.deferred_rowids import needs_reset, resolve_rowids
-from pyrqlite._transaction.validation.validate import has_possibly_stale, too_busy, validate
+from pyrqlite._transaction.validation.validate import contention_error, has_possibly_stale, validate
 from pyrqlite._transaction.workspace.workspace import Workspace
 from pyrqlite._transport.sans_io import Flow
 from pyrqlite.errors import (
@@ -75,7 +75,7 @@ from pyrqlite.errors import (
 )
 
 # Other clients may keep changing the same regions without changing a result.
-_MOST_ATTEMPTS = 30
+_MAX_ATTEMPTS = 30
 # After more conflicts it is faster if the next transaction takes a lock first.
 _ATTEMPTS_BEFORE_LOCK = 2
 # After more attempts the others have to wait. Else a transaction that reads a whole table might never end.
@@ -84,7 +84,7 @@ _ATTEMPTS_BEFORE_DATABASE_LOCK = 10
 _MAX_UNCHECKED_SECONDS = 0.02
 
 
-class Commit:
+class Committer:
     """The requests that commit one transaction."""
 
     def __init__(
@@ -188,7 +188,7 @@ class Commit:
         schema = session.database.schema_cache.schema
         asks_queue = bool(shared) and schema is not None and QUEUE in schema.tables
         if asks_queue:
-            wire_statements.append(lock_tickets.count_waiting(_rival_locks(shared)))
+            wire_statements.append(lock_tickets.count_waiting(_competing_locks(shared)))
         results = yield from retry_missing_table(
             session, QUEUE, lambda: self._apply_writes(wire_statements)
         )
@@ -196,7 +196,7 @@ class Commit:
         others_wait = asks_queue and bool(results[-1].rows_affected)
         if (
             self.conflicts > _ATTEMPTS_BEFORE_LOCK
-            or (locks.has_tickets() and locks.count(_rival_locks(shared)))
+            or (locks.has_tickets() and locks.count(_competing_locks(shared)))
             or others_wait
         ):
             # Else a client that never conflicts takes no lock, and starves those that wait for one.
@@ -246,7 +246,7 @@ class Commit:
         session, log = self._session, self._log
         timeout = session.options.timeout
         lock, has_waited = self._lock, False
-        while self.conflicts < _MOST_ATTEMPTS:
+        while self.conflicts < _MAX_ATTEMPTS:
             if self.conflicts >= _ATTEMPTS_BEFORE_DATABASE_LOCK:
                 yield from lock.acquire(lock_tickets.WHOLE_DATABASE)
             asserted = yield from self._asserted(has_waited)
@@ -277,10 +277,10 @@ class Commit:
                     session.database.expire_schema()
                 self.conflicts, has_waited = self.conflicts + 1, False
                 yield from lock.requeue()
-        raise too_busy()
+        raise contention_error()
 
 
-def _rival_locks(conflict_ranges: frozenset[ConflictRange]) -> frozenset[str]:
+def _competing_locks(conflict_ranges: frozenset[ConflictRange]) -> frozenset[str]:
     """Return the names of the locks that other writers of these regions take."""
     # The lock of a row shares its bucket. Claims share a whole table, but are no reason to lock that.
     return conflict_ranges | lock_tickets.shared(filter(is_bucket, conflict_ranges))

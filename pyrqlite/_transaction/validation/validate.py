@@ -37,17 +37,17 @@ from pyrqlite.errors import SerializationError
 
 # From this round on all steps run again. On a busy database, each round would else put others in doubt.
 _ROUND_OF_ALL = 2
-_MOST_ROUNDS = 30
+_MAX_ROUNDS = 30
 # The reads in one request of the first round have results of about so many bytes. Each counts with its text.
-_BYTES_OF_REQUEST, _BYTES_OF_TEXT = 2 << 20, 500
+_BYTES_PER_REQUEST, _BYTES_OF_TEXT = 2 << 20, 500
 # The answer for a predicate is not spooled, and to parse it takes many times its size.
-_WEIGHT_OF_PREDICATE = 4
+_PREDICATE_WEIGHT = 4
 
 # The steps of a request, each with the place of its results.
 _Places = Sequence[tuple[LoggedStatement | LoggedSavepoint, slice]]
 
 
-def too_busy() -> SerializationError:
+def contention_error() -> SerializationError:
     """Return the error for a transaction that never finds a moment at which all its results hold."""
     return SerializationError(
         "other clients change what this transaction has read faster than it can be validated: run the transaction "
@@ -83,7 +83,7 @@ def validate(
     read_set = log.read_set
     due = [*entries, *read_set.possibly_stale(dependency)]
     predicates: FetchedPredicates | None = None  # once the sandbox takes part
-    for number in range(_MOST_ROUNDS):
+    for number in range(_MAX_ROUNDS):
         log.schema.check()
         if number >= _ROUND_OF_ALL:
             due += _repeatable(log, Dependency.PREFETCHED if predicates else dependency)
@@ -97,7 +97,7 @@ def validate(
         due = yield from _remaining_possibly_stale(log, workspace, predicates, dependency)
         if not due and read_set.has_consistent_snapshot:
             return time
-    raise too_busy()
+    raise contention_error()
 
 
 def _repeatable(log: StatementLog, dependency: Dependency) -> list[LoggedStatement]:
@@ -116,8 +116,8 @@ def _run_round(
     """Run steps again, check the schema, and return the time of the last request."""
     *parts, last = _parts(due, replays) if may_divide else [due]
     for part in parts:
-        yield from _run_again(session, log, workspace, dict.fromkeys(part), False)
-    time = yield from _run_again(session, log, workspace, dict.fromkeys(last), replays)
+        yield from _rerun(session, log, workspace, dict.fromkeys(part), False)
+    time = yield from _rerun(session, log, workspace, dict.fromkeys(last), replays)
     yield from follow_schema(session, log)
     log.schema.check()
     return time
@@ -149,8 +149,8 @@ def _parts(entries: Iterable[LoggedStatement], replays: bool) -> Iterator[list[L
         ):
             others.append(entry)
             continue
-        cost = entry.size * (_WEIGHT_OF_PREDICATE if entry.is_local else 1) + _BYTES_OF_TEXT
-        if part and size + cost > _BYTES_OF_REQUEST:
+        cost = entry.size * (_PREDICATE_WEIGHT if entry.is_local else 1) + _BYTES_OF_TEXT
+        if part and size + cost > _BYTES_PER_REQUEST:
             yield part
             part, size = [], 0
         part.append(entry)
@@ -158,7 +158,7 @@ def _parts(entries: Iterable[LoggedStatement], replays: bool) -> Iterator[list[L
     yield [*part, *others]
 
 
-def _run_again(
+def _rerun(
     session: Session,
     log: StatementLog,
     workspace: Workspace | None,

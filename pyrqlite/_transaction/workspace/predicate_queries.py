@@ -14,7 +14,13 @@ from itertools import chain, zip_longest
 from pyrqlite._cache import sized_cache
 from pyrqlite._database.state.session import CallOptions, Session, send_statements
 from pyrqlite._database.system_tables import version_table
-from pyrqlite._plan.conflicts.predicate import Layout, Layouts, Limits, Predicate, Row
+from pyrqlite._plan.conflicts.predicate import (
+    FetchLimits,
+    Predicate,
+    Row,
+    TableLayout,
+    TableLayouts,
+)
 from pyrqlite._plan.fallback import NeedsServer
 from pyrqlite._plan.packing.packed_query import unpack_rows
 from pyrqlite._protocol.capabilities import Capabilities
@@ -35,17 +41,17 @@ from pyrqlite._transport.sans_io import Flow, Sleep
 from pyrqlite.types import Value
 
 # Beyond these limits a dry run is cheaper. The predicates of one request share the second.
-_OF_ONE_PREDICATE = Limits(rows=2000, bytes=1 << 20)
-_OF_ONE_REQUEST = Limits(rows=20_000, bytes=16 << 20)
-_LARGEST_SCALE = 64
-LARGEST_LIMITS = Limits(*(limit * _LARGEST_SCALE for limit in _OF_ONE_PREDICATE))
+_PREDICATE_LIMITS = FetchLimits(rows=2000, bytes=1 << 20)
+_REQUEST_LIMITS = FetchLimits(rows=20_000, bytes=16 << 20)
+_MAX_SCALE = 64
+MAX_LIMITS = FetchLimits(*(limit * _MAX_SCALE for limit in _PREDICATE_LIMITS))
 # For predicates that results depend on already. The row cache may have supplied their rows, of any size.
-FOR_VALIDATION = LARGEST_LIMITS._replace(bytes=1 << 40)
-_CHARACTERS_AT_ONCE = 1 << 18
+FOR_VALIDATION = MAX_LIMITS._replace(bytes=1 << 40)
+_CHARACTERS_PER_CHUNK = 1 << 18
 # For a row that is fetched along with a query, in case a write follows.
-FOR_ROW_CACHE = Limits(rows=1, bytes=8192)
+FOR_ROW_CACHE = FetchLimits(rows=1, bytes=8192)
 # A statement for several predicates stays well within SQLite's limits for placeholders and columns.
-_VALUES_OF_STATEMENT, _MOST_COLUMNS = 10_000, 100
+_VALUES_PER_STATEMENT, _MAX_COLUMNS = 10_000, 100
 _KEYS = f"{INTERNAL_PREFIX}keys"
 
 # The predicates that one statement fetches, in the order of the values in its result.
@@ -55,25 +61,25 @@ PredicateBatch = Sequence[Predicate]
 def scale_for(cost: int) -> int:
     """Return the factor for the fetch limits, given the `cost` of the dry runs so far, in rows."""
     scale = 1
-    while cost >= 4 * scale * _OF_ONE_PREDICATE.rows:
+    while cost >= 4 * scale * _PREDICATE_LIMITS.rows:
         scale *= 4
     return scale
 
 
 @lru_cache(64)
-def limits_for(predicates: int, scale: int = 1) -> Limits:
+def limits_for(predicates: int, scale: int = 1) -> FetchLimits:
     """Return the limits for each predicate of a request that fetches this many."""
-    shares = (total // predicates for total in _OF_ONE_REQUEST)
-    return Limits(
+    shares = (total // predicates for total in _REQUEST_LIMITS)
+    return FetchLimits(
         *(
-            min(pair) * min(scale, _LARGEST_SCALE)
-            for pair in zip(_OF_ONE_PREDICATE, shares, strict=True)
+            min(pair) * min(scale, _MAX_SCALE)
+            for pair in zip(_PREDICATE_LIMITS, shares, strict=True)
         )
     )
 
 
 def fetch_query(
-    layout: Layout, predicate: Predicate, limits: Limits, capabilities: Capabilities
+    layout: TableLayout, predicate: Predicate, limits: FetchLimits, capabilities: Capabilities
 ) -> WireStatement:
     """Return the statement that fetches the rows of one predicate."""
     text = layout.fetch_query(
@@ -83,7 +89,10 @@ def fetch_query(
 
 
 def fetch_queries(
-    layouts: Layouts, predicates: Sequence[Predicate], limits: Limits, capabilities: Capabilities
+    layouts: TableLayouts,
+    predicates: Sequence[Predicate],
+    limits: FetchLimits,
+    capabilities: Capabilities,
 ) -> tuple[list[PredicateBatch], list[WireStatement]]:
     """Return the predicates in batches, and for each batch the statement that fetches it."""
     batches: list[PredicateBatch] = []
@@ -117,11 +126,11 @@ def _by_statement(predicates: Iterable[Predicate]) -> list[list[Sequence[Predica
     for by_values in shapes.values():
         keys = sorted(by_values)
         width = len(by_values[keys[0]].values)
-        count = _VALUES_OF_STATEMENT // width if 0 < width <= _MOST_COLUMNS else 1
+        count = _VALUES_PER_STATEMENT // width if 0 < width <= _MAX_COLUMNS else 1
         for start in range(0, len(keys), count):
             part = tuple(keys[start : start + count])
             found = [*map(by_values.__getitem__, part)]
-            if len(part) > 1 and len(shared.setdefault(part, [])) < _MOST_COLUMNS:
+            if len(part) > 1 and len(shared.setdefault(part, [])) < _MAX_COLUMNS:
                 shared[part].append(found)
             else:
                 alone.append([found])
@@ -166,21 +175,21 @@ def _wire_statement(text: str, values: Sequence[Value]) -> WireStatement:
 
 
 def fetch_statement(
-    predicates: Mapping[Predicate, Layout], capabilities: Capabilities
+    predicates: Mapping[Predicate, TableLayout], capabilities: Capabilities
 ) -> Statement:
     """Return a query of one row, with the packed rows of each predicate as a column. They share placeholders."""
     is_exact = capabilities.has_exact_json_reals
     queries = (
-        layout.fetch_query(each.columns, each.condition, LARGEST_LIMITS, is_exact)
+        layout.fetch_query(each.columns, each.condition, MAX_LIMITS, is_exact)
         for each, layout in predicates.items()
     )
     return parse_once("SELECT " + ", ".join(f"({query}) AS r" for query in queries))
 
 
-def rows_in_value(layout: Layout, value: str | int) -> Sequence[Row]:
+def rows_in_value(layout: TableLayout, value: str | int) -> Sequence[Row]:
     """Return the rows in one value of `fetch_statement`. Raises NeedsServer if they are too large."""
     if not isinstance(value, str):
-        rows, size = LARGEST_LIMITS
+        rows, size = MAX_LIMITS
         raise NeedsServer(
             f"it uses more than {rows:,} rows or {size >> 20} MB of {layout.table.name}"
         )
@@ -248,9 +257,9 @@ def unpack_predicates(
             rows: list[Row] = []
             try:
                 text = _text(predicate, result, value)
-                for part in (text,) if len(text) < _CHARACTERS_AT_ONCE else _parts(text):
+                for part in (text,) if len(text) < _CHARACTERS_PER_CHUNK else _parts(text):
                     rows += _rows(part)
-                    if (work := work + len(part)) >= _CHARACTERS_AT_ONCE:
+                    if (work := work + len(part)) >= _CHARACTERS_PER_CHUNK:
                         work = 0
                         yield Sleep(0)
                 found[predicate] = rows
@@ -268,7 +277,7 @@ def _rows(text: str) -> Sequence[Row]:
 def _parts(text: str) -> Iterator[str]:
     """Cut a text between its rows. JSON has no line break inside a value."""
     start = 0
-    while (stop := text.find(",\n", start + _CHARACTERS_AT_ONCE)) >= 0:
+    while (stop := text.find(",\n", start + _CHARACTERS_PER_CHUNK)) >= 0:
         yield text[start:stop]
         start = stop + 2
     yield text[start:]

@@ -26,7 +26,7 @@ from typing import Any, NamedTuple
 
 from pyrqlite._database.state.session import CallOptions, Session, send_query
 from pyrqlite._database.system_tables import version_table
-from pyrqlite._plan.conflicts.predicate import Layout, Limits, Predicate, Row, layouts_of
+from pyrqlite._plan.conflicts.predicate import FetchLimits, Predicate, Row, TableLayout, layouts_of
 from pyrqlite._plan.conflicts.read_write_sets import EMPTY_RW_SETS
 from pyrqlite._plan.fallback import NeedsServer
 from pyrqlite._plan.sandboxing.first_rows import Prefix
@@ -55,7 +55,7 @@ from pyrqlite.errors import OperationalError
 
 # Wide rows beyond this total go to a temporary file.
 
-_MOST_BYTES = 2 << 20
+_MAX_BYTES = 2 << 20
 # For a smaller row, its place in the file and its regions take as much memory as it does.
 _WIDE_ROW = 512
 
@@ -75,7 +75,7 @@ class _RowsInFile(Sequence[Row]):
 
 
 class KeptRows:
-    """The storage for fetched rows: memory, and a temporary file for wide rows beyond `_MOST_BYTES`."""
+    """The storage for fetched rows: memory, and a temporary file for wide rows beyond `_MAX_BYTES`."""
 
     def __init__(self) -> None:
         self._wide_bytes = 0
@@ -86,7 +86,7 @@ class KeptRows:
         if size <= _WIDE_ROW * len(rows):
             return rows
         self._wide_bytes += size
-        if self._wide_bytes <= _MOST_BYTES:
+        if self._wide_bytes <= _MAX_BYTES:
             return rows
         try:
             self.file = self.file or ScratchFile()
@@ -118,12 +118,12 @@ class SiblingPrefetch(NamedTuple):
         )
 
 
-def sibling_prefetches_of(layout: Layout, schema: Schema) -> list[SiblingPrefetch]:
+def sibling_prefetches_of(layout: TableLayout, schema: Schema) -> list[SiblingPrefetch]:
     """Return the foreign keys of a table that are a proper prefix of one of its unique keys."""
     return [*_sibling_prefetches(layout, schema)]
 
 
-def _sibling_prefetches(layout: Layout, schema: Schema) -> Iterator[SiblingPrefetch]:
+def _sibling_prefetches(layout: TableLayout, schema: Schema) -> Iterator[SiblingPrefetch]:
     for reference in layout.table.foreign_keys:
         if (parent := schema.table(reference.parent)) is None:
             continue
@@ -136,8 +136,8 @@ def _sibling_prefetches(layout: Layout, schema: Schema) -> Iterator[SiblingPrefe
 
 
 # After so many rows or statements, other tasks get their turn.
-WORK_BEFORE_PAUSE = 1000
-_MOST_PREDICATES = 5000  # in one request
+WORK_BEFORE_YIELD = 1000
+_MAX_PREDICATES = 5000  # in one request
 
 
 class NewRows(NamedTuple):
@@ -276,7 +276,7 @@ class FetchedPredicates:
                 self._fill(LoggedPredicate("", EMPTY_RW_SETS, predicate=known), rows, time)
 
     def _request(
-        self, predicates: Sequence[Predicate], limits: Limits
+        self, predicates: Sequence[Predicate], limits: FetchLimits
     ) -> Flow[tuple[int, dict[Predicate, list[Row] | str]]]:
         """Return the time of one snapshot, and the rows of each predicate in it, or why there are none."""
         session, log, database = self._session, self._log, self._session.database
@@ -297,7 +297,7 @@ class FetchedPredicates:
                 else [version_table.CLOCK, *fetches]
             )
             results = None
-            if options is not None and predicates and not options.read_kind.led:
+            if options is not None and predicates and not options.read_kind.needs_leader:
                 results = yield from ask_follower(session, wire_statements, options)
             is_of_leader = results is None
             if results is not None:
@@ -319,7 +319,7 @@ class FetchedPredicates:
 
     def _predicates_to_fetch(self, missing: Sequence[Predicate]) -> Sequence[Predicate]:
         """Return these predicates and their siblings, each once, without those that are fetched already."""
-        if len(missing) > _MOST_PREDICATES:
+        if len(missing) > _MAX_PREDICATES:
             raise NeedsServer("it uses too many rows")
         predicates, entries = self._log.row_cache.with_siblings(missing), self.entries
         may_have_repeats = len(predicates) > 1 or (predicates and predicates[0] in entries)
@@ -360,15 +360,15 @@ class FetchedPredicates:
             if isinstance(rows, str) or len(rows) != len(entry.rows):
                 changes[entry] = NewRows(rows, has_same_keys=False)
                 continue
-            for start in range(0, len(rows), WORK_BEFORE_PAUSE):
-                part = slice(start, start + WORK_BEFORE_PAUSE)
+            for start in range(0, len(rows), WORK_BEFORE_YIELD):
+                part = slice(start, start + WORK_BEFORE_YIELD)
                 if not _are_same(entry.rows[part], rows[part]):
                     changes[entry] = NewRows(
                         rows, _have_same_keys(layout, entry.rows[part], rows[part])
                     )
                     if not changes[entry].has_same_keys:
                         break
-                if (work := work + len(rows[part])) >= WORK_BEFORE_PAUSE:
+                if (work := work + len(rows[part])) >= WORK_BEFORE_YIELD:
                     work = 0
                     yield Sleep(0)
         return changes
@@ -396,5 +396,5 @@ def _are_same(before: Sequence[Row], after: Sequence[Row]) -> bool:
     return encode(tuple(before)) == encode(tuple(after))
 
 
-def _have_same_keys(layout: Layout, before: Sequence[Row], after: Sequence[Row]) -> bool:
+def _have_same_keys(layout: TableLayout, before: Sequence[Row], after: Sequence[Row]) -> bool:
     return _are_same([*map(layout.key_values, before)], [*map(layout.key_values, after)])

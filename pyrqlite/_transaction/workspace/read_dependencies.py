@@ -15,18 +15,18 @@ from collections.abc import Collection, Iterable, Mapping
 from typing import TYPE_CHECKING
 
 from pyrqlite._plan.conflicts.conflict_ranges import ConflictRange
-from pyrqlite._plan.conflicts.predicate import Layout, Predicate
+from pyrqlite._plan.conflicts.predicate import Predicate, TableLayout
 from pyrqlite._plan.conflicts.predicate_ranges import existence_of, ranges_of
-from pyrqlite._plan.sandboxing.sandbox_plan import Shows
+from pyrqlite._plan.sandboxing.sandbox_plan import ResultScope
 from pyrqlite._sql.schema import reachable
 from pyrqlite._transaction.log.log_entries import LoggedPredicate, LoggedStatement
 from pyrqlite._transaction.log.read_set import CONSTRAINT, OBSERVED, PREFETCHED
 from pyrqlite._transaction.log.statement_log import StatementLog
 
 if TYPE_CHECKING:
-    from pyrqlite._sandbox.run_result import Attempt
+    from pyrqlite._sandbox.run_result import SandboxRun
 
-_EXISTENCE, _NOTHING = Shows.EXISTENCE, Shows.NOTHING
+_EXISTENCE, _NOTHING = ResultScope.EXISTENCE, ResultScope.NOTHING
 
 
 class Dependencies:
@@ -44,7 +44,7 @@ class Dependencies:
 
     # Predicates
 
-    def watch(self, layout: Layout, entry: LoggedPredicate) -> None:
+    def watch(self, layout: TableLayout, entry: LoggedPredicate) -> None:
         """Have later requests ask whether the rows of a predicate have changed."""
         read_set, predicate = self._read_set, entry.predicate
         entry.conflict_ranges = ranges_of(layout, predicate, entry.rows)
@@ -72,7 +72,7 @@ class Dependencies:
         """Record that rows of other tables may have gone into a table."""
         self._sources[table].update(sources)
 
-    def record_result(self, entry: LoggedStatement, attempt: Attempt) -> None:
+    def record_result(self, entry: LoggedStatement, attempt: SandboxRun) -> None:
         """Have the commit validate what a result rests on."""
         assert entry.bound_plan is not None
         entry.bound_plan.tables = attempt.read | attempt.checked
@@ -82,7 +82,7 @@ class Dependencies:
             self._show(entry, tables)
         self.add_effect(attempt)
 
-    def add_effect(self, attempt: Attempt) -> None:
+    def add_effect(self, attempt: SandboxRun) -> None:
         """Record where a write may have put what it has read."""
         plan = attempt.plan
         if not plan.is_direct or plan.may_replace or len(attempt.read) > 1:
@@ -100,7 +100,7 @@ class Dependencies:
         """Return whether a result has ever rested on the values of a table."""
         return table in self._observed
 
-    def observed_tables(self, entry: LoggedStatement, attempt: Attempt) -> list[str]:
+    def observed_tables(self, entry: LoggedStatement, attempt: SandboxRun) -> list[str]:
         """Return the tables whose rows a result may show."""
         if attempt.error is not None or (entry.is_undone and attempt.plan.target):
             return self._with_sources(attempt.read | attempt.checked)
@@ -112,7 +112,7 @@ class Dependencies:
             return [*tables]
         return reachable(tables, lambda table: self._sources.get(table, ()))
 
-    def _existence(self, entry: LoggedStatement, attempt: Attempt) -> set[ConflictRange] | None:
+    def _existence(self, entry: LoggedStatement, attempt: SandboxRun) -> set[ConflictRange] | None:
         """Return the regions of a write that shows only that its rows exist. So increments do not conflict."""
         if attempt.plan.shows is not _EXISTENCE or attempt.error or entry.is_undone:
             return None
@@ -151,7 +151,7 @@ class Dependencies:
     def observes_possibly_stale(
         self,
         entry: LoggedStatement,
-        attempt: Attempt,
+        attempt: SandboxRun,
         predicates: Mapping[Predicate, LoggedPredicate],
     ) -> bool:
         """Return whether others are known to have changed rows that a result may show."""

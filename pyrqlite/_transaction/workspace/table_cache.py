@@ -29,7 +29,13 @@ from dataclasses import dataclass, field
 
 from pyrqlite import _monotonic
 from pyrqlite._plan.conflicts.conflict_ranges import ConflictRange, has_buckets, is_unconverted
-from pyrqlite._plan.conflicts.predicate import Layout, Layouts, Limits, Predicate, Row
+from pyrqlite._plan.conflicts.predicate import (
+    FetchLimits,
+    Predicate,
+    Row,
+    TableLayout,
+    TableLayouts,
+)
 from pyrqlite._plan.conflicts.read_write_sets import EMPTY_RW_SETS
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import Column
@@ -41,10 +47,10 @@ from pyrqlite.types import Value
 _PREDICATES_BEFORE_CACHE = 4
 _FETCHES_BEFORE_COPY = 20
 # So much of a table costs less than one fetch by key.
-_PER_FETCH = Limits(rows=100, bytes=8192)
+_PER_FETCH = FetchLimits(rows=100, bytes=8192)
 # The last attempt may bring 32,000 rows and 2.5 MB.
-_MOST_FETCHES = 320
-_MOST_SECONDS = 5.0
+_MAX_FETCHES = 320
+_MAX_SECONDS = 5.0
 _DIGITS = re.compile("[0-9]{1,18}")  # more may not fit in 64 bits
 _COLLATIONS: dict[str, Callable[[str], str]] = {
     "NOCASE": fold,
@@ -59,10 +65,10 @@ def _with_integer_affinity(column: Column, value: Value) -> Value:
     return value
 
 
-class _Index:
+class _CacheIndex:
     """The rows of a copy by one unique key."""
 
-    def __init__(self, layout: Layout, key: Sequence[str], rows: Sequence[Row]) -> None:
+    def __init__(self, layout: TableLayout, key: Sequence[str], rows: Sequence[Row]) -> None:
         table, pick = layout.table, layout.picker(key)
         self._columns = [*filter(None, map(table.column, key))]
         self._is_comparable = all(has_buckets(table, each) for each in self._columns)
@@ -89,19 +95,19 @@ class _Index:
 
 
 @dataclass(slots=True)
-class _Copy:
+class _CachedTable:
     whole: CachedRows
     expires: float
-    indexes: dict[tuple[str, ...], _Index] = field(default_factory=dict)
+    indexes: dict[tuple[str, ...], _CacheIndex] = field(default_factory=dict)
     hits: int = 0
 
 
 class TableCache:
     """The copies of tables in one transaction, and the counts that decide when to fetch one. It sends nothing."""
 
-    def __init__(self, layouts: Layouts, read_set: ReadSet, *, is_allowed: bool) -> None:
+    def __init__(self, layouts: TableLayouts, read_set: ReadSet, *, is_allowed: bool) -> None:
         self._layouts, self._read_set = layouts, read_set
-        self.copies: dict[str, _Copy] = {}
+        self.copies: dict[str, _CachedTable] = {}
         # By table: the fetches that a copy would have saved, and how many copies were wasted.
         self._fetches: dict[str, int] = {}
         self._wasted: defaultdict[str, int] = defaultdict(int)
@@ -121,7 +127,7 @@ class TableCache:
     def _threshold(self, table: str) -> int:
         return _FETCHES_BEFORE_COPY << self._wasted[table]
 
-    def count_fetch(self, predicates: Iterable[Predicate]) -> dict[str, Limits]:
+    def count_fetch(self, predicates: Iterable[Predicate]) -> dict[str, FetchLimits]:
         """Count a request for these predicates. Return the tables to copy now, each with its limits."""
         self.is_active = True
         due, counted = {}, set()
@@ -130,8 +136,8 @@ class TableCache:
                 continue
             counted.add(table)
             count = self._fetches[table] = self._fetches.get(table, 0) + 1
-            if self._threshold(table) <= count <= _MOST_FETCHES and table not in self.copies:
-                due[table] = Limits(count * _PER_FETCH.rows, count * _PER_FETCH.bytes)
+            if self._threshold(table) <= count <= _MAX_FETCHES and table not in self.copies:
+                due[table] = FetchLimits(count * _PER_FETCH.rows, count * _PER_FETCH.bytes)
         return due
 
     def add(self, table: str, rows: Sequence[Row] | str, time: int) -> None:
@@ -142,8 +148,8 @@ class TableCache:
             return
         watcher = LoggedStatement("", EMPTY_RW_SETS, time=time, is_void=True)
         self._read_set.add(watcher, [ConflictRange.whole_table(table)], PREFETCHED)
-        self.copies[table] = _Copy(
-            CachedRows(rows, watcher, time), _monotonic.now() + _MOST_SECONDS
+        self.copies[table] = _CachedTable(
+            CachedRows(rows, watcher, time), _monotonic.now() + _MAX_SECONDS
         )
 
     def get(self, predicate: Predicate) -> CachedRows | None:
@@ -158,7 +164,7 @@ class TableCache:
         if key not in copy.indexes:
             if key not in self._layouts[table].keys:
                 return None
-            copy.indexes[key] = _Index(self._layouts[table], key, whole.rows)
+            copy.indexes[key] = _CacheIndex(self._layouts[table], key, whole.rows)
         if (rows := copy.indexes[key].find(values)) is None:
             return None
         copy.hits += 1

@@ -64,7 +64,7 @@ from pyrqlite._transaction.log.log_entries import (
 )
 from pyrqlite._transaction.log.statement_log import StatementLog
 from pyrqlite._transaction.workspace.predicate_queries import scale_for
-from pyrqlite._transaction.workspace.prefetch import WORK_BEFORE_PAUSE, FetchedPredicates, NewRows
+from pyrqlite._transaction.workspace.prefetch import WORK_BEFORE_YIELD, FetchedPredicates, NewRows
 from pyrqlite._transaction.workspace.read_dependencies import Dependencies
 from pyrqlite._transport.sans_io import Flow, Sleep
 from pyrqlite.errors import OperationalError
@@ -74,12 +74,12 @@ from pyrqlite.errors import OperationalError
 if TYPE_CHECKING:
     from pyrqlite._sandbox.transaction_sandbox import TransactionSandbox
 
-_MOST_IDLE = 16
+_MAX_IDLE = 16
 _MAX_IDLE_BYTES = 5_000_000  # for the compiled statements of a pool
 
 
 def _new_pool(encoding: str) -> deque[TransactionSandbox]:
-    return deque(maxlen=_MOST_IDLE)
+    return deque(maxlen=_MAX_IDLE)
 
 
 def take_sandbox(
@@ -97,7 +97,7 @@ def take_sandbox(
     return sandbox
 
 
-def give_back(schema: Schema, encoding: str, sandbox: TransactionSandbox) -> None:
+def release_sandbox(schema: Schema, encoding: str, sandbox: TransactionSandbox) -> None:
     """Keep a sandbox for another transaction of any connection, as long as the schema holds."""
     with fork_barrier():  # a rollback is not a flow
         sandbox.reset()
@@ -109,16 +109,16 @@ def give_back(schema: Schema, encoding: str, sandbox: TransactionSandbox) -> Non
 
 
 if TYPE_CHECKING:
-    from pyrqlite._sandbox.run_result import Attempt
+    from pyrqlite._sandbox.run_result import SandboxRun
     from pyrqlite._sandbox.transaction_sandbox import TransactionSandbox
 
 T = TypeVar("T")
 
 # Each level of a join, of triggers or of a cascade is a request.
-_MOST_ROUNDS = 8
+_MAX_ROUNDS = 8
 # Loading several rows at once may make SQLite recompile its statements, which a few keys do not repay.
 _MIN_KEY_BATCH, _MAX_KEY_BATCH = 32, 250
-_WORK_OF_STATEMENT = 5  # a statement takes as long as so many rows
+_WORK_PER_STATEMENT = 5  # a statement takes as long as so many rows
 
 
 class _Missing(Exception):
@@ -163,7 +163,7 @@ class Workspace:
         if sandbox is None or self._extra is True or sandbox.is_in_file:
             return
         if not self._log.changes_schema:  # else its schema is about to be old
-            give_back(self.schema, self._encoding, sandbox)
+            release_sandbox(self.schema, self._encoding, sandbox)
 
     def check_schema(self, schema: Schema) -> None:
         """Raise NeedsServer unless this schema is that of the workspace, except for the driver's own tables."""
@@ -187,13 +187,13 @@ class Workspace:
 
     # New steps. The caller adds each to the log, and then calls `accept`.
 
-    def run(self, entry: LoggedStatement) -> Flow[Attempt]:
+    def run(self, entry: LoggedStatement) -> Flow[SandboxRun]:
         """Run a statement after all steps. Raises NeedsServer, and SerializationError."""
         bound_plan = entry.bound_plan
         assert bound_plan is not None
-        self._work += _WORK_OF_STATEMENT
+        self._work += _WORK_PER_STATEMENT
         # Else a loop that needs no server could not be cancelled.
-        if self._work > WORK_BEFORE_PAUSE:
+        if self._work > WORK_BEFORE_YIELD:
             yield from self._wait_for((), 0)
         rounds = 0
         while True:
@@ -218,15 +218,15 @@ class Workspace:
         )
         self._extra = write
 
-    def observes_possibly_stale(self, entry: LoggedStatement, attempt: Attempt) -> bool:
+    def observes_possibly_stale(self, entry: LoggedStatement, attempt: SandboxRun) -> bool:
         """Return whether others are known to have changed rows that a result may show."""
         return self._dependencies.observes_possibly_stale(entry, attempt, self.predicates.entries)
 
-    def observed_tables(self, entry: LoggedStatement, attempt: Attempt) -> list[str]:
+    def observed_tables(self, entry: LoggedStatement, attempt: SandboxRun) -> list[str]:
         """Return the tables whose rows a result may show."""
         return self._dependencies.observed_tables(entry, attempt)
 
-    def accept(self, entry: LoggedStatement, attempt: Attempt | None = None) -> None:
+    def accept(self, entry: LoggedStatement, attempt: SandboxRun | None = None) -> None:
         """Confirm that the step which has just run is now in the log, and record what its result depends on."""
         if attempt is not None:
             observed = attempt.visible_result()  # the program gets the rows, and they may be large
@@ -367,8 +367,8 @@ class Workspace:
             else:
                 (sandbox.release if entry.verb == "RELEASE" else sandbox.rollback_to)(entry.depth)
         elif self._is_needed(entry):
-            self._work += _WORK_OF_STATEMENT
-            if self._work > WORK_BEFORE_PAUSE:
+            self._work += _WORK_PER_STATEMENT
+            if self._work > WORK_BEFORE_YIELD:
                 raise _Missing
             is_done = self._apply_statement(sandbox, entry)
         if is_done:
@@ -404,7 +404,7 @@ class Workspace:
 
     def _apply_rows(self, sandbox: TransactionSandbox, bound_plan: BoundPlan) -> bool:
         """Run some rows of a write whose result was certain, or has come from a dry run."""
-        rows = bound_plan.rows[self._applied_rows : self._applied_rows + WORK_BEFORE_PAUSE]
+        rows = bound_plan.rows[self._applied_rows : self._applied_rows + WORK_BEFORE_YIELD]
         attempt = self._attempt(sandbox, bound_plan, rows)
         if attempt.error is not None:  # a PRAGMA may have deferred its foreign keys
             self._extra = False
@@ -416,7 +416,7 @@ class Workspace:
 
     def _attempt(
         self, sandbox: TransactionSandbox, bound_plan: BoundPlan, rows: Sequence[Row]
-    ) -> Attempt:
+    ) -> SandboxRun:
         """Run a statement, loading the available rows that it misses. Raise _Missing if some need a fetch.
 
         On return `_extra` is True, and the caller has to set it.
@@ -453,7 +453,7 @@ class Workspace:
         """Load the rows of these predicates into the sandbox, last first. Stop at one whose fetch has failed."""
         entries = self.predicates.entries
         while predicates and (entry := entries.get(predicates[-1])) is not None:
-            if self._work > WORK_BEFORE_PAUSE:
+            if self._work > WORK_BEFORE_YIELD:
                 raise _Missing
             if len(predicates) >= _MIN_KEY_BATCH and self._load_keys(sandbox, predicates):
                 continue
@@ -485,7 +485,7 @@ class Workspace:
 
     def _wait_for(self, predicates: Sequence[Predicate], rounds: int) -> Flow[None]:
         """Fetch the rows of these predicates; if there are none, only let other tasks run."""
-        if rounds > _MOST_ROUNDS:  # with a clock in a key, each run asks for another row
+        if rounds > _MAX_ROUNDS:  # with a clock in a key, each run asks for another row
             raise NeedsServer("its rows lead to ever more rows")
         self._work = 0
         if predicates:

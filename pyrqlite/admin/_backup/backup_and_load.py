@@ -22,7 +22,7 @@ from pyrqlite._protocol.foreign_keys_off import (
     raise_violation,
 )
 from pyrqlite._protocol.messages import WireStatement, parse_batch_result
-from pyrqlite._sql.identifiers import quote_text
+from pyrqlite._sql.identifiers import quote_string
 from pyrqlite._sql.script_file import ScriptFile
 from pyrqlite._transport.sans_io import Flow, Request, RequestKind, Response
 from pyrqlite.admin._backup.backup_files import (
@@ -145,7 +145,7 @@ def send_file(session: Session, upload: FileUpload, timeout: float | None) -> Fl
         raise _load_error(error, source) from error
     finally:
         session.database.expire_schema()
-        session.database.tell_replicas()
+        session.database.notify_replicas()
 
 
 def is_refusal(error: BaseException) -> bool:
@@ -178,7 +178,7 @@ def _with_cleanup(
     if not script.children:
         return StatementsUpload(upload, before, cleanup)
     is_enforced = yield from _enforces_foreign_keys(session, timeout)
-    checks = [check_keys(quote_text(table)) for table in script.children if is_enforced]
+    checks = [check_keys(quote_string(table)) for table in script.children if is_enforced]
     # The file may end inside of a comment of either kind.
     suffix = ";".join(["\n/**/", *checks, "COMMIT"])
     return StatementsUpload(upload, before, cleanup, "PRAGMA foreign_keys=OFF;BEGIN;", suffix)
@@ -267,7 +267,7 @@ def boot(session: Session, upload: FileUpload, at: NodeChoice, timeout: float | 
         raise _boot_error(error) from error
     finally:
         session.database.expire_schema()
-        session.database.tell_replicas()
+        session.database.notify_replicas()
     upload.finish()
 
 

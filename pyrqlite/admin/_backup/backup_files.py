@@ -23,7 +23,7 @@ from urllib.parse import quote
 from pyrqlite._plan.effects.dump_order import filled_before_parents
 from pyrqlite._sql.schema import PLACEHOLDER_ID
 from pyrqlite._sql.script_file import ScriptFile, check_script, outline
-from pyrqlite._transport.sans_io import PIECE, LocalFailure
+from pyrqlite._transport.sans_io import CHUNK_SIZE, LocalFailure
 from pyrqlite.admin._backup.integrity import SqliteCheck, check_complete, database_size, is_sqlite
 from pyrqlite.errors import OperationalError, ProgrammingError
 
@@ -72,9 +72,9 @@ class FileDownload:
         self._file.seek(self._start or 0)
         self._file.truncate()
 
-    def write(self, piece: bytes) -> None:
-        self.check.feed(piece)
-        self._store(piece if self._packer is None else self._packer.compress(piece))
+    def write(self, chunk: bytes) -> None:
+        self.check.feed(chunk)
+        self._store(chunk if self._packer is None else self._packer.compress(chunk))
 
     def finish(self) -> None:
         """Write the last bytes. Raise OperationalError if the backup is not complete."""
@@ -82,20 +82,20 @@ class FileDownload:
         if self._packer is not None:
             self._store(self._packer.flush())
 
-    def _store(self, piece: bytes) -> None:
+    def _store(self, chunk: bytes) -> None:
         with _local():
-            _write(self._file, piece)
-            self.done += len(piece)
+            _write(self._file, chunk)
+            self.done += len(chunk)
             if self._progress is not None:
                 total = self._length if self._length is not None else self.check.total
                 self._progress(self.done, None if self._packer else total)
 
 
-def _write(file: BinaryIO, piece: bytes) -> None:
-    written = file.write(piece)
-    while written is not None and written < len(piece):  # raw files may take less
-        piece = piece[written:]
-        written = file.write(piece)
+def _write(file: BinaryIO, chunk: bytes) -> None:
+    written = file.write(chunk)
+    while written is not None and written < len(chunk):  # raw files may take less
+        chunk = chunk[written:]
+        written = file.write(chunk)
 
 
 @contextmanager
@@ -121,19 +121,19 @@ def write_dump(
     copy.flush()
     done = 0
     with closing(dump(copy.name, tables)) as statements:
-        for piece in _pieces(statements, compress):
-            _write(target, piece)
-            done += len(piece)
+        for chunk in _chunks(statements, compress):
+            _write(target, chunk)
+            done += len(chunk)
             if progress is not None:
                 progress(done, None)
     return done
 
 
-def _pieces(statements: Iterator[str], compress: bool) -> Iterator[bytes]:
+def _chunks(statements: Iterator[str], compress: bool) -> Iterator[bytes]:
     packer, lines = zlib.compressobj(wbits=31), bytearray()
     for statement in statements:
         lines += f"{statement}\n".encode()
-        if len(lines) >= PIECE:
+        if len(lines) >= CHUNK_SIZE:
             yield packer.compress(lines) if compress else bytes(lines)
             lines.clear()
     yield packer.compress(lines) + packer.flush() if compress else bytes(lines)
@@ -156,19 +156,19 @@ class FileUpload:
             self.source.file.seek(0)
         self.left = self.size
 
-    def read(self, most: int = PIECE) -> bytes:
+    def read(self, maximum: int = CHUNK_SIZE) -> bytes:
         if not self.left:
             return b""
         with _local():
             if self._progress is not None:
                 self._progress(self.size - self.left, self.size)
-            piece = self.source.file.read(min(most, self.left))
-            if not piece or (len(piece) == self.left and self.source.state() != self._state):
+            chunk = self.source.file.read(min(maximum, self.left))
+            if not chunk or (len(chunk) == self.left and self.source.state() != self._state):
                 raise OperationalError(
                     f"{self.source.name} was changed while it was read: nothing was applied; load it again"
                 )
-        self.left -= len(piece)
-        return piece
+        self.left -= len(chunk)
+        return chunk
 
     def finish(self) -> None:
         """Report that the node has taken the complete file."""
@@ -196,18 +196,18 @@ class StatementsUpload:
         self._upload.begin()
         self._pending, self.left = self._head, self.size
 
-    def read(self, most: int = PIECE) -> bytes:
+    def read(self, maximum: int = CHUNK_SIZE) -> bytes:
         if self.left and not self._pending:
             self._pending = _escape(self._upload.read()) or self._tail
-        most = min(most, self.left)
-        piece, self._pending = self._pending[:most], self._pending[most:]
-        self.left -= len(piece)
-        return piece
+        maximum = min(maximum, self.left)
+        chunk, self._pending = self._pending[:maximum], self._pending[maximum:]
+        self.left -= len(chunk)
+        return chunk
 
 
-def _escape(piece: bytes) -> bytes:
+def _escape(chunk: bytes) -> bytes:
     """Return UTF-8 as it is written in a JSON string. The piece may end in the middle of a character."""
-    return json.dumps(piece.decode("latin-1"), ensure_ascii=False)[1:-1].encode("latin-1")
+    return json.dumps(chunk.decode("latin-1"), ensure_ascii=False)[1:-1].encode("latin-1")
 
 
 @contextmanager
@@ -288,7 +288,7 @@ def open_source(file: File, *, check: bool = True) -> Iterator[SourceFile]:
             if source.script.skipped:
                 file = stack.enter_context(_temporary_copy(file))
                 _blank_out(file, source.script.skipped)
-            size = sum(len(_escape(piece)) for piece in iter(partial(file.read, PIECE), b""))
+            size = sum(len(_escape(chunk)) for chunk in iter(partial(file.read, CHUNK_SIZE), b""))
             source = replace(source, file=file, json_size=size)
         yield source
 
@@ -304,7 +304,7 @@ def _blank_out(file: BinaryIO, places: Sequence[range]) -> None:
 @contextmanager
 def _temporary_copy(file: BinaryIO | gzip.GzipFile) -> Iterator[BinaryIO]:
     with temporary_file() as copy:
-        shutil.copyfileobj(file, copy, PIECE)
+        shutil.copyfileobj(file, copy, CHUNK_SIZE)
         copy.flush()
         copy.seek(0)
         yield copy

@@ -20,10 +20,10 @@ class SqliteCheck:
         self._head = b""
         self._length = 0
 
-    def feed(self, piece: bytes) -> None:
-        self._length += len(piece)
+    def feed(self, chunk: bytes) -> None:
+        self._length += len(chunk)
         if len(self._head) < _HEADER:
-            self._head += piece[: _HEADER - len(self._head)]
+            self._head += chunk[: _HEADER - len(self._head)]
             self.total = database_size(self._head)
 
     def problem(self) -> str | None:

@@ -12,8 +12,8 @@ from typing import Any, NamedTuple
 
 import apsw
 
-from pyrqlite._sql.identifiers import fold, quote_name, quote_text
-from pyrqlite._sql.literals import real_literal, text_literal
+from pyrqlite._sql.identifiers import fold, quote_name, quote_string
+from pyrqlite._sql.literals import real_literal, string_literal
 from pyrqlite._sql.schema import INTERNAL_PREFIX
 from pyrqlite._sql.script_file import with_if_not_exists, with_semicolon
 from pyrqlite.errors import NotSupportedError, ProgrammingError
@@ -28,7 +28,7 @@ _OBJECTS = """
 """
 
 
-class _SchemaObject(NamedTuple):
+class _DumpObject(NamedTuple):
     kind: str
     name: str
     table: str
@@ -80,8 +80,8 @@ def _not_restorable(reason: str) -> NotSupportedError:
 
 def _choose(
     database: apsw.Connection, tables: Sequence[str], like: str | None
-) -> list[_SchemaObject]:
-    objects = [*map(_SchemaObject._make, database.execute(_OBJECTS))]
+) -> list[_DumpObject]:
+    objects = [*map(_DumpObject._make, database.execute(_OBJECTS))]
     if tables or like is not None:
         objects = [each for each in objects if not each.name.startswith(INTERNAL_PREFIX)]
     if wanted := {*map(fold, tables)}:
@@ -97,7 +97,7 @@ def _choose(
     return sorted(objects, key=lambda each: _ORDER.index(each.kind))
 
 
-def _check_virtual_tables(objects: Sequence[_SchemaObject]) -> None:
+def _check_virtual_tables(objects: Sequence[_DumpObject]) -> None:
     """Raise apsw.Error if one cannot be created again, for example without the table that has its content."""
     with closing(apsw.Connection(":memory:")) as empty:
         for each in objects:
@@ -108,7 +108,7 @@ def _check_virtual_tables(objects: Sequence[_SchemaObject]) -> None:
                     empty.execute(each.sql)
 
 
-def _statements(database: apsw.Connection, found: _SchemaObject) -> Iterator[str]:
+def _statements(database: apsw.Connection, found: _DumpObject) -> Iterator[str]:
     if found.kind == "virtual":
         # This fails if the module is an extension of the server. Then its shadow tables are not known.
         database.pragma("table_info", found.name)
@@ -173,7 +173,7 @@ def _literal(value: object, encoding: str) -> str:
     if not isinstance(value, bytes):
         return str(value)
     try:
-        return text_literal(value.decode(encoding))
+        return string_literal(value.decode(encoding))
     except UnicodeDecodeError:
         if encoding != "UTF-8":
             raise _not_restorable(f"a text is not valid {encoding}") from None
@@ -186,5 +186,5 @@ def _sequences(database: apsw.Connection, tables: set[str]) -> Iterator[str]:
         return
     for name, value in list[Any](database.execute("SELECT name, quote(seq) FROM sqlite_sequence")):
         if name in tables:
-            yield f"DELETE FROM sqlite_sequence WHERE name={quote_text(name)};"
-            yield f"INSERT INTO sqlite_sequence VALUES({quote_text(name)},{value});"
+            yield f"DELETE FROM sqlite_sequence WHERE name={quote_string(name)};"
+            yield f"INSERT INTO sqlite_sequence VALUES({quote_string(name)},{value});"

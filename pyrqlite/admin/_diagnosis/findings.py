@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 
 _WIDTH = 100
-_MOST_NAMES = 4
+_MAX_NAMES = 4
 
 
 @dataclass(frozen=True)
@@ -46,7 +46,7 @@ class Diagnosis:
         for finding in self.findings:
             label = "error" if finding.is_error else "advice"
             lines += ["", *_wrap(finding.problem, f"{label:8}"), *_wrap(finding.remedy, " " * 8)]
-        errors = counted(len(self.errors), "error") if self.errors else "No errors"
+        errors = pluralize(len(self.errors), "error") if self.errors else "No errors"
         tried = len(self.tried) or "none"
         return "\n".join([*lines, "", f"{errors}. Behaviours of the server tried: {tried}."])
 
@@ -62,13 +62,13 @@ def _wrap(text: str, start: str) -> list[str]:
     )
 
 
-def counted(number: int, noun: str) -> str:
+def pluralize(number: int, noun: str) -> str:
     """Return a text such as `1 node` or `3 nodes`."""
     return f"{number} {noun}{'' if number == 1 else 's'}"
 
 
-def some(names: Iterable[str], separator: str = ", ") -> str:
+def abbreviate(names: Iterable[str], separator: str = ", ") -> str:
     """Return the first few of these names, and how many others there are."""
     listed = [*names]
-    rest = len(listed) - _MOST_NAMES
-    return separator.join(listed[:_MOST_NAMES]) + (f" and {rest} more" if rest > 0 else "")
+    rest = len(listed) - _MAX_NAMES
+    return separator.join(listed[:_MAX_NAMES]) + (f" and {rest} more" if rest > 0 else "")

@@ -8,16 +8,16 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from pyrqlite._plan.determinism.warnings import schema_causes
 from pyrqlite._protocol.capabilities import Capabilities
-from pyrqlite.admin._diagnosis.findings import Finding, counted, some
+from pyrqlite.admin._diagnosis.findings import Finding, abbreviate, pluralize
 from pyrqlite.admin._diagnosis.survey import (
-    Examined,
     Survey,
+    SurveyedNode,
     distinct_definitions,
     has_open_transaction,
     part,
 )
 
-_MOST_CLOCK_SECONDS = 5.0
+_MAX_CLOCK_SECONDS = 5.0
 _REPAIR = 'see "Repair a node" in the documentation'
 _NO_TIME = re.compile(r"([0.]+[a-zµ]*)+")
 
@@ -30,11 +30,11 @@ def summary_of(survey: Survey) -> str:
         return "The embedded server, in this process."
     versions = " and ".join(sorted({*_versions(survey).values()})) or "of an unknown version"
     if not survey.members:
-        return f"rqlite {versions} at {some(str(node.address) for node in survey.examined)}."
-    voters = counted(sum(member.voter for member in survey.members), "voter")
+        return f"rqlite {versions} at {abbreviate(str(node.address) for node in survey.examined)}."
+    voters = pluralize(sum(member.voter for member in survey.members), "voter")
     leader = _leader_name(survey)
     leads = f"node {leader} leads" if leader else "none leads"
-    return f"rqlite {versions}: {counted(len(survey.members), 'node')}, {voters}, {leads}."
+    return f"rqlite {versions}: {pluralize(len(survey.members), 'node')}, {voters}, {leads}."
 
 
 def findings_of(survey: Survey) -> Iterator[Finding]:
@@ -47,7 +47,7 @@ def findings_of(survey: Survey) -> Iterator[Finding]:
 
 def _nodes(names: Iterable[str]) -> str:
     listed = [*names]
-    return f"node{'s' if len(listed) > 1 else ''} {some(listed)}"
+    return f"node{'s' if len(listed) > 1 else ''} {abbreviate(listed)}"
 
 
 def _leader_name(survey: Survey) -> str | None:
@@ -81,7 +81,7 @@ def _availability(survey: Survey) -> Iterator[Finding]:
         )
         problem = f"The cluster cannot reach {_nodes(names)}."
         if survey.silent and not has_wrong_address:
-            problem += f" No node answers at {some(map(str, survey.silent))}."
+            problem += f" No node answers at {abbreviate(map(str, survey.silent))}."
         remedy = "Start rqlited there, or mend the network."
         if not _lacks_leader(survey):
             remedy += " If it is gone for good: `pyrqlite remove URL ID`."
@@ -90,20 +90,21 @@ def _availability(survey: Survey) -> Iterator[Finding]:
         reasons = (f"{address} ({reason})" for address, reason in survey.silent.items())
         yield Finding(
             "address",
-            f"No node answers at {some(reasons)}.",
+            f"No node answers at {abbreviate(reasons)}.",
             "Start rqlited there, or correct the URL.",
         )
     if survey.blocked:
         yield Finding(
             "blocked",
-            f"No status within {survey.wait:g} s from {some(map(str, survey.blocked))}, although rqlited runs. "
+            f"No status within {survey.wait:g} s from {abbreviate(map(str, survey.blocked))}, "
+            "although rqlited runs. "
             "It is busy with a write, or stuck in one.",
             "Check again. If it stays so, read the node's log, and look at its disk and CPU.",
         )
-    if survey.strangers:
+    if survey.foreign_nodes:
         yield Finding(
             "stranger",
-            f"The URL names a node outside of this cluster: {some(map(str, survey.strangers))}.",
+            f"The URL names a node outside of this cluster: {abbreviate(map(str, survey.foreign_nodes))}.",
             "It was removed, or has never joined, and has other data. Take it out of the URL.",
         )
     blocked = {*map(str, survey.blocked)}
@@ -156,7 +157,7 @@ def _permissions(survey: Survey) -> Iterator[Finding]:
 
 
 def _progress(survey: Survey) -> Iterator[Finding]:
-    def behind(nodes: list[Examined]) -> str:
+    def behind(nodes: list[SurveyedNode]) -> str:
         return f"{_nodes(f'{node.name} by {node.lag:,}' for node in nodes)}"
 
     late = [node for node in survey.examined if node.lag]
@@ -174,11 +175,11 @@ def _progress(survey: Survey) -> Iterator[Finding]:
             f"More than {survey.wait:g} s behind the leader's log: {behind(slow)}.",
             "Wait until it has caught up. If it does not, look at its disk, CPU and network.",
         )
-    troubled = [node for node in survey.examined if node.trouble and not node.lag]
+    troubled = [node for node in survey.examined if node.failure and not node.lag]
     if troubled and not _lacks_leader(survey):
         yield Finding(
             "not-ready",
-            f"Not ready: {_nodes(f'{node.name} ({node.trouble})' for node in troubled)}.",
+            f"Not ready: {_nodes(f'{node.name} ({node.failure})' for node in troubled)}.",
             "Read the node's log. It must reach the leader, and be able to take its snapshot.",
         )
     if holding := [node.name for node in survey.examined if has_open_transaction(node)]:
@@ -201,7 +202,7 @@ def _disagreement(values: Mapping[str, str]) -> str | None:
     for name, value in values.items():
         groups[value].append(name)
     described = (f"{value} on {_nodes(names)}" for value, names in groups.items())
-    return some(described, "; ") if len(groups) > 1 else None
+    return abbreviate(described, "; ") if len(groups) > 1 else None
 
 
 def _differences(survey: Survey) -> Iterator[Finding]:
@@ -257,7 +258,7 @@ def _schema_differences(survey: Survey) -> Iterator[Finding]:
         others = (node.name for node in nodes if node.definitions in schemas - {usual})
         yield Finding(
             "schema",
-            f"The schema differs on {_nodes(others)}, in {some(names)}. Writes to these may be lost there.",
+            f"The schema differs on {_nodes(others)}, in {abbreviate(names)}. Writes to these may be lost there.",
             f"Run `pyrqlite verify`, and {_REPAIR}.",
         )
 
@@ -266,7 +267,7 @@ def _clocks(survey: Survey) -> Iterator[Finding]:
     offsets = [
         f"{node.name} ({abs(node.clock_offset):,.0f} s {'ahead' if node.clock_offset > 0 else 'behind'})"
         for node in survey.examined
-        if abs(node.clock_offset) > _MOST_CLOCK_SECONDS
+        if abs(node.clock_offset) > _MAX_CLOCK_SECONDS
     ]
     if offsets:
         yield Finding(
@@ -285,14 +286,14 @@ def _clocks(survey: Survey) -> Iterator[Finding]:
     ]:
         yield Finding(
             "trigger",
-            f"Each node reads its own clock, time zone or random source in {some(clocks)}. "
+            f"Each node reads its own clock, time zone or random source in {abbreviate(clocks)}. "
             "So the nodes store other values, and others again after a restart.",
             "Make these values in the program, and bind them.",
         )
     if ties:
         yield Finding(
             "ties",
-            f"If rows tie, each node may take other ones in {some(ties)}.",
+            f"If rows tie, each node may take other ones in {abbreviate(ties)}.",
             "End the ORDER BY before each LIMIT with a unique key.",
             is_error=False,
         )

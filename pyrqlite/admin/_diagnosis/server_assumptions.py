@@ -14,7 +14,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
-from pyrqlite._database.system_tables.version_table import KEEP_SO_FAR
+from pyrqlite._database.system_tables.version_table import COMMIT_AND_BEGIN
 from pyrqlite._protocol.chained_transactions import KEYS_OFF, PLAIN, RECURSION_OFF, Chain, chain_of
 from pyrqlite._protocol.endpoints import (
     EXECUTE,
@@ -50,7 +50,7 @@ class _NoResultsError(Exception):
     """A request has failed as a whole, for a reason that is not SQLite's."""
 
 
-class _Server:
+class _ProbeClient:
     """Sends the requests of trials."""
 
     def __init__(self, survey: Survey) -> None:
@@ -82,7 +82,7 @@ class _Server:
         return [result.error is not None for result in self.send(endpoint, wire_statements)]
 
 
-def _rollback(server: _Server) -> bool:
+def _rollback(server: _ProbeClient) -> bool:
     for endpoint in map(as_transaction, _WRITE_ENDPOINTS):
         if server.failures(endpoint, [_CREATE, _FAIL, AS_WRITE]) != [False, True]:
             return False
@@ -91,7 +91,7 @@ def _rollback(server: _Server) -> bool:
     return True
 
 
-def _every_statement(server: _Server) -> bool:
+def _every_statement(server: _ProbeClient) -> bool:
     wire_statements = [AS_WRITE, _FAIL, f"DELETE FROM {INTERNAL_PREFIX}nothing", AS_WRITE]
     return all(
         server.failures(endpoint, wire_statements) == [False, True, True, False]
@@ -99,7 +99,7 @@ def _every_statement(server: _Server) -> bool:
     )
 
 
-def _several_statements(server: _Server) -> bool:
+def _several_statements(server: _ProbeClient) -> bool:
     text = f"{AS_WRITE}; SELECT {fail_with_value('?')}; SELECT abs(-9223372036854775807 - 1)"
     return all(
         [_MARK in (result.error or "") for result in server.send(endpoint, [[text, _MARK]])]
@@ -108,14 +108,16 @@ def _several_statements(server: _Server) -> bool:
     )
 
 
-def _commit(server: _Server) -> bool:
+def _commit(server: _ProbeClient) -> bool:
     # A savepoint is gone after a real COMMIT. The server has to end the second transaction in both ways.
     endpoint, server.has_begun = as_transaction(EXECUTE), True
-    failed = server.failures(endpoint, ["SAVEPOINT trial", KEEP_SO_FAR, "RELEASE trial"])
-    return failed == [False, False, True] and server.failures(endpoint, [KEEP_SO_FAR]) == [False]
+    failed = server.failures(endpoint, ["SAVEPOINT trial", COMMIT_AND_BEGIN, "RELEASE trial"])
+    return failed == [False, False, True] and server.failures(endpoint, [COMMIT_AND_BEGIN]) == [
+        False
+    ]
 
 
-def _passes_chain(server: _Server, chain: Chain, inside: str, afterwards: str) -> bool:
+def _passes_chain(server: _ProbeClient, chain: Chain, inside: str, afterwards: str) -> bool:
     """Return whether a transaction that fails is undone, and the next one still runs `inside`."""
     wire_statements = chain.wire_statements([[_CREATE, _FAIL], [_ASSERT_UNDONE, inside]])
     server.has_begun = True
@@ -124,11 +126,11 @@ def _passes_chain(server: _Server, chain: Chain, inside: str, afterwards: str) -
     return parts == [[False, True, True], [False, False, False]] and not failed[-1]
 
 
-def _chain(server: _Server) -> bool:
+def _chain(server: _ProbeClient) -> bool:
     return _passes_chain(server, PLAIN, _ASSERT_UNDONE, _ASSERT_UNDONE)
 
 
-def _foreign_keys(server: _Server) -> bool | None:
+def _foreign_keys(server: _ProbeClient) -> bool | None:
     if not all(node.foreign_keys for node in server.survey.examined):
         return None
     assert_on = f"{_FAIL} FROM pragma_foreign_keys WHERE NOT foreign_keys"
@@ -138,7 +140,7 @@ def _foreign_keys(server: _Server) -> bool | None:
     return _passes_chain(server, KEYS_OFF, ASSERT_OFF, assert_on)
 
 
-def _recursive_triggers(server: _Server) -> bool:
+def _recursive_triggers(server: _ProbeClient) -> bool:
     chain = chain_of(EXECUTE._replace(pragmas=frozenset({RECURSIVE_TRIGGERS})))
     assert chain is not None
     if server.failures(EXECUTE, [RECURSION_OFF]) != [False]:  # it could not be undone
@@ -149,19 +151,19 @@ def _recursive_triggers(server: _Server) -> bool:
     )
 
 
-def _counts(server: _Server) -> bool:
+def _counts(server: _ProbeClient) -> bool:
     insert = f"{AS_WRITE}; INSERT INTO {_TABLE} VALUES (5), (7); SAVEPOINT trial"
     results = server.send(as_transaction(EXECUTE), [_CREATE, insert, _FAIL])
     return [(each.rows_affected, each.last_insert_id) for each in results[1:2]] == [(2, 7)]
 
 
-def _returning(server: _Server) -> bool:
+def _returning(server: _ProbeClient) -> bool:
     text = f"DELETE FROM {_TABLE} WHERE 0 RETURNING 1;INSERT INTO {_TABLE} VALUES (7) RETURNING id"
     endpoint = as_transaction(EXECUTE._replace(is_parsed=True))
     return [each.values for each in server.send(endpoint, [_CREATE, text, _FAIL])[1:2]] == [[[7]]]
 
 
-def _no_rewriting(server: _Server) -> bool:
+def _no_rewriting(server: _ProbeClient) -> bool:
     # A column is named after its expression. So this compiles only if the calls are unchanged; it uses no value.
     text = (
         """SELECT t."random()", t."date('now')" FROM (SELECT random(), date('now')) AS t WHERE 0"""
@@ -171,7 +173,7 @@ def _no_rewriting(server: _Server) -> bool:
     ) == [False, False]
 
 
-def _values(server: _Server) -> bool:
+def _values(server: _ProbeClient) -> bool:
     query = wire_statement(
         "SELECT typeof(?1), hex(?1), ?2 - 1, typeof(?3), ?3 = 0.1 + 0.2",
         [b"\x00\xff", 2**63 - 1, 0.1 + 0.2],
@@ -180,7 +182,7 @@ def _values(server: _Server) -> bool:
     return rows == [[["blob", "00FF", 2**63 - 2, "real", 1]]]
 
 
-def _redirect(server: _Server) -> bool | None:
+def _redirect(server: _ProbeClient) -> bool | None:
     survey = server.survey
     seeds = survey.connection.options.nodes()
     # The only address of the user may be a load balancer's, which may choose the leader next time.
@@ -199,11 +201,11 @@ def _redirect(server: _Server) -> bool | None:
 
 
 class Behaviour(NamedTuple):
-    """What the server has to do. `trial` returns whether it does; None if this cluster has no use for it."""
+    """What the server has to do. `probe` returns whether it does; None if this cluster has no use for it."""
 
     name: str
     rule: str
-    trial: Callable[[_Server], bool | None]
+    probe: Callable[[_ProbeClient], bool | None]
     # Later trials are safe only if the server has this behaviour. That also holds if its trial sends BEGIN.
     is_basic: bool = False
 
@@ -267,14 +269,14 @@ BEHAVIOURS = (
 )
 
 
-def try_behaviours(survey: Survey) -> tuple[list[str], list[Finding]]:
+def run_probes(survey: Survey) -> tuple[list[str], list[Finding]]:
     """Return the names of the behaviours that were tried, and a finding for each that the server lacks."""
-    server = _Server(survey)
+    server = _ProbeClient(survey)
     tried: list[str] = []
     findings: list[Finding] = []
-    for name, rule, trial, is_basic in BEHAVIOURS:
+    for name, rule, probe, is_basic in BEHAVIOURS:
         try:
-            has_it = trial(server)
+            has_it = probe(server)
         except _NoResultsError as error:
             remedy = "Check again. If that fails too, use a version of rqlite that the driver is tested with."
             findings.append(Finding("trial", f'The trial "{name}" has no result: {error}.', remedy))
@@ -293,7 +295,7 @@ def try_behaviours(survey: Survey) -> tuple[list[str], list[Finding]]:
     return tried, findings
 
 
-def _clean_up(server: _Server) -> list[Finding]:
+def _clean_up(server: _ProbeClient) -> list[Finding]:
     """End the transaction and remove the table, which a server that behaves otherwise may have kept."""
     drop = f"DROP TABLE IF EXISTS {_TABLE}"
     if server.has_begun:

@@ -12,14 +12,14 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
 
-from pyrqlite._cluster.discovery import MOST_KNOWN
+from pyrqlite._cluster.discovery import MAX_KNOWN_NODES
 from pyrqlite._cluster.leader_probe import LEADER_READ
 from pyrqlite._cluster.node_info import LISTING, NodeInfo, document, listed_nodes
 from pyrqlite._protocol.endpoints import QUERY, Endpoint, parameters_of
 from pyrqlite._protocol.error_mapping import http_error
 from pyrqlite._protocol.messages import WireResult, WireStatement, dumps, parse_batch_result
 from pyrqlite._sql.schema import Schema
-from pyrqlite._sql.schema_queries import Changes
+from pyrqlite._sql.schema_queries import SchemaDiffQuery
 from pyrqlite._transport.sans_io import (
     Flow,
     Parameters,
@@ -44,7 +44,7 @@ Reply = Response | str
 
 
 @dataclass
-class Examined:
+class SurveyedNode:
     """A node that answers at an address. What it has not told is empty, or None."""
 
     address: Node
@@ -60,7 +60,7 @@ class Examined:
     foreign_keys: bool | None = None
     definitions: frozenset[tuple[str, str]] | None = None
     # Why it is not ready, or does not answer a query.
-    trouble: str | None = None
+    failure: str | None = None
     # Whether a leader answers through it.
     finds_leader: bool = False
     # How many entries it lacks, of those that the leader had when the survey began; and whether it applies any.
@@ -91,23 +91,23 @@ class Survey:
     wait: float
     # The nodes as the cluster lists them; none if it does not.
     members: list[NodeInfo] = field(default_factory=list)
-    examined: list[Examined] = field(default_factory=list)
+    examined: list[SurveyedNode] = field(default_factory=list)
     # The addresses of the user that do not answer as rqlite does, with the reason.
     silent: dict[Node, str] = field(default_factory=dict)
     # The addresses of nodes that run, but do not finish a write.
     blocked: list[Node] = field(default_factory=list)
     # Those of the user that lead to a node outside of the cluster.
-    strangers: list[Node] = field(default_factory=list)
+    foreign_nodes: list[Node] = field(default_factory=list)
     schema: Schema | None = None
 
     @property
-    def leader(self) -> Examined | None:
+    def leader(self) -> SurveyedNode | None:
         """The leader, if it was examined."""
         leaders = (node for node in self.examined if node.leads)
         return max(leaders, key=lambda node: part(node.store, "raft.term") or 0, default=None)
 
     @property
-    def gateway(self) -> Examined | None:
+    def gateway(self) -> SurveyedNode | None:
         """The leader, or else a node that passes requests on to it."""
         return self.leader or next((node for node in self.examined if node.finds_leader), None)
 
@@ -146,7 +146,7 @@ def part(tree: Any, path: str) -> Any:
     return tree
 
 
-def has_open_transaction(node: Examined) -> bool:
+def has_open_transaction(node: SurveyedNode) -> bool:
     """Return whether a request has left a transaction open on the node's connection for writes."""
     return part(node.store, "sqlite3.transaction.rw") is True
 
@@ -202,10 +202,10 @@ def _find_nodes(survey: Survey) -> None:
     survey.examined = _members_among(survey, [*named, *found], seeds) or named
 
 
-def _ask_seeds(survey: Survey, seeds: list[Node]) -> list[Examined]:
+def _ask_seeds(survey: Survey, seeds: list[Node]) -> list[SurveyedNode]:
     """Return the nodes at the user's addresses, and record the longest list of members that one of them has."""
     listing = _get("/nodes", {**LISTING, "timeout": duration(survey.wait / 2)})
-    named: list[Examined] = []
+    named: list[SurveyedNode] = []
     lists: list[tuple[bool, list[NodeInfo]]] = []
     for seed, (status, ping, listed) in survey.ask_each(seeds, [_STATUS, _PING, listing]):
         node = _node_in(seed, status)
@@ -222,7 +222,7 @@ def _ask_seeds(survey: Survey, seeds: list[Node]) -> list[Examined]:
     return named
 
 
-def _ask_advertised(survey: Survey, seeds: list[Node]) -> list[Examined]:
+def _ask_advertised(survey: Survey, seeds: list[Node]) -> list[SurveyedNode]:
     """Return the nodes that answer at the addresses which the members advertise."""
     others = [address for address in _advertised(survey) if address not in seeds]
     found = []
@@ -233,21 +233,23 @@ def _ask_advertised(survey: Survey, seeds: list[Node]) -> list[Examined]:
     return [*filter(None, found)]
 
 
-def _is_other_cluster(found: list[Examined], named: list[Examined]) -> bool:
+def _is_other_cluster(found: list[SurveyedNode], named: list[SurveyedNode]) -> bool:
     """Through a tunnel, the advertised addresses may be those of another cluster with the same ids."""
     folders = {node.name: node.store.get("dir") for node in named}
     return any(folders.get(n.name) not in (None, n.store.get("dir")) for n in found if n.store)
 
 
-def _members_among(survey: Survey, nodes: list[Examined], seeds: list[Node]) -> list[Examined]:
+def _members_among(
+    survey: Survey, nodes: list[SurveyedNode], seeds: list[Node]
+) -> list[SurveyedNode]:
     """Return the last node of each member, sorted by name. Record the user's addresses that lead to no member."""
     members = {(member.id, member.address) for member in survey.members}
-    by_name: dict[str, Examined] = {}
+    by_name: dict[str, SurveyedNode] = {}
     for node in nodes:
         if (node.name, node.store.get("addr")) in members or node.store.get("open") is False:
             by_name[node.name] = node
         elif node.store and node.address in seeds:
-            survey.strangers.append(node.address)
+            survey.foreign_nodes.append(node.address)
     return sorted(by_name.values(), key=lambda node: node.name)
 
 
@@ -260,17 +262,17 @@ def _advertised(survey: Survey) -> list[Node]:
     """Return the addresses of the members to which the driver may send the credentials."""
     cluster = survey.connection._session.cluster
     found = []
-    for member in survey.members[:MOST_KNOWN] if cluster.discovery else ():
+    for member in survey.members[:MAX_KNOWN_NODES] if cluster.discovery else ():
         with suppress(ValueError):  # the rules report that this node was not examined
             found.append(cluster.node_at(member.api_address) if member.api_address else None)
     return [*dict.fromkeys(filter(None, found))]
 
 
-def _node_in(address: Node, status: Reply) -> Examined | None:
+def _node_in(address: Node, status: Reply) -> SurveyedNode | None:
     """Return the node that has given this reply; None if it is not rqlite's."""
     if isinstance(status, str):
         return None
-    node = Examined(address, status.headers.get("x-rqlite-version", "") or "")
+    node = SurveyedNode(address, status.headers.get("x-rqlite-version", "") or "")
     if status.status == 401:
         node.denied.add("status")
     elif isinstance(store := _document(status), dict):
@@ -321,9 +323,9 @@ def _examine(survey: Survey) -> None:
             node.foreign_keys = bool(foreign_keys if flag is None else flag)
             node.definitions = _definitions_in(results)
         elif "query" not in node.denied:
-            node.trouble = reason_of(got["query"])
+            node.failure = reason_of(got["query"])
         if isinstance(ready := got["ready"], Response) and ready.status == 503:
-            node.trouble = ready.body.decode(errors="replace").rpartition("[+]")[2][:120]
+            node.failure = ready.body.decode(errors="replace").rpartition("[+]")[2][:120]
 
 
 def _definitions_in(results: Sequence[WireResult]) -> frozenset[tuple[str, str]]:
@@ -335,7 +337,7 @@ def _let_catch_up(survey: Survey) -> None:
     leader, nodes = survey.leader, survey.examined
     goal = leader.position if leader else (0, 0)
     requests = (_STATUS, sql_request(OWN_DATA, [_DEFINITIONS]))
-    deadline, pause = time.monotonic() + survey.wait, 0.02
+    deadline, delay = time.monotonic() + survey.wait, 0.02
     while True:
         for node in (each for each in nodes if each.store):  # the others do not tell their position
             node.lag = max(0, goal[0] - node.position[0], goal[1] - node.position[1])
@@ -343,8 +345,8 @@ def _let_catch_up(survey: Survey) -> None:
         left = deadline - time.monotonic()
         if is_settled or left <= 0:
             return
-        time.sleep(min(pause, left))
-        pause *= 2
+        time.sleep(min(delay, left))
+        delay *= 2
         asked = survey.ask_each([node.address for node in nodes], requests)
         for node, (_, (status, query)) in zip(nodes, asked, strict=True):
             before, again = node.position, _node_in(node.address, status)
@@ -355,7 +357,7 @@ def _let_catch_up(survey: Survey) -> None:
                     node.definitions = _definitions_in(results)
 
 
-def distinct_definitions(nodes: Iterable[Examined]) -> set[frozenset[tuple[str, str]]]:
+def distinct_definitions(nodes: Iterable[SurveyedNode]) -> set[frozenset[tuple[str, str]]]:
     """Return the schemas of the nodes that are not behind."""
     return {node.definitions for node in nodes if node.definitions is not None and not node.lag}
 
@@ -364,9 +366,9 @@ def _read_schema(survey: Survey) -> None:
     """Read the schema as the driver does, but renew no trigger."""
     readable = [node for node in survey.examined if node.definitions]
     if readable:
-        node, changes = min(readable, key=lambda node: node.lag), Changes(None)
+        node, changes = min(readable, key=lambda node: node.lag), SchemaDiffQuery(None)
         [reply] = survey.ask([(node.address, sql_request(OWN_DATA, [changes.wire_statement]))])
         if results := results_of(reply):
             survey.schema = changes.schema(results[0].values[0])
         else:
-            node.trouble = reason_of(reply)
+            node.failure = reason_of(reply)

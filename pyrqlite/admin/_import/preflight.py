@@ -19,7 +19,7 @@ from pyrqlite.connection import Connection
 from pyrqlite.errors import DatabaseError
 
 
-class Concern(NamedTuple):
+class PreflightIssue(NamedTuple):
     """Something that the user should know. If the server `is_missing` it, statements that use it will fail."""
 
     message: str
@@ -36,28 +36,29 @@ def existing_tables(connection: Connection) -> list[str]:
     return [name for (name,) in connection.execute(query, level="strong")]
 
 
-def find_concerns(path: str, connection: Connection) -> list[Concern]:
+def find_concerns(path: str, connection: Connection) -> list[PreflightIssue]:
     """Return what will not work on this cluster as it did in the file."""
     with sqlite_errors("read the schema"), open_database(path) as database:
         schema = schema_from_rows([database.execute(query).get for query in SCHEMA_QUERIES])
         return [
-            *(Concern(cause.message) for cause in schema_causes(schema)),
+            *(PreflightIssue(cause.message) for cause in schema_causes(schema)),
             *_foreign_keys(schema, connection),
             *_tokenizers(schema, database),
             *_missing(schema, connection),
         ]
 
 
-def _foreign_keys(schema: Schema, connection: Connection) -> Iterator[Concern]:
+def _foreign_keys(schema: Schema, connection: Connection) -> Iterator[PreflightIssue]:
     children = sorted(table.name for table in schema.tables.values() if table.foreign_keys)
     if children and not connection.execute("SELECT * FROM pragma_foreign_keys").fetchall()[0][0]:
-        yield Concern(
-            f"the server does not enforce the foreign keys of {some_of(children)}, and ON DELETE does nothing: "
+        yield PreflightIssue(
+            f"the server does not enforce the foreign keys of {abbreviate_names(children)}, and ON "
+            "DELETE does nothing: "
             "start each rqlited with -fk"
         )
 
 
-def _tokenizers(schema: Schema, database: apsw.Connection) -> Iterator[Concern]:
+def _tokenizers(schema: Schema, database: apsw.Connection) -> Iterator[PreflightIssue]:
     """Yield the tokenizers that SQLite does not have. A server does not list its own."""
     for table in schema.tables.values():
         if table.kind == "virtual":
@@ -66,23 +67,25 @@ def _tokenizers(schema: Schema, database: apsw.Connection) -> Iterator[Concern]:
                 database.execute(f"SELECT 1 FROM {name} WHERE {name} MATCH 'a' LIMIT 1").fetchall()
             except apsw.SQLError as error:  # also for each table that is not for full-text search
                 if "tokenizer" in str(error):
-                    yield Concern(f"table {table.name} needs an extension on each node ({error})")
+                    yield PreflightIssue(
+                        f"table {table.name} needs an extension on each node ({error})"
+                    )
 
 
-def _missing(schema: Schema, connection: Connection) -> Iterator[Concern]:
+def _missing(schema: Schema, connection: Connection) -> Iterator[PreflightIssue]:
     users = defaultdict[tuple[str, str], set[str]](set)
     for user, definition in _definitions(schema):
         for need in _needs(definition):
             users[need].add(user)
     for (kind, name), names in sorted(users.items()):
         if not _is_on_server(connection, kind, name):
-            yield Concern(
-                f"the server has no {kind} {name}, needed by {some_of(sorted(names))}",
+            yield PreflightIssue(
+                f"the server has no {kind} {name}, needed by {abbreviate_names(sorted(names))}",
                 is_missing=True,
             )
 
 
-def _definitions(schema: Schema) -> Iterator[tuple[str, tree.Node]]:
+def _definitions(schema: Schema) -> Iterator[tuple[str, tree.AstNode]]:
     for table in schema.tables.values():
         yield f"table {table.name}", table.definition
         for index in table.indexes:
@@ -95,11 +98,11 @@ def _definitions(schema: Schema) -> Iterator[tuple[str, tree.Node]]:
             yield f"trigger {trigger.name}", trigger.definition
 
 
-def _needs(definition: tree.Node) -> Iterator[tuple[str, str]]:
+def _needs(definition: tree.AstNode) -> Iterator[tuple[str, str]]:
     """Yield the kind and the folded name of all that an extension might define."""
-    for node in definition.walk(tree.Node):
+    for node in definition.walk(tree.AstNode):
         match node:
-            case tree.Call(word) | tree.Like(operator=word):
+            case tree.FunctionCall(word) | tree.Like(operator=word):
                 yield "function", fold(word)
             case tree.Collate(_, name) | tree.Collation(name):
                 yield "collation", name.folded
@@ -121,6 +124,6 @@ def _is_on_server(connection: Connection, kind: str, name: str) -> bool:
     return True
 
 
-def some_of(names: list[str]) -> str:
+def abbreviate_names(names: list[str]) -> str:
     """Return the first names and the number of the others, for a message."""
     return ", ".join(names[:3]) + (f" and {len(names) - 3} more" if names[3:] else "")

@@ -32,7 +32,7 @@ from pyrqlite.admin._verify.table_chunks import (
     ComparedTable,
     Key,
     Sql,
-    end_of_piece,
+    end_of_chunk,
     find_tables,
 )
 from pyrqlite.admin._verify.untracked_writes import find_untracked
@@ -184,7 +184,7 @@ class _Comparison:
         self._connection = connection
         self._readers = readers
         self._report = report
-        self._most_rows = most_rows
+        self._max_rows = most_rows
         self._wait = wait
         self._run = f"{COPY}{uuid.uuid4().hex[:8]}_"
         self._copies = 0
@@ -224,7 +224,7 @@ class _Comparison:
             end: Key | None = None
             for member in self._members(report):
                 with self._failures_of(member, report):
-                    end = end_of_piece(self._read(member, table.sizes(after, end))) or end
+                    end = end_of_chunk(self._read(member, table.sizes(after, end))) or end
             query = table.rows(after, end)
             found: dict[str, ComparedRows] = {}
             for member in self._members(report):
@@ -271,8 +271,8 @@ class _Comparison:
                 if repr(rows.get(key)) != repr(row)
             }
             if others:
-                most = len(report.shown) + 1 if table is SCHEMA else self._most_rows
-                report.add(ComparedRow(table.columns, table.key, row, others), most)
+                maximum = len(report.shown) + 1 if table is SCHEMA else self._max_rows
+                report.add(ComparedRow(table.columns, table.key, row, others), maximum)
 
     def _members(self, report: TableReport) -> list[ComparedNode]:
         """Return the leader and the nodes to compare with it; none if one side is missing."""
@@ -319,7 +319,7 @@ class _Comparison:
 
     def _read_copy(self, member: ComparedNode, name: str) -> ComparedRows:
         """Return the node's copy, after waiting until the node has made it."""
-        waited, pause = 0.0, 0.01
+        waited, delay = 0.0, 0.01
         while True:
             try:
                 return self._read(member, Sql(f"SELECT * FROM {name}"))
@@ -328,9 +328,9 @@ class _Comparison:
                     raise _LateError(
                         f"it is late: it did not apply a write in {self._wait:g} seconds; raise `wait`"
                     ) from None
-            time.sleep(pause)
-            waited += pause
-            pause = min(pause * 1.5, 1.0)
+            time.sleep(delay)
+            waited += delay
+            delay = min(delay * 1.5, 1.0)
 
     def drop_copy(self) -> None:
         """Remove the last copy from all nodes."""

@@ -88,13 +88,13 @@ class TableReport:
         """Whether a row is missing on one side."""
         return any(counts["missing"] or counts["extra"] for counts in self.nodes.values())
 
-    def add(self, row: ComparedRow, most: int) -> None:
-        """Count a row that differs, and keep it if it is one of the first `most`."""
+    def add(self, row: ComparedRow, maximum: int) -> None:
+        """Count a row that differs, and keep it if it is one of the first `maximum`."""
         self.differing += 1
         for node in row.others:
             self.nodes.setdefault(node, Counter())[row.kind(node)] += 1
         self.columns.update({column for node in row.others for column in row.changes(node)})
-        if len(self.shown) < most:
+        if len(self.shown) < maximum:
             self.shown.append(row)
 
     def forget(self) -> None:
@@ -195,7 +195,7 @@ class Report:
         if not self.fewer_writes and len(self.differing_nodes) >= len(self.compared) - 1:
             yield "No node agrees with the leader. If its rows are wrong, let it step down, and verify again."
         for node in self.differing_nodes:
-            yield from self._join_anew(node)
+            yield from self._rejoin_advice(node)
 
     def _verdict(self) -> str:
         counts = f"{len(self.compared)} nodes, {len(self.tables)} tables"
@@ -205,7 +205,7 @@ class Report:
             return f"No difference was found, but not everything could be compared ({counts})."
         return f"All nodes hold the same ({counts})."
 
-    def _join_anew(self, node: str) -> Iterator[str]:
+    def _rejoin_advice(self, node: str) -> Iterator[str]:
         """Tell how the node gets the leader's database."""
         leader = self.nodes[0]
         yield f"To give {node} the leader's data, let it join the cluster anew:"

@@ -18,8 +18,8 @@ from pyrqlite.errors import ProgrammingError
 Key = tuple[Any, ...]
 
 COPY = f"{INTERNAL_PREFIX}verify_"
-_MOST_ROWS = 5_000
-_MOST_BYTES = 1 << 20
+_MAX_ROWS = 5_000
+_MAX_BYTES = 1 << 20
 # Statistics are left out, since each node gathers its own.
 _TABLES = f"""
 SELECT t.name, t.wr,
@@ -61,7 +61,7 @@ class ComparedTable:
             " + ", (f"ifnull(length({_quoted(column)}), 0)" for column in self.columns)
         )
         sql = self._select(f"{_list(self.order)}, {size}", after, end)
-        return Sql(f"{sql.text} LIMIT {_MOST_ROWS}", sql.values)
+        return Sql(f"{sql.text} LIMIT {_MAX_ROWS}", sql.values)
 
     def _select(self, items: str, after: Key | None, end: Key | None) -> Sql:
         order = _list(self.order)
@@ -78,14 +78,14 @@ class ComparedTable:
         return Sql(f"SELECT {items} FROM {self.source} AS t{where}{ordered}", tuple(values))
 
 
-def end_of_piece(sizes: Sequence[Key]) -> Key | None:
+def end_of_chunk(sizes: Sequence[Key]) -> Key | None:
     """Return the key that ends a piece, by the rows of `ComparedTable.sizes`; None if a node can send all."""
     total = 0
     for *key, size in sizes:
         total += size
-        if total > _MOST_BYTES:
+        if total > _MAX_BYTES:
             return tuple(key)
-    return sizes[-1][:-1] if len(sizes) == _MOST_ROWS else None
+    return sizes[-1][:-1] if len(sizes) == _MAX_ROWS else None
 
 
 def _list(columns: Sequence[str]) -> str:

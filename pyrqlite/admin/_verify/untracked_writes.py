@@ -17,7 +17,7 @@ from pyrqlite._plan.conflicts.conflict_ranges import (
 )
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import INTERNAL_PREFIX
-from pyrqlite.admin._verify.table_chunks import ComparedTable, Key, end_of_piece, find_tables
+from pyrqlite.admin._verify.table_chunks import ComparedTable, Key, end_of_chunk, find_tables
 from pyrqlite.connection import Connection
 from pyrqlite.errors import DatabaseError, ProgrammingError
 
@@ -90,7 +90,7 @@ def _checksums(
     after: Key | None = None
     while True:
         sizes = reader.execute(*table.sizes(after, None)).fetchall() if table.order else []
-        end = end_of_piece(sizes)
+        end = end_of_chunk(sizes)
         for row in reader.execute(*table.rows(after, end)):
             cells = row[len(table.order) :]
             conflict_range = key and key.range_of(

@@ -13,7 +13,7 @@ import pytest
 
 from pyrqlite.admin import Diagnosis, check
 from rqlite_embedded import EmbeddedServer, Options, status
-from rqlite_embedded.exchange import JSON, PendingResponse, Request, Response
+from rqlite_embedded.exchange import JSON, PendingResponse, ServerRequest, ServerResponse
 from rqlite_embedded.service import Service
 from tests.support.plain_http import send_once
 
@@ -60,7 +60,7 @@ class Stage:
             finally:
                 self._has_ended.set()
 
-    def _answer(self, service: Service, request: Request) -> PendingResponse | None:
+    def _answer(self, service: Service, request: ServerRequest) -> PendingResponse | None:
         node = self.nodes[int(service.node.node_id) - 1]
         leads = self.has_leader and node is self.nodes[0]
         if request.path == "/nodes":
@@ -76,9 +76,9 @@ class Stage:
             node.edit_store(store)
             return _json(store)
         if "redirect" in request.params and not self.has_leader:
-            return Response(503, JSON, b"leader not found")
+            return ServerResponse(503, JSON, b"leader not found")
         if "redirect" in request.params and not leads and node.redirects:
-            return Response(301, JSON, b"", {"Location": self.nodes[0].server.url})
+            return ServerResponse(301, JSON, b"", {"Location": self.nodes[0].server.url})
         return None
 
     def _listed(self, node: StagedNode) -> dict[str, Any]:
@@ -93,8 +93,8 @@ class Stage:
         }
 
 
-def _json(document: object) -> Response:
-    return Response(200, JSON, json.dumps(document).encode())
+def _json(document: object) -> ServerResponse:
+    return ServerResponse(200, JSON, json.dumps(document).encode())
 
 
 def kinds(diagnosis: Diagnosis) -> dict[str, bool]:

@@ -12,9 +12,9 @@ import pytest
 from pyrqlite.admin import Diagnosis, check
 from pyrqlite.admin._diagnosis.server_assumptions import BEHAVIOURS
 from rqlite_embedded import execution, statements
-from rqlite_embedded.body import Statement
-from rqlite_embedded.results import Change
-from rqlite_embedded.session import Session
+from rqlite_embedded.body import RequestStatement
+from rqlite_embedded.results import ExecuteResult
+from rqlite_embedded.session import SqliteSession
 from tests.admin.check.staged import Stage, kinds, post
 from tests.support.servers import NodeFactory
 
@@ -22,11 +22,11 @@ Fault = Callable[[pytest.MonkeyPatch], None]
 NAMES = [behaviour.name for behaviour in BEHAVIOURS]
 
 
-def with_calls(change: Callable[[execution.Call], object]) -> Fault:
+def with_calls(change: Callable[[execution.StatementBatch], object]) -> Fault:
     def install(patch: pytest.MonkeyPatch) -> None:
         usual = statements._call
 
-        def changed(*arguments: Any) -> execution.Call:
+        def changed(*arguments: Any) -> execution.StatementBatch:
             call = usual(*arguments)
             change(call)
             return call
@@ -36,36 +36,38 @@ def with_calls(change: Callable[[execution.Call], object]) -> Fault:
     return install
 
 
-def with_statements(change: Callable[[Statement], Statement]) -> Fault:
+def with_statements(change: Callable[[RequestStatement], RequestStatement]) -> Fault:
     return with_calls(lambda call: setattr(call, "statements", [*map(change, call.statements)]))
 
 
 def replacing(pattern: str, text: str) -> Fault:
-    return with_statements(lambda each: Statement(re.sub(pattern, text, each.sql), each.args))
+    return with_statements(
+        lambda each: RequestStatement(re.sub(pattern, text, each.sql), each.args)
+    )
 
 
-def blobs_as_texts(statement: Statement) -> Statement:
+def blobs_as_texts(statement: RequestStatement) -> RequestStatement:
     values = [each.hex() if isinstance(each, bytes) else each for each in statement.args]
-    return Statement(statement.sql, type(statement.args)(values))
+    return RequestStatement(statement.sql, type(statement.args)(values))
 
 
 def without_counts(patch: pytest.MonkeyPatch) -> None:
-    usual = Session.execute
+    usual = SqliteSession.execute
 
-    def execute(session: Session, statement: Statement, **options: bool) -> object:
+    def execute(session: SqliteSession, statement: RequestStatement, **options: bool) -> object:
         result = usual(session, statement, **options)
-        return Change() if "SAVEPOINT" in statement.sql else result
+        return ExecuteResult() if "SAVEPOINT" in statement.sql else result
 
-    patch.setattr(Session, "execute", execute)
+    patch.setattr(SqliteSession, "execute", execute)
 
 
 def keeps_second_transaction(patch: pytest.MonkeyPatch) -> None:
     usual = execution._run_list
 
-    def run(session: Session, call: execution.Call, *others: Any) -> object:
+    def run(session: SqliteSession, call: execution.StatementBatch, *others: Any) -> object:
         if [each.sql for each in call.statements] == ["COMMIT; BEGIN IMMEDIATE"]:
             session.control("BEGIN")
-            raise execution.CallError("transaction has already been committed")
+            raise execution.BatchError("transaction has already been committed")
         return usual(session, call, *others)
 
     patch.setattr(execution, "_run_list", run)
@@ -117,7 +119,7 @@ def test_another_behaviour_is_an_error(stage: Stage, name: str, fault: Fault) ->
     assert state(url) == [None, [[1, 0]]]
 
 
-def test_transaction_that_a_trial_may_have_left_is_committed(
+def test_transaction_that_a_probe_may_have_left_is_committed(
     stage: Stage, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The embedded server ends it by itself. On rqlited it would take in the writes of other clients."""
@@ -133,20 +135,20 @@ def test_follower_that_passes_a_write_on(three: Stage) -> None:
     assert failed(three.check()) == ["redirect"]
 
 
-def test_each_trial_has_a_fault_and_passes_without_it(three: Stage) -> None:
+def test_each_probe_has_a_fault_and_passes_without_it(three: Stage) -> None:
     assert {name for name, _ in FAULTS} | {"redirect"} == {*NAMES}
     diagnosis = three.check()
     assert ([*diagnosis.tried], diagnosis.findings) == (NAMES, ())
 
 
-def test_trials_commit_nothing(enforcing: str) -> None:
+def test_probes_commit_nothing(fk_server: str) -> None:
     """Even DDL that is undone later would make every client load the schema again."""
     version = ["PRAGMA schema_version"]
-    before = state(enforcing), post(enforcing, "/db/query", version)
-    diagnosis = check(enforcing)
+    before = state(fk_server), post(fk_server, "/db/query", version)
+    diagnosis = check(fk_server)
     assert kinds(diagnosis) == {"voters": False}
     assert {*NAMES} - {*diagnosis.tried} == {"redirect"}
-    assert (state(enforcing), post(enforcing, "/db/query", version)) == before
+    assert (state(fk_server), post(fk_server, "/db/query", version)) == before
 
 
 @pytest.mark.since(8, 43, reason="on 8.31 the check reports a failed trial instead")
@@ -158,7 +160,7 @@ def test_transaction_of_another_client_is_left_alone(rqlited_factory: NodeFactor
     assert state(url)[0] == [["theirs"]]
 
 
-def test_page_lists_the_trials() -> None:
+def test_page_lists_the_probes() -> None:
     page = Path(__file__).parents[3] / "docs" / "server-versions.md"
     section = page.read_text(encoding="utf-8").partition("## Required server behaviour")[2]
     rows = re.findall(r"^\| (.+?) \| (.+?) \|", section, re.MULTILINE)[1:]

@@ -43,7 +43,7 @@ def test_only_errors_set_the_exit_code(stage: Stage, capsys: pytest.CaptureFixtu
     assert len(shown.splitlines()) < 24
 
 
-def test_without_trials_nothing_enters_the_log(stage: Stage) -> None:
+def test_without_probes_nothing_enters_the_log(stage: Stage) -> None:
     url = stage.add().server.url
 
     def write() -> Any:
@@ -111,8 +111,8 @@ def test_nodes_that_differ(three: Stage) -> None:
 
 
 def test_advertised_address_of_another_cluster(three: Stage) -> None:
-    with EmbeddedServer(None, Options(raft_addr="n1:4002")) as twin:
-        three.nodes[0].listed = {"api_addr": twin.url}
+    with EmbeddedServer(None, Options(raft_addr="n1:4002")) as counterpart:
+        three.nodes[0].listed = {"api_addr": counterpart.url}
         diagnosis = three.check(trials=False)
     assert (kinds(diagnosis), diagnosis.nodes) == ({"unexamined": False}, ("1",))
 

@@ -53,7 +53,7 @@ def test_writes_while_it_watches(
     monkeypatch.setattr(
         "pyrqlite.admin._verify.untracked_writes.time", SimpleNamespace(sleep=write)
     )
-    monkeypatch.setattr("pyrqlite.admin._verify.table_chunks._MOST_BYTES", 3)
+    monkeypatch.setattr("pyrqlite.admin._verify.table_chunks._MAX_BYTES", 3)
     with closing(pyrqlite.connect(server.url, autocommit=True)) as connection:
         connection.executescript(TABLES)
         connection.admin.track("tracked")

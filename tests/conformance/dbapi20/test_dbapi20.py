@@ -7,7 +7,7 @@ import pytest
 
 import pyrqlite
 from pyrqlite import dbapi2
-from tests.support import worlds
+from tests.support import io_modes
 from tests.support.rqlited import RqlitedNode
 from tests.support.servers import Server, fresh
 
@@ -104,7 +104,7 @@ class TestDbapi2OnEmbedded(Version2, OnEmbedded):
 
 class TestAsyncioOnEmbedded(OnEmbedded):
     __test__ = True
-    driver = worlds.Module()
+    driver = io_modes.Module()
 
 
 class TestPyrqliteOnRqlited(OnRqlited):
@@ -114,7 +114,7 @@ class TestPyrqliteOnRqlited(OnRqlited):
 
 class TestAsyncioOnRqlited(OnRqlited):
     __test__ = True
-    driver = worlds.Module()
+    driver = io_modes.Module()
 
 
 class TestDbapi2OnRqlited(Version2, OnRqlited):

@@ -13,7 +13,7 @@ from rqlite_embedded import EmbeddedServer
 from tests.embedded.differential.model import Case, Step
 from tests.embedded.differential.profiles import PROFILES
 from tests.embedded.differential.responses import NormalizedResponse, Normalizer
-from tests.support.plain_http import PlainClient, Response
+from tests.support.plain_http import PlainClient, PlainResponse
 from tests.support.rqlited import running_node, wait_until
 from tests.support.servers import Server, empty_database
 
@@ -68,21 +68,21 @@ class Target:
         step = Step("POST", "/db/load", empty_database(), setup=True)
         expect_success(step, self._send(step))
 
-    def _send(self, step: Step) -> Response:
+    def _send(self, step: Step) -> PlainResponse:
         headers = dict(step.headers)
         if step.setup and self.authorization:
             headers["Authorization"] = self.authorization
         if not step.until:
             return self._client.send(step.method, step.target, step.body, headers)
 
-        def found() -> Response | None:
+        def found() -> PlainResponse | None:
             response = self._client.send(step.method, step.target, step.body, headers)
             return response if step.until.encode() in response.body else None
 
         return wait_until(found, what=f"{step.until!r} in the answer to {step.target}", seconds=5)
 
 
-def expect_success(step: Step, response: Response) -> None:
+def expect_success(step: Step, response: PlainResponse) -> None:
     shown = f"{step.method} {step.target}: {response.status} {response.body[:500]!r}"
     if response.status != 200:
         raise SetupFailed(shown)

@@ -15,7 +15,7 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from tests.embedded.differential.model import Compare, Step
-from tests.support.plain_http import Response
+from tests.support.plain_http import PlainResponse
 
 # Headers that are part of the contract. Date, Content-Length and Connection are HTTP's affair.
 HEADERS = (
@@ -72,7 +72,7 @@ class Normalizer:
     def __init__(self, url: str) -> None:
         self._own = urlsplit(url).netloc
 
-    def normalize(self, step: Step, response: Response) -> NormalizedResponse:
+    def normalize(self, step: Step, response: PlainResponse) -> NormalizedResponse:
         headers = []
         for name in HEADERS:
             value = response.header(name)
@@ -81,7 +81,7 @@ class Normalizer:
                 headers.append(f"{name}: {shown}")
         return NormalizedResponse(response.status, "\n".join(headers), self._body(step, response))
 
-    def _body(self, step: Step, response: Response) -> Any:
+    def _body(self, step: Step, response: PlainResponse) -> Any:
         if step.compare is Compare.NOTHING:
             return None
         if response.status == 200:

@@ -16,8 +16,8 @@ _WRONG_BALANCES = """
         - (SELECT total(amount) FROM bank_transfer WHERE source_id = a.id)
         + (SELECT total(amount) FROM bank_transfer WHERE target_id = a.id)
 """
-_MOST_GROWTH = 1.1
-_LONGEST_SECONDS = 10.0
+_MAX_GROWTH = 1.1
+_MAX_SECONDS = 10.0
 
 
 def check_pages(fault: Fault, pages: Sequence[Page]) -> Iterator[str]:
@@ -32,7 +32,7 @@ def check_pages(fault: Fault, pages: Sequence[Page]) -> Iterator[str]:
             *(f"{count} {name}" for name, count in errors.items()),
             sep=", ",
         )
-        if max(times) > _LONGEST_SECONDS:
+        if max(times) > _MAX_SECONDS:
             slowest = own[times.index(max(times))]
             yield f"{site.name}: a {slowest.name} took {slowest.seconds:.1f} s ({slowest.error or 'no error'})"
         yield from {
@@ -69,5 +69,5 @@ def check_memory(megabytes: Sequence[float], warm_up: int) -> Iterator[str]:
         return
     warm, last = max(megabytes[:warm_up]), megabytes[-1]
     print(f"The largest worker had {warm:.0f} MB in the first round, and {last:.0f} MB at the end.")
-    if last > warm * _MOST_GROWTH:
+    if last > warm * _MAX_GROWTH:
         yield "the memory of the workers grows"

@@ -7,10 +7,10 @@ from typing import Any
 import pytest
 
 from pyrqlite import Connection, ProgrammingError
-from tests.support.worlds import one_world
+from tests.support.io_modes import sync_only
 from tests.transactions.clients import counting
 
-world = one_world  # nothing here depends on how requests are carried
+io_mode = sync_only  # nothing here depends on how requests are carried
 
 
 @pytest.mark.parametrize(

@@ -13,12 +13,12 @@ import pytest
 import pyrqlite
 from pyrqlite import Connection, OperationalError
 from pyrqlite._transport.sans_io import Request
+from tests.support.io_modes import sync_only
 from tests.support.plain_http import PlainClient
 from tests.support.servers import RunningServer
-from tests.support.worlds import one_world
 from tests.transactions.clients import Connect, counting, query
 
-world = one_world
+io_mode = sync_only
 
 TABLES = """
 CREATE TABLE doc (id TEXT PRIMARY KEY, n INT CHECK (n < 9), body TEXT DEFAULT '{}');

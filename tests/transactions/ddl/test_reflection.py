@@ -10,10 +10,10 @@ import pytest
 import pyrqlite
 from pyrqlite import Connection
 from tests.costs.meter import measure
-from tests.support.worlds import asyncio_is_slow
+from tests.support.io_modes import asyncio_is_slow
 from tests.transactions.clients import Connect
 
-world = asyncio_is_slow
+io_mode = asyncio_is_slow
 SCHEMA = """
 CREATE TABLE run (id INTEGER PRIMARY KEY AUTOINCREMENT, name varchar(9) NOT NULL DEFAULT 'a', UNIQUE (name, id));
 CREATE INDEX by_name ON run (name COLLATE NOCASE DESC) WHERE id > 0;

@@ -5,11 +5,11 @@ from __future__ import annotations
 import pytest
 
 from pyrqlite import Connection, DeterminismWarning, ProgrammingError, SerializationError
+from tests.support.io_modes import sync_only
 from tests.support.servers import RunningServer, fresh
-from tests.support.worlds import one_world
 from tests.transactions.clients import counting, query
 
-world = one_world  # nothing here depends on how requests are carried
+io_mode = sync_only  # nothing here depends on how requests are carried
 
 
 def test_pragmas_see_what_was_defined_just_now(other: Connection) -> None:

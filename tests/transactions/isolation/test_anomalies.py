@@ -9,11 +9,11 @@ from typing import Any
 import pytest
 
 from pyrqlite import Connection, RowcountWarning, SerializationError
-from tests.support.worlds import asyncio_is_slow
+from tests.support.io_modes import asyncio_is_slow
 from tests.transactions.clients import Connect, query, without_assertions
 
 pytestmark = pytest.mark.every_case
-world = asyncio_is_slow
+io_mode = asyncio_is_slow
 
 
 @pytest.fixture(params=["asserted", "unasserted"])

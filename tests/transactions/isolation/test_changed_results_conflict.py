@@ -12,10 +12,10 @@ import pytest
 
 from pyrqlite import Connection, SerializationError
 from tests.support.fake_clock import FakeClock
-from tests.support.worlds import one_world
+from tests.support.io_modes import sync_only
 from tests.transactions.clients import counting, query, without_assertions
 
-world = one_world  # nothing here depends on how requests are carried
+io_mode = sync_only  # nothing here depends on how requests are carried
 
 
 @dataclass(frozen=True)

@@ -7,10 +7,10 @@ import pytest
 from pyrqlite import Connection, SerializationError
 from pyrqlite.types import Value
 from tests.support.fake_clock import FakeClock
-from tests.support.worlds import asyncio_is_slow
+from tests.support.io_modes import asyncio_is_slow
 from tests.transactions.clients import Connect, counting, query
 
-world = asyncio_is_slow
+io_mode = asyncio_is_slow
 TABLES = """
 CREATE TABLE till (shop INT, id UUID, next_sale INT, PRIMARY KEY (shop, id));
 CREATE TABLE sale (

@@ -10,11 +10,11 @@ from typing import Any
 import pytest
 
 from pyrqlite import Connection, SerializationError
-from tests.support.worlds import asyncio_is_slow
+from tests.support.io_modes import asyncio_is_slow
 from tests.transactions.clients import Connect
 
 pytestmark = pytest.mark.every_case
-world = asyncio_is_slow
+io_mode = asyncio_is_slow
 
 PAGE = (Path(__file__).parents[3] / "docs" / "limits.md").read_text(encoding="utf-8")
 HEADER, _, *ROWS = (

@@ -9,10 +9,10 @@ import pytest
 from pyrqlite import Connection, NotSupportedError, SerializationError
 from pyrqlite._database.prepare import prepare
 from tests.support.fake_clock import FakeClock
-from tests.support.worlds import one_world
+from tests.support.io_modes import sync_only
 from tests.transactions.clients import query
 
-world = one_world  # nothing here depends on how requests are carried
+io_mode = sync_only  # nothing here depends on how requests are carried
 pytestmark = pytest.mark.filterwarnings("ignore::pyrqlite.DeterminismWarning")
 
 NEW = "CREATE TABLE IF NOT EXISTS new (id INTEGER PRIMARY KEY, a INTEGER, b TEXT)"
@@ -131,7 +131,7 @@ def test_rows_that_a_new_trigger_copies(one: Connection, other: Connection) -> N
 def test_an_undone_insert_among_too_many_steps_to_keep(
     one: Connection, other: Connection, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("pyrqlite._transaction.log.statement_log._MOST_READ_ONLY_ENTRIES", 1)
+    monkeypatch.setattr("pyrqlite._transaction.log.statement_log._MAX_READ_ONLY_ENTRIES", 1)
     one.execute("SAVEPOINT s")
     one.execute("INSERT INTO t VALUES (1, 1, '')")
     one.execute("ROLLBACK TO s")

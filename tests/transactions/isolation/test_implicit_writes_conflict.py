@@ -9,13 +9,13 @@ import pytest
 
 from pyrqlite import Connection, SerializationError
 from tests.support.fake_clock import FakeClock
+from tests.support.io_modes import sync_only
 from tests.support.plain_http import send_once
 from tests.support.servers import RunningServer, empty_database, fresh
-from tests.support.worlds import one_world
 from tests.support.write_queue import write_by_queue
 from tests.transactions.clients import query
 
-world = one_world  # nothing here depends on how requests are carried
+io_mode = sync_only  # nothing here depends on how requests are carried
 
 
 @pytest.fixture(autouse=True)

@@ -9,12 +9,12 @@ import pytest
 import pyrqlite
 from pyrqlite import Connection, IntegrityError, SerializationError
 from tests.support.fake_clock import FakeClock
+from tests.support.io_modes import asyncio_is_slow
 from tests.support.rqlited import NodeOptions
 from tests.support.servers import ClusterFactory, fresh
-from tests.support.worlds import asyncio_is_slow
 from tests.transactions.clients import query
 
-world = asyncio_is_slow
+io_mode = asyncio_is_slow
 
 CLIENTS = 8
 TABLE = "CREATE TABLE c (id INTEGER PRIMARY KEY, name TEXT UNIQUE, n INT CHECK (n >= 0));"

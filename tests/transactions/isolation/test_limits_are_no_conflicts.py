@@ -11,10 +11,10 @@ import pytest
 
 from pyrqlite import Connection, SerializationError
 from tests.support.fake_clock import FakeClock
-from tests.support.worlds import one_world
+from tests.support.io_modes import sync_only
 from tests.transactions.clients import Connect, counting, query
 
-world = one_world
+io_mode = sync_only
 
 KEY = str(uuid.UUID(int=7))
 ROWS: dict[str, list[Any]] = {
@@ -95,8 +95,8 @@ def test_such_rows_need_no_dry_run(one: Connection, other: Connection, name: str
 def test_a_lone_client_writes_after_more_reads_than_are_kept(
     connect: Connect, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("pyrqlite._transaction.log.statement_log._MOST_READ_ONLY_ENTRIES", 5)
-    monkeypatch.setattr("pyrqlite._transaction.log.read_set._MOST_ASSERTED", 5)
+    monkeypatch.setattr("pyrqlite._transaction.log.statement_log._MAX_READ_ONLY_ENTRIES", 5)
+    monkeypatch.setattr("pyrqlite._transaction.log.read_set._MAX_ASSERTED", 5)
     one = connect()
     for _ in range(2):  # the first reservation of keys also makes a table
         for key in range(10):

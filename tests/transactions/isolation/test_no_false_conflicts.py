@@ -9,11 +9,11 @@ import pytest
 
 import pyrqlite.types
 from pyrqlite import Connection, SerializationError
-from tests.support.worlds import one_world
+from tests.support.io_modes import sync_only
 from tests.transactions.clients import query
 
 pytestmark = pytest.mark.usefixtures("each_age")
-world = one_world  # nothing here depends on how requests are carried
+io_mode = sync_only  # nothing here depends on how requests are carried
 
 
 VALUES: list[Any] = [
@@ -102,7 +102,7 @@ class TestValues:
         other.execute("INSERT INTO t VALUES (1, 2, 'ab'), (2, 3, 'b')")
         other.execute("INSERT INTO k VALUES ('ab', 1)")
         monkeypatch.setattr("pyrqlite.types.adapters", {})
-        monkeypatch.setattr("pyrqlite.types.AS_THEY_ARE", {int, bytes, float, type(None)})
+        monkeypatch.setattr("pyrqlite.types.NATIVE_TYPES", {int, bytes, float, type(None)})
         pyrqlite.types.adapters[str] = str.upper
         assert query(one, "SELECT max(b) FROM t") == [("b",)]
         assert query(one, "SELECT b FROM t ORDER BY b LIMIT 1") == [("ab",)]

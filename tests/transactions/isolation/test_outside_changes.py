@@ -15,14 +15,14 @@ import pyrqlite
 from pyrqlite import Connection, ProgrammingError, SerializationError, run_transaction
 from pyrqlite._plan.conflicts.schema_fingerprint import fingerprint
 from tests.support.fake_clock import FakeClock
+from tests.support.io_modes import sync_only
 from tests.support.plain_http import PlainClient
 from tests.support.servers import RunningServer
-from tests.support.worlds import one_world
 from tests.support.write_queue import write_by_queue
 from tests.transactions.clients import Connect, query
 from tests.unit.local_node import LocalNode
 
-world = one_world  # nothing here depends on how requests are carried
+io_mode = sync_only  # nothing here depends on how requests are carried
 
 
 @pytest.fixture
@@ -46,9 +46,9 @@ def run(shell: PlainClient, sql: str) -> None:
     ids=["trigger", "cascade"],
 )
 def test_a_block_does_not_miss_what_its_write_does_by_a_new_schema(
-    enforcing: str, definition: str, read: str
+    fk_server: str, definition: str, read: str
 ) -> None:
-    with closing(pyrqlite.connect(enforcing)) as one, PlainClient(enforcing) as shell:
+    with closing(pyrqlite.connect(fk_server)) as one, PlainClient(fk_server) as shell:
         one.executescript("CREATE TABLE t (id INTEGER PRIMARY KEY); CREATE TABLE plain (x)")
         with one:  # the schema is cached after this
             one.execute("INSERT INTO t VALUES (1)")
@@ -81,9 +81,9 @@ def test_a_block_does_not_see_its_own_row_with_two_widths(
     one.rollback()
 
 
-def test_a_dropped_index_refuses_nothing_before_the_first_commit(enforcing: str) -> None:
+def test_a_dropped_index_refuses_nothing_before_the_first_commit(fk_server: str) -> None:
     """Until then there is no version table, so the clock does not tell the version of the schema."""
-    with PlainClient(enforcing) as shell, closing(pyrqlite.connect(enforcing)) as client:
+    with PlainClient(fk_server) as shell, closing(pyrqlite.connect(fk_server)) as client:
         run(shell, "CREATE TABLE tag (id INT PRIMARY KEY, name); INSERT INTO tag VALUES (1, 'a')")
         run(shell, "CREATE UNIQUE INDEX named ON tag (name)")
         assert query(client, "SELECT name FROM tag") == [("a",)]
@@ -354,11 +354,11 @@ def test_a_new_process_hides_no_restore_from_a_commit(
 
 
 @pytest.mark.parametrize("write", ['DELETE FROM "a ""P"', 'REPLACE INTO "a ""P" VALUES (1)'])
-def test_a_new_action_of_the_same_length_is_noticed(enforcing: str, write: str) -> None:
+def test_a_new_action_of_the_same_length_is_noticed(fk_server: str, write: str) -> None:
     child = (
         'CREATE TABLE child (id REFERENCES [a "p] ON DELETE CASCADE); INSERT INTO child VALUES (1)'
     )
-    with PlainClient(enforcing) as shell, closing(pyrqlite.connect(enforcing)) as client:
+    with PlainClient(fk_server) as shell, closing(pyrqlite.connect(fk_server)) as client:
         run(shell, 'CREATE TABLE [a "p] (id INTEGER PRIMARY KEY); INSERT INTO [a "p] VALUES (1)')
         run(shell, "CREATE TABLE [a _p] (id INTEGER PRIMARY KEY); INSERT INTO [a _p] VALUES (1)")
         run(shell, child.replace('"', "_"))

@@ -13,12 +13,12 @@ from pyrqlite._sandbox.transaction_sandbox import TransactionSandbox
 from pyrqlite._transaction.log.statement_log import StatementLog
 from pyrqlite._transaction.workspace.prefetch import FetchedPredicates
 from tests.support.fake_clock import FakeClock
+from tests.support.io_modes import sync_only
 from tests.support.plain_http import send_once
 from tests.support.servers import RunningServer
-from tests.support.worlds import one_world
 from tests.transactions.clients import Connect, counting, query
 
-world = one_world  # nothing here depends on how requests are carried
+io_mode = sync_only  # nothing here depends on how requests are carried
 pytestmark = [
     pytest.mark.every_case,
     pytest.mark.filterwarnings("ignore::pyrqlite.errors.DeterminismWarning"),

@@ -12,14 +12,14 @@ import pytest
 from pyrqlite import Connection
 from pyrqlite._database import leases
 from pyrqlite.connection import run_transaction
+from tests.support.io_modes import asyncio_is_slow
 from tests.support.rqlited import RqlitedCluster
-from tests.support.worlds import asyncio_is_slow
 from tests.transactions import workload
 from tests.transactions.clients import Connect, connecting, query, without_assertions
 from tests.transactions.histories import Anomaly, Transaction, check
 from tests.transactions.workload import OPERATIONS, clients, history_of, interleave
 
-world = asyncio_is_slow
+io_mode = asyncio_is_slow
 
 SEEDS = [1, 2, 3]
 

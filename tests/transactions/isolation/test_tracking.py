@@ -9,12 +9,12 @@ import pytest
 
 from pyrqlite import Connection, SerializationError
 from tests.support.fake_clock import FakeClock
+from tests.support.io_modes import sync_only
 from tests.support.plain_http import PlainClient
 from tests.support.servers import RunningServer
-from tests.support.worlds import one_world
 from tests.transactions.clients import query
 
-world = one_world  # nothing here depends on how requests are carried
+io_mode = sync_only  # nothing here depends on how requests are carried
 
 
 Execute = Callable[[str], None]

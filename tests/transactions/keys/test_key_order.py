@@ -10,12 +10,12 @@ import pytest
 
 import pyrqlite.sqlite3
 from pyrqlite import Connection, NotSupportedError
+from tests.support.io_modes import asyncio_is_slow
 from tests.support.servers import RunningServer
-from tests.support.worlds import asyncio_is_slow
 from tests.support.write_queue import write_by_queue
 from tests.transactions.clients import Connect, counting, query
 
-world = asyncio_is_slow
+io_mode = asyncio_is_slow
 ADD = "INSERT INTO outbox (n) VALUES (?)"
 
 
@@ -27,7 +27,7 @@ def outbox(request: pytest.FixtureRequest, other: Connection) -> str:
 
 
 @pytest.fixture
-def stranger(connect: Connect) -> Connection:
+def independent_client(connect: Connect) -> Connection:
     """A client that shares no keys with the others, like one of another process."""
     return connect(connect_timeout=101)
 
@@ -39,21 +39,21 @@ def add(connection: Connection, n: int) -> int | None:
 
 
 def test_later_rows_have_larger_keys(
-    outbox: str, one: Connection, stranger: Connection, other: Connection
+    outbox: str, one: Connection, independent_client: Connection, other: Connection
 ) -> None:
-    writers = random.Random(1).choices([one, stranger, other], [4, 2, 1], k=40)
+    writers = random.Random(1).choices([one, independent_client, other], [4, 2, 1], k=40)
     for n, writer in enumerate(writers):
         add(writer, n)
     assert query(other, "SELECT n FROM outbox ORDER BY id") == [(n,) for n in range(40)]
 
 
 def test_keys_follow_deleted_and_explicit_ones(
-    outbox: str, one: Connection, stranger: Connection, other: Connection
+    outbox: str, one: Connection, independent_client: Connection, other: Connection
 ) -> None:
     assert [add(one, n) for n in range(4)] == [1, 2, 3, 4]
     other.execute("INSERT INTO outbox (id) VALUES (5)")
     assert add(one, 4) == 6
-    assert add(stranger, 5) == 8
+    assert add(independent_client, 5) == 8
     other.execute("DELETE FROM outbox")
     assert add(one, 6) == 9
 
@@ -61,12 +61,12 @@ def test_keys_follow_deleted_and_explicit_ones(
 @pytest.mark.parametrize("outbox", ["AUTOINCREMENT"], indirect=True)
 @pytest.mark.parametrize("condition", ["id = 6", "n IS NULL"])
 def test_autoincrement_never_repeats_a_key_that_was_given_and_deleted(
-    outbox: str, one: Connection, stranger: Connection, condition: str
+    outbox: str, one: Connection, independent_client: Connection, condition: str
 ) -> None:
     assert [add(one, n) for n in range(4)] == [1, 2, 3, 4]  # 5 to 7 are reserved too
     for sql in "INSERT INTO outbox (id) VALUES (6)", f"DELETE FROM outbox WHERE {condition}":
-        stranger.execute(sql)
-        stranger.commit()
+        independent_client.execute(sql)
+        independent_client.commit()
     assert add(one, 4) == 8
 
 
@@ -97,39 +97,41 @@ def test_queued_rows_cannot_fail_on_a_key(
 
 
 def test_scripts_and_pipelines_keep_off_reserved_keys(
-    outbox: str, one: Connection, stranger: Connection, other: Connection
+    outbox: str, one: Connection, independent_client: Connection, other: Connection
 ) -> None:
     one.execute(ADD, (0,))
     other.executescript("DELETE FROM plain")
     other.executescript("INSERT INTO outbox (n) VALUES (1), (2)")
     one.execute(ADD, (3,))
-    with stranger.pipeline():
-        stranger.execute(ADD, (4,))
-        stranger.executemany(ADD, [(5,), (6,)])
-    stranger.commit()
+    with independent_client.pipeline():
+        independent_client.execute(ADD, (4,))
+        independent_client.executemany(ADD, [(5,), (6,)])
+    independent_client.commit()
     one.commit()
     assert query(other, "SELECT n FROM outbox ORDER BY id") == [(n,) for n in range(7)]
 
 
-def test_a_script_learns_of_the_first_reservation(one: Connection, stranger: Connection) -> None:
-    stranger.execute("DELETE FROM t")
-    stranger.commit()
+def test_a_script_learns_of_the_first_reservation(
+    one: Connection, independent_client: Connection
+) -> None:
+    independent_client.execute("DELETE FROM t")
+    independent_client.commit()
     one.execute("INSERT INTO t (a) VALUES (1)")
-    stranger.executescript("INSERT INTO t (a) VALUES (2)")
+    independent_client.executescript("INSERT INTO t (a) VALUES (2)")
     one.commit()
     assert query(one, "SELECT id, a FROM t") == [(1, 1), (2, 2)]
 
 
 def test_triggers_and_upserts_leave_a_table_its_keys(
-    outbox: str, one: Connection, stranger: Connection, other: Connection
+    outbox: str, one: Connection, independent_client: Connection, other: Connection
 ) -> None:
     other.executescript("""
         CREATE TRIGGER audit AFTER INSERT ON outbox BEGIN INSERT INTO t (a) VALUES (new.id); END;
         CREATE TRIGGER publish AFTER INSERT ON u BEGIN INSERT INTO outbox (n) VALUES (new.name); END;
     """)
-    for n, writer in enumerate([one, stranger] * 2):
+    for n, writer in enumerate([one, independent_client] * 2):
         writer.execute(f"{ADD} ON CONFLICT (n) DO UPDATE SET n = -n", (n,))
-    stranger.commit()
+    independent_client.commit()
     one.commit()
     assert query(other, "SELECT count(*) FROM outbox JOIN t ON a = outbox.id") == [(4,)]
 

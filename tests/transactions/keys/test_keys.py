@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from pyrqlite import Connection, IntegrityError, SerializationError
-from tests.support.worlds import asyncio_is_slow
+from tests.support.io_modes import asyncio_is_slow
 from tests.transactions.clients import Connect, counting, query
 
-world = asyncio_is_slow
+io_mode = asyncio_is_slow
 INSERTS = ["INSERT INTO t(a) VALUES (1)", "INSERT INTO t VALUES (NULL, 1, 'x')", "INSERT INTO t DEFAULT VALUES",
            "INSERT INTO t(b, a) VALUES ('x', 1), ('y', 2)"]  # fmt: skip
 

@@ -17,11 +17,11 @@ from pyrqlite import (
 )
 from pyrqlite._transport.sans_io import Request, Response
 from pyrqlite.node import Node
-from tests.support.worlds import SYNC, World, asyncio_is_slow, replace_transport
+from tests.support.io_modes import SYNC, IOMode, asyncio_is_slow, replace_transport
 from tests.support.write_queue import write_by_queue
 from tests.transactions.clients import Connect, Counting, counting, query
 
-world = asyncio_is_slow
+io_mode = asyncio_is_slow
 
 SCHEMA = """
     CREATE TABLE user (id INTEGER PRIMARY KEY, name UNIQUE, n CHECK (n < 9));
@@ -166,10 +166,10 @@ def test_rowids_are_free_after_the_commit(one: Connection, other: Connection) ->
 
 @pytest.mark.parametrize("sql", ["INSERT INTO doc VALUES (?, 1)", "INSERT INTO words VALUES (?)"])
 def test_rowid_that_was_told_is_validated(
-    sql: str, one: Connection, other: Connection, world: World
+    sql: str, one: Connection, other: Connection, io_mode: IOMode
 ) -> None:
     cursor = one.execute(sql, ("a",))
-    if world is not SYNC:
+    if io_mode is not SYNC:
         with pytest.raises(NotSupportedError, match="cannot wait"):
             _ = cursor.lastrowid
         one.execute("SELECT last_insert_rowid()")

@@ -22,12 +22,12 @@ from pyrqlite import (
 )
 from pyrqlite._transport.sans_io import Request
 from pyrqlite.errors import UncommittedWarning
+from tests.support.io_modes import IOMode, asyncio_is_slow
 from tests.support.plain_http import send_once
 from tests.support.servers import RunningServer
-from tests.support.worlds import World, asyncio_is_slow
 from tests.transactions.clients import Connect, as_another_client, counting, query
 
-world = asyncio_is_slow
+io_mode = asyncio_is_slow
 
 
 def ids(connection: Connection) -> list[int]:
@@ -363,7 +363,7 @@ class TestFailingCommit:
 
 class TestRunTransaction:
     def test_tries_until_nobody_interferes(
-        self, one: Connection, other: Connection, world: World
+        self, one: Connection, other: Connection, io_mode: IOMode
     ) -> None:
         other.execute("INSERT INTO t VALUES (1, 0, 'x')")
         tries: list[int] = []
@@ -376,12 +376,12 @@ class TestRunTransaction:
             connection.execute("UPDATE t SET a = ? WHERE id = 1", (value + 100,))
             return value + 100
 
-        assert world.run_transaction(one, work) == 103
+        assert io_mode.run_transaction(one, work) == 103
         assert tries == [0, 1, 2, 3]
         assert query(other, "SELECT a FROM t") == [(103,)]
 
     def test_swallowed_early_conflict_is_run_again(
-        self, one: Connection, other: Connection, world: World
+        self, one: Connection, other: Connection, io_mode: IOMode
     ) -> None:
         tries = []
 
@@ -395,26 +395,28 @@ class TestRunTransaction:
             except OperationalError:
                 tries.append(-1)
 
-        world.run_transaction(one, work)
+        io_mode.run_transaction(one, work)
         assert tries == [1, -1, 1]
 
-    def test_other_errors_roll_back(self, one: Connection, other: Connection, world: World) -> None:
+    def test_other_errors_roll_back(
+        self, one: Connection, other: Connection, io_mode: IOMode
+    ) -> None:
         def work(connection: Connection) -> None:
             connection.execute("INSERT INTO t(id) VALUES (1)")
             connection.execute("INSERT INTO t(id) VALUES (1)")
 
         with pytest.raises(IntegrityError):
-            world.run_transaction(one, work)
+            io_mode.run_transaction(one, work)
         assert ids(other) == []
 
-    def test_needs_a_transaction_of_its_own(self, one: Connection, world: World) -> None:
+    def test_needs_a_transaction_of_its_own(self, one: Connection, io_mode: IOMode) -> None:
         query(one, "SELECT * FROM t")
         with pytest.raises(ProgrammingError, match="of its own"):
-            world.run_transaction(one, lambda connection: None)
+            io_mode.run_transaction(one, lambda connection: None)
 
-    def test_policy_that_would_have_to_be_awaited(self, one: Connection, world: World) -> None:
+    def test_policy_that_would_have_to_be_awaited(self, one: Connection, io_mode: IOMode) -> None:
         with pytest.raises(InterfaceError, match="also works with asyncio"):
-            world.run_transaction(one, lambda connection: None, retry=tenacity.AsyncRetrying())
+            io_mode.run_transaction(one, lambda connection: None, retry=tenacity.AsyncRetrying())
 
 
 class TestPipeline:
@@ -516,8 +518,8 @@ class TestForeignKeys:
         one.execute("INSERT INTO t VALUES (2, 0, '')")
         assert query(one, "PRAGMA foreign_key_check") == []
 
-    def test_all_are_deferred_for_a_transaction(self, enforcing: str) -> None:
-        with pyrqlite.connect(enforcing, autocommit=False) as one:
+    def test_all_are_deferred_for_a_transaction(self, fk_server: str) -> None:
+        with pyrqlite.connect(fk_server, autocommit=False) as one:
             one.executescript(
                 "CREATE TABLE p (id INTEGER PRIMARY KEY);"
                 "CREATE TABLE c (p INTEGER REFERENCES p ON DELETE RESTRICT);"
@@ -541,8 +543,8 @@ class TestForeignKeys:
             one.executescript("PRAGMA defer_foreign_keys = 1; DELETE FROM p; DELETE FROM c")
             assert query(one, "SELECT count(*) FROM p") == [(0,)]
 
-    def test_deferred_ones_fail_at_the_commit(self, enforcing: str) -> None:
-        with pyrqlite.connect(enforcing, autocommit=False) as one:
+    def test_deferred_ones_fail_at_the_commit(self, fk_server: str) -> None:
+        with pyrqlite.connect(fk_server, autocommit=False) as one:
             one.execute("CREATE TABLE p (id INTEGER PRIMARY KEY)")
             one.execute("CREATE TABLE c (p INTEGER REFERENCES p(id) DEFERRABLE INITIALLY DEFERRED)")
             one.commit()

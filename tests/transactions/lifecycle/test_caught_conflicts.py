@@ -9,8 +9,8 @@ import pytest
 import tenacity
 
 from pyrqlite import Connection, SerializationError, conflict_retry, connect, run_transaction
+from tests.support.io_modes import IOMode
 from tests.support.servers import RunningServer
-from tests.support.worlds import World
 from tests.transactions.clients import as_another_client, query
 
 Handler = Callable[[SerializationError], object]
@@ -45,8 +45,8 @@ def incrementing(other: Connection, handle: Handler) -> Callable[[Connection], N
 
 
 @pytest.mark.parametrize("handle", [wrap, hide, swallow])
-def test_is_retried(handle: Handler, one: Connection, other: Connection, world: World) -> None:
-    world.run_transaction(one, incrementing(other, handle))
+def test_is_retried(handle: Handler, one: Connection, other: Connection, io_mode: IOMode) -> None:
+    io_mode.run_transaction(one, incrementing(other, handle))
     assert query(other, "SELECT value FROM k") == [(11,)]
 
 
@@ -57,23 +57,25 @@ def test_conflict_from_another_context(server: RunningServer, other: Connection)
     assert query(other, "SELECT value FROM k") == [(11,)]
 
 
-def test_committed_write_is_not_repeated(one: Connection, other: Connection, world: World) -> None:
+def test_committed_write_is_not_repeated(
+    one: Connection, other: Connection, io_mode: IOMode
+) -> None:
     def log(error: SerializationError) -> None:
         other.execute("INSERT INTO plain VALUES (1, 1)")
         wrap(error)
 
     with pytest.raises(LookupError, match="not run again"):
-        world.run_transaction(one, incrementing(other, log))
+        io_mode.run_transaction(one, incrementing(other, log))
 
 
-def test_policy_may_decline(one: Connection, other: Connection, world: World) -> None:
+def test_policy_may_decline(one: Connection, other: Connection, io_mode: IOMode) -> None:
     never = conflict_retry().copy(retry=tenacity.retry_never)
     with pytest.raises(LookupError):
-        world.run_transaction(one, incrementing(other, wrap), retry=never)
+        io_mode.run_transaction(one, incrementing(other, wrap), retry=never)
 
 
 def test_error_of_a_later_attempt_is_not_retried(
-    one: Connection, other: Connection, world: World
+    one: Connection, other: Connection, io_mode: IOMode
 ) -> None:
     increment, runs = incrementing(other, swallow), []
 
@@ -83,5 +85,5 @@ def test_error_of_a_later_attempt_is_not_retried(
         raise KeyError
 
     with pytest.raises(KeyError):
-        world.run_transaction(one, function)
+        io_mode.run_transaction(one, function)
     assert len(runs) == 2

@@ -14,10 +14,10 @@ from pyrqlite import (
     ProgrammingError,
     SerializationError,
 )
-from tests.support.worlds import one_world
+from tests.support.io_modes import sync_only
 from tests.transactions.clients import Connect, counting, query
 
-world = one_world  # nothing here depends on how requests are carried
+io_mode = sync_only  # nothing here depends on how requests are carried
 
 
 def ids(connection: Connection) -> list[int]:

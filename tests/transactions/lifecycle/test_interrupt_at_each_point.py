@@ -140,8 +140,8 @@ def test_rollback_recovers(
 
 
 @pytest.mark.slow
-def test_rollback_recovers_with_foreign_keys(enforcing: str) -> None:
-    check_recovery(enforcing, immediate, 1)
+def test_rollback_recovers_with_foreign_keys(fk_server: str) -> None:
+    check_recovery(fk_server, immediate, 1)
 
 
 def check_recovery(url: str, task: Callable[[Connection], None], stride: int) -> None:

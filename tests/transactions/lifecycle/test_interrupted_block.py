@@ -17,7 +17,7 @@ import pytest
 
 import pyrqlite
 from pyrqlite._transaction.log.statement_log import StatementLog
-from pyrqlite._transaction.validation.commit import Commit
+from pyrqlite._transaction.validation.commit import Committer
 from tests.support.servers import RunningServer
 
 
@@ -32,7 +32,7 @@ INTERRUPTS = pytest.mark.parametrize("error", [KeyboardInterrupt, SystemExit, Ti
 def test_connection_is_usable_afterwards(server: RunningServer, error: type[BaseException]) -> None:
     """Nobody can repeat the end of a block, so it must not leave a failed transaction open."""
     with closing(pyrqlite.connect(server.url)) as connection:
-        interrupt = mock.patch.object(Commit, "run", side_effect=error)
+        interrupt = mock.patch.object(Committer, "run", side_effect=error)
         with pytest.raises(error), interrupt, connection:
             connection.execute("CREATE TABLE t (n)")
         assert not connection.in_transaction

@@ -14,14 +14,14 @@ import pyrqlite
 from pyrqlite import Connection, IntegrityError, OperationalError
 from pyrqlite._plan.binding.system_table_names import QUEUE
 from pyrqlite.options import LEGACY_TRANSACTION_CONTROL
+from tests.support.io_modes import asyncio_is_slow
 from tests.support.plain_http import PlainClient
 from tests.support.servers import RunningServer
-from tests.support.worlds import asyncio_is_slow
 from tests.support.write_queue import write_by_queue
 from tests.transactions.clients import Connect
 from tests.transactions.waiting import Clock, keep
 
-world = asyncio_is_slow
+io_mode = asyncio_is_slow
 
 LEVELS = ["", "DEFERRED", "IMMEDIATE", "EXCLUSIVE"]
 
@@ -242,15 +242,15 @@ def test_busy_timeout(one: Connection, connect: Connect) -> None:
 @pytest.mark.parametrize("last", ["ROLLBACK", "INSERT OR ROLLBACK INTO t(id) VALUES (1)"])
 def test_every_rollback_ends_the_lock(last: str, one: Connection, connect: Connect) -> None:
     """Also for clients that share nothing, like those of two processes."""
-    stranger = connect(isolation_level="", lock_timeout=0, max_redirects=8)
+    independent_client = connect(isolation_level="", lock_timeout=0, max_redirects=8)
     one.execute("INSERT INTO t(id) VALUES (1)")
     one.commit()
     one.execute("INSERT INTO t(id) VALUES (2)")
     with suppress(IntegrityError):
         one.execute(last)
     assert not one.in_transaction
-    stranger.execute("INSERT INTO t(id) VALUES (2)")
-    stranger.commit()
+    independent_client.execute("INSERT INTO t(id) VALUES (2)")
+    independent_client.commit()
 
 
 def test_a_write_after_an_old_read_takes_no_lock(
@@ -261,9 +261,9 @@ def test_a_write_after_an_old_read_takes_no_lock(
     other.execute("INSERT INTO t(id) VALUES (1)")
     with pytest.raises(OperationalError, match="database is locked"):
         one.execute("INSERT INTO t(id) VALUES (1)")
-    stranger = connect(isolation_level="", lock_timeout=0, max_redirects=8)
-    stranger.execute("INSERT INTO t(id) VALUES (2)")
-    stranger.commit()
+    independent_client = connect(isolation_level="", lock_timeout=0, max_redirects=8)
+    independent_client.execute("INSERT INTO t(id) VALUES (2)")
+    independent_client.commit()
 
 
 def test_a_lock_that_was_taken_anew_is_not_overtaken(connect: Connect, clock: Clock) -> None:

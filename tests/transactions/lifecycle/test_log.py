@@ -10,11 +10,11 @@ from pyrqlite import Connection, IntegrityError, OperationalError, Serialization
 from pyrqlite._transaction.log.log_entries import LoggedSavepoint, LoggedStatement, Write
 from pyrqlite._transaction.log.read_set import Dependency
 from pyrqlite._transaction.transaction import Status, Transaction
-from tests.support.worlds import one_world
+from tests.support.io_modes import sync_only
 from tests.transactions.clients import query
 from tests.unit.plan.plain_sqlite import Database
 
-world = one_world  # nothing here depends on how requests are carried
+io_mode = sync_only  # nothing here depends on how requests are carried
 
 ITEM = "CREATE TABLE item (id INTEGER PRIMARY KEY, stock CHECK (stock >= 0), note TEXT)"
 
@@ -47,7 +47,7 @@ def test_a_large_result_is_compared(one: Connection, other: Connection) -> None:
 def test_endless_reads_are_bounded_and_still_validated(
     one: Connection, other: Connection, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("pyrqlite._transaction.log.statement_log._MOST_READ_ONLY_ENTRIES", 4)
+    monkeypatch.setattr("pyrqlite._transaction.log.statement_log._MAX_READ_ONLY_ENTRIES", 4)
     fill(other, 20)
     for key in range(20):
         query(one, "SELECT stock FROM item WHERE id = ?", key)

@@ -8,7 +8,7 @@ from contextlib import suppress
 import pytest
 
 from pyrqlite import Attempts, Connection, IntegrityError, SerializationError
-from tests.support.worlds import World
+from tests.support.io_modes import IOMode
 from tests.support.write_queue import write_by_queue
 from tests.transactions.clients import Connect, as_another_client, query
 
@@ -32,24 +32,24 @@ def with_conflict(
 
 @pytest.mark.parametrize("way", ["autocommit", "script", "commit", "helper", "queue"])
 def test_write_of_another_connection(
-    way: str, one: Connection, other: Connection, connect: Connect, world: World
+    way: str, one: Connection, other: Connection, connect: Connect, io_mode: IOMode
 ) -> None:
     second = connect()
     writes: dict[str, Callable[[Connection], object]] = {
         "autocommit": lambda _: other.execute(INSERT),
         "script": lambda _: other.executescript(INSERT),
         "commit": lambda _: second.execute(INSERT).connection.commit(),
-        "helper": lambda _: world.run_transaction(second, lambda each: each.execute(INSERT)),
+        "helper": lambda _: io_mode.run_transaction(second, lambda each: each.execute(INSERT)),
         "queue": lambda _: write_by_queue(other, INSERT),
     }
     with pytest.raises(SerializationError) as raised:
-        world.run_transaction(one, with_conflict(other, writes[way]))
+        io_mode.run_transaction(one, with_conflict(other, writes[way]))
     assert "not run again" in raised.value.__notes__[0]
     assert query(other, "SELECT count(*) FROM plain") == [(1,)]
 
 
 def test_reads_and_refused_writes_do_not_count(
-    one: Connection, other: Connection, connect: Connect, world: World
+    one: Connection, other: Connection, connect: Connect, io_mode: IOMode
 ) -> None:
     second = connect()
 
@@ -59,7 +59,7 @@ def test_reads_and_refused_writes_do_not_count(
         with suppress(IntegrityError):
             other.execute("INSERT INTO t (id) VALUES (1)")
 
-    world.run_transaction(one, with_conflict(other, first))
+    io_mode.run_transaction(one, with_conflict(other, first))
     assert query(other, "SELECT a FROM t") == [(11,)]
 
 

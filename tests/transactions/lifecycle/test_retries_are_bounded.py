@@ -12,10 +12,10 @@ from pyrqlite import Connection, DatabaseError, OperationalError
 from pyrqlite._plan.conflicts.schema_fingerprint import Fingerprint
 from pyrqlite._plan.keys.key_injection import KEY_TAKEN
 from pyrqlite._transport.sans_io import Request
-from tests.support.worlds import one_world
+from tests.support.io_modes import sync_only
 from tests.transactions.clients import Connect, counting, query
 
-world = one_world
+io_mode = sync_only
 
 MARKERS = [
     KEY_TAKEN,

@@ -18,11 +18,11 @@ from pyrqlite import (
     SerializationError,
 )
 from pyrqlite._transaction.log.statement_log import StatementLog
+from tests.support.io_modes import asyncio_is_slow
 from tests.support.servers import RunningServer
-from tests.support.worlds import asyncio_is_slow
 from tests.transactions.clients import Connect, query
 
-world = asyncio_is_slow
+io_mode = asyncio_is_slow
 SCHEMA = [
     """CREATE TABLE seat (id INTEGER PRIMARY KEY, code UNIQUE ON CONFLICT FAIL, line, place,
         price DEFAULT 1 NOT NULL ON CONFLICT ROLLBACK CHECK (price < 99),

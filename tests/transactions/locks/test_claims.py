@@ -20,12 +20,12 @@ from pyrqlite._database.system_tables import lock_tickets
 from pyrqlite._plan.binding.system_table_names import QUEUE
 from pyrqlite._transaction.statements import claim
 from pyrqlite._transport.sans_io import Request
+from tests.support.io_modes import sync_only
 from tests.support.rqlited import wait_until
-from tests.support.worlds import one_world
 from tests.transactions.clients import Connect, counting, query
 from tests.transactions.waiting import PROCESSES, Clock, keep
 
-world = one_world
+io_mode = sync_only
 NEW = "SELECT id FROM job WHERE state = 'new' ORDER BY id"
 NEXT = f"{NEW} LIMIT 1 FOR UPDATE SKIP LOCKED"
 ROW = "SELECT id FROM job WHERE id = ? FOR UPDATE"
@@ -341,7 +341,7 @@ def test_without_keys_it_waits_and_warns_once(
     clock: Clock,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(claim, "MOST_KEY_VALUES", 2)
+    monkeypatch.setattr(claim, "MAX_KEY_VALUES", 2)
     query(one, f"{NEW} LIMIT 2 FOR UPDATE SKIP LOCKED")
     clock.each_round = one.commit
     with pytest.warns(PerformanceWarning, match=reason) as caught:

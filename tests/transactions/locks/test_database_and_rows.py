@@ -5,13 +5,13 @@ from __future__ import annotations
 import pytest
 
 from pyrqlite import Connection, OperationalError, SerializationError
-from pyrqlite._database.leases import MOST_TICKETS
+from pyrqlite._database.leases import MAX_TICKETS
 from pyrqlite._plan.binding.system_table_names import QUEUE
-from tests.support.worlds import one_world
+from tests.support.io_modes import sync_only
 from tests.transactions.clients import Connect, query
 from tests.transactions.waiting import PROCESSES, Clock, keep
 
-world = one_world
+io_mode = sync_only
 ROW = "SELECT a FROM t WHERE id = {} FOR UPDATE"
 
 
@@ -106,7 +106,7 @@ def test_two_loops_do_not_wait_for_each_other(
 ) -> None:
     two = connect(max_redirects=process)
     double(two, 2)
-    for key in range(3, MOST_TICKETS + 4):
+    for key in range(3, MAX_TICKETS + 4):
         one.execute(ROW.format(key))
     double(one, 1)
     one.commit()

@@ -13,14 +13,14 @@ from pyrqlite._database.system_tables import lock_tickets
 from pyrqlite._database.system_tables.version_table import LOCK_COUNTER
 from pyrqlite._plan.binding.system_table_names import QUEUE, VERSIONS
 from pyrqlite._transport.sans_io import Request
+from tests.support.io_modes import sync_only
 from tests.support.plain_http import send_once
 from tests.support.servers import RunningServer
-from tests.support.worlds import one_world
 from tests.support.write_queue import write_by_queue
 from tests.transactions.clients import Connect, counting, query
 from tests.transactions.waiting import PROCESSES, Clock, keep
 
-world = one_world
+io_mode = sync_only
 ADD = "UPDATE t SET a = a + 50 WHERE id = 1"
 
 
@@ -149,7 +149,9 @@ def test_a_refused_writer_goes_before_the_next_lock(
 
     def once() -> None:
         # The writer sleeps further up in this thread, so the test answers for it.
-        answer = lock_tickets.beat(each.id for each in writer._session.database.locks.tickets())
+        answer = lock_tickets.heartbeat(
+            each.id for each in writer._session.database.locks.tickets()
+        )
         helper = connect()
         clock.each_round = lambda: helper._run(send_repeatable(helper._session, [answer]))
         lock_again()

@@ -36,7 +36,7 @@ class Sleeps(list[float]):
 def sleeps(monkeypatch: pytest.MonkeyPatch) -> Sleeps:
     noted = Sleeps()
     monkeypatch.setattr(leases, "Sleep", noted)
-    monkeypatch.setattr(leases, "BEAT_SECONDS", 60.0)
+    monkeypatch.setattr(leases, "HEARTBEAT_SECONDS", 60.0)
     return noted
 
 

@@ -16,14 +16,14 @@ from pyrqlite import Connection, OperationalError, _lease_renewal, aio
 from pyrqlite._database.state.session import send_repeatable
 from pyrqlite._database.system_tables import lock_tickets
 from pyrqlite._plan.binding.system_table_names import QUEUE
+from tests.support.io_modes import sync_only
 from tests.support.rqlited import wait_until
 from tests.support.servers import RunningServer
-from tests.support.worlds import one_world
 from tests.transactions.clients import Connect, counting, query
 from tests.transactions.waiting import PROCESSES, Clock, keep
 
 INSERT = "INSERT INTO t(a) VALUES (1)"
-world = one_world
+io_mode = sync_only
 
 
 @PROCESSES
@@ -263,7 +263,7 @@ def test_a_late_beat_deletes_no_later_ticket(one: Connection, other: Connection)
 @pytest.fixture
 def keepers(monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[[], list[threading.Thread]]]:
     """Let real threads keep the locks, and end them after the test. It returns those that run."""
-    monkeypatch.setattr(_lease_renewal, "BEAT_SECONDS", 0.05)
+    monkeypatch.setattr(_lease_renewal, "HEARTBEAT_SECONDS", 0.05)
     before = set(threading.enumerate())
 
     def running() -> list[threading.Thread]:
@@ -314,7 +314,7 @@ def test_the_thread_outlives_any_error(connect: Connect, monkeypatch: pytest.Mon
         rounds.append(arguments)
         raise RuntimeError("can't start new thread")
 
-    monkeypatch.setattr(_lease_renewal, "beat", fail)
+    monkeypatch.setattr(_lease_renewal, "send_heartbeat", fail)
     holder = connect(max_redirects=12)
     holder.lock("report")
     wait_until(lambda: len(rounds) > 1, what="another round")

@@ -14,13 +14,13 @@ from pyrqlite._database.state.session import send_repeatable
 from pyrqlite._plan.binding.system_table_names import QUEUE, VERSIONS
 from pyrqlite._transport.sans_io import Flow, Request, Response, Sleep
 from tests.support.fake_clock import FakeClock
-from tests.support.worlds import one_world
+from tests.support.io_modes import sync_only
 from tests.transactions.clients import Connect, query
 from tests.transactions.waiting import Clock, keep
 
 INSERT = "INSERT INTO t(a) VALUES (1)"
 TICKETS = f"SELECT * FROM {QUEUE}"
-world = one_world
+io_mode = sync_only
 
 
 def fill(connection: Connection) -> None:

@@ -6,11 +6,11 @@ import pytest
 
 from pyrqlite import Connection, OperationalError
 from pyrqlite._transport.sans_io import Request
-from tests.support.worlds import one_world
+from tests.support.io_modes import sync_only
 from tests.transactions.clients import Connect, counting
 from tests.transactions.waiting import PROCESSES, Clock, keep
 
-world = one_world
+io_mode = sync_only
 
 
 @PROCESSES

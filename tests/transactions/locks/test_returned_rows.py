@@ -13,11 +13,11 @@ from pyrqlite._plan.binding.system_table_names import QUEUE
 from pyrqlite._transaction.statements import locking_read
 from pyrqlite._transport.sans_io import Request
 from tests.support.fake_clock import FakeClock
-from tests.support.worlds import one_world
+from tests.support.io_modes import sync_only
 from tests.transactions.clients import Connect, counting, query
 from tests.transactions.waiting import Clock
 
-world = one_world
+io_mode = sync_only
 SHOP = """
     CREATE TABLE customer (id CHAR(32) PRIMARY KEY, name TEXT);
     CREATE TABLE invoice (
@@ -161,7 +161,7 @@ def test_a_result_that_keeps_changing_locks_the_table(
 def test_too_many_rows_lock_the_table_even_after_a_row_lock(
     one: Connection, impatient: Connection, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(locking_read, "MOST_KEY_VALUES", 2)
+    monkeypatch.setattr(locking_read, "MAX_KEY_VALUES", 2)
     query(one, BY_KEY)
     query(one, "SELECT * FROM invoice WHERE total != 20 FOR UPDATE")
     assert is_locked(impatient, SECOND)

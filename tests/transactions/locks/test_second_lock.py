@@ -8,11 +8,11 @@ from pyrqlite import Connection, OperationalError, SerializationError
 from pyrqlite._database.state.session import send_repeatable
 from pyrqlite._database.system_tables import lock_tickets
 from pyrqlite._plan.binding.system_table_names import QUEUE
-from tests.support.worlds import one_world
+from tests.support.io_modes import sync_only
 from tests.transactions.clients import Connect, counting, query
 from tests.transactions.waiting import PROCESSES, Clock, keep
 
-world = one_world
+io_mode = sync_only
 ROW = "SELECT a FROM t WHERE id = {} FOR UPDATE"
 
 

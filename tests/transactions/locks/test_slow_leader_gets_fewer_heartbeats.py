@@ -10,9 +10,9 @@ from pyrqlite import Connection, _lease_renewal
 from pyrqlite._runner import run
 from pyrqlite._transport.sans_io import Response, SendAll, SendResult
 from pyrqlite.node import Node, node_from_url
-from tests.support.worlds import one_world
+from tests.support.io_modes import sync_only
 
-world = one_world
+io_mode = sync_only
 LEADER, *FOLLOWERS = NODES = [node_from_url(f"http://node:{port}") for port in (1, 2, 3)]
 WRITE, READ = "/db/execute", "/db/query"
 
@@ -58,6 +58,6 @@ def test_one_round(
     nodes = SimpleNamespace(proxy=proxy, known=NODES, choose=lambda _: LEADER)
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(session.cluster, "nodes", nodes)
-        flow = _lease_renewal.beat(session, {*session.database.locks.tickets()})
+        flow = _lease_renewal.send_heartbeat(session, {*session.database.locks.tickets()})
         run(flow, session.cluster.transport.send, waits.append, send_all)
     assert (written, sum(waits)) == (receivers, seconds)

@@ -11,11 +11,11 @@ from pyrqlite._database.system_tables import lock_tickets
 from pyrqlite._plan.binding.system_table_names import QUEUE
 from pyrqlite._protocol.messages import WireStatement
 from pyrqlite._transport.sans_io import Sleep
-from tests.support.worlds import one_world
+from tests.support.io_modes import sync_only
 from tests.transactions.clients import Connect, counting, query
 from tests.transactions.waiting import Clock, keep
 
-world = one_world
+io_mode = sync_only
 COUNTERS = f"SELECT ticket, beats FROM {QUEUE} ORDER BY number"
 
 
@@ -83,13 +83,13 @@ def test_it_answers_a_question(
         keep(one)
         _, (ticket, beats) = query(other, COUNTERS)
         seen.append(beats)
-        send(other, lock_tickets.ask([ticket]))
+        send(other, lock_tickets.request_heartbeat([ticket]))
 
     clock.each_round = ask
     with pytest.raises(OperationalError, match="database is locked"):
         connect(max_redirects=8, lock_timeout=2).lock("report")
     assert len({*seen}) == 4
-    assert not any(map(lock_tickets.is_asked, seen))
+    assert not any(map(lock_tickets.is_heartbeat_requested, seen))
 
 
 @pytest.mark.parametrize("stamp", [0, 2**50], ids=["a clock behind", "a clock ahead"])
@@ -102,8 +102,8 @@ def test_only_those_who_do_not_answer_are_evicted(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     def answer() -> None:
-        if lock_tickets.is_asked(dict(query(other, COUNTERS))[1]):
-            send(other, lock_tickets.beat([1]))
+        if lock_tickets.is_heartbeat_requested(dict(query(other, COUNTERS))[1]):
+            send(other, lock_tickets.heartbeat([1]))
 
     monkeypatch.setattr(lock_tickets, "stamp", lambda: stamp)
     line_up(one, 3)
@@ -113,10 +113,10 @@ def test_only_those_who_do_not_answer_are_evicted(
     assert query(other, f"SELECT ticket FROM {QUEUE}") == [(1,)]
 
 
-@pytest.mark.parametrize(("turn", "most_polls"), [(0.005, 10), (0.05, 25), (0.2, 45)])
+@pytest.mark.parametrize(("turn", "max_polls"), [(0.005, 10), (0.05, 25), (0.2, 45)])
 def test_a_long_queue_costs_few_polls_and_no_delay(
     turn: float,
-    most_polls: int,
+    max_polls: int,
     one: Connection,
     connect: Connect,
     clock: Clock,
@@ -132,5 +132,5 @@ def test_a_long_queue_costs_few_polls_and_no_delay(
     waiter = connect(max_redirects=8)
     sent = counting(waiter)
     waiter.lock("report")
-    assert len(sent.requests) <= most_polls
+    assert len(sent.requests) <= max_polls
     assert 31 <= clock.now / turn < 32

@@ -30,8 +30,8 @@ ALTER TABLE new RENAME TO {table}
 
 
 @pytest.fixture
-def url(enforcing: str) -> str:
-    return enforcing
+def url(fk_server: str) -> str:
+    return fk_server
 
 
 @pytest.fixture

@@ -64,12 +64,12 @@ def compare(url: str, program: list[str]) -> None:
 
 @pytest.mark.parametrize("keys", ["ON", "OFF"])
 @pytest.mark.parametrize("program", PROGRAMS)
-def test_renames_match_sqlite(enforcing: str, keys: str, program: str) -> None:
-    compare(enforcing, [f"PRAGMA foreign_keys = {keys}", *PROGRAMS[program]])
+def test_renames_match_sqlite(fk_server: str, keys: str, program: str) -> None:
+    compare(fk_server, [f"PRAGMA foreign_keys = {keys}", *PROGRAMS[program]])
 
 
-def test_a_failed_script_applies_nothing(enforcing: str) -> None:
-    with closing(sqlite3.connect(enforcing)) as connection:
+def test_a_failed_script_applies_nothing(fk_server: str) -> None:
+    with closing(sqlite3.connect(fk_server)) as connection:
         connection.executescript(f"PRAGMA foreign_keys = ON; {SCHEMA}")
         before = [outcome(connection, sql) for sql in STATE]
         assert "already another table" in outcome(connection, "; ".join(WITH_ERROR))

@@ -95,8 +95,8 @@ def oracle() -> Iterator[standard.Connection]:
 
 
 @pytest.fixture
-def connection(enforcing: str) -> Iterator[sqlite3.Connection]:
-    with closing(sqlite3.connect(enforcing, isolation_level=None)) as opened:
+def connection(fk_server: str) -> Iterator[sqlite3.Connection]:
+    with closing(sqlite3.connect(fk_server, isolation_level=None)) as opened:
         opened.executescript(SCHEMA)
         yield opened
         opened.rollback()
@@ -105,26 +105,26 @@ def connection(enforcing: str) -> Iterator[sqlite3.Connection]:
 @pytest.mark.parametrize("keys", ["ON", "OFF"])
 @pytest.mark.parametrize("begin", ["SELECT 1", "BEGIN"])
 def test_writes_are_as_in_sqlite(
-    connection: sqlite3.Connection, oracle: Any, enforcing: str, keys: str, begin: str
+    connection: sqlite3.Connection, oracle: Any, fk_server: str, keys: str, begin: str
 ) -> None:
     for each in (connection, oracle):
         each.execute(f"PRAGMA foreign_keys = {keys}")
         each.execute(begin)
     repair = executing("UPDATE bin SET folder = NULL")
     compare(connection, oracle, [*CALLS, repair, lambda each: each.commit()])
-    assert not is_on_at_server(enforcing)
+    assert not is_on_at_server(fk_server)
 
 
-def test_a_write_that_fails_leaves_it_off(connection: sqlite3.Connection, enforcing: str) -> None:
+def test_a_write_that_fails_leaves_it_off(connection: sqlite3.Connection, fk_server: str) -> None:
     connection.execute("PRAGMA foreign_keys = ON")
     for row in ("3, 'c', 'cat'", "2, 'c', 'cat'"):  # in the statement, and at its commit
         with pytest.raises(sqlite3.IntegrityError):
             connection.execute(f"REPLACE INTO note VALUES ({row})")
-        assert not is_on_at_server(enforcing)
+        assert not is_on_at_server(fk_server)
     connection.execute("BEGIN")
     connection.execute(REPLACE)
     connection.rollback()
-    assert not is_on_at_server(enforcing)
+    assert not is_on_at_server(fk_server)
 
 
 def test_a_script_meets_its_own_triggers(connection: sqlite3.Connection, oracle: Any) -> None:
@@ -159,8 +159,8 @@ def test_a_transaction_has_one_setting(
     assert connection.execute("SELECT count(*) FROM bin").fetchall() == [(first == "ON",)]
 
 
-def test_such_a_write_cannot_be_queued(connection: sqlite3.Connection, enforcing: str) -> None:
-    with closing(pyrqlite.connect(enforcing, autocommit=True)) as other:
+def test_such_a_write_cannot_be_queued(connection: sqlite3.Connection, fk_server: str) -> None:
+    with closing(pyrqlite.connect(fk_server, autocommit=True)) as other:
         other.execute("PRAGMA recursive_triggers = ON")
         with pytest.raises(pyrqlite.NotSupportedError, match="recursive_triggers = OFF"):
             other.execute(REPLACE, queue=True)

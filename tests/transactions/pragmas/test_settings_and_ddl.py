@@ -8,12 +8,12 @@ from typing import Any
 import pytest
 
 from pyrqlite import Connection, NotSupportedError
+from tests.support.io_modes import sync_only
 from tests.support.plain_http import PlainClient
 from tests.support.servers import RunningServer
-from tests.support.worlds import one_world
 from tests.transactions.clients import counting, query
 
-world = one_world  # nothing here depends on how requests are carried
+io_mode = sync_only  # nothing here depends on how requests are carried
 
 LOGGED = "CREATE TRIGGER logged AFTER DELETE ON t BEGIN INSERT INTO plain VALUES (old.id, 0); END"
 REPLACE = "REPLACE INTO t VALUES (1, 0, 'new')"
@@ -131,7 +131,7 @@ def test_a_read_that_may_go_on_to_the_leader_needs_its_schema(
     sent = counting(connection)
     with pytest.raises(NotSupportedError, match="= OFF"):
         connection.execute("SELECT b FROM v", **options)
-    assert all(request.kind.led for request in sent.requests)
+    assert all(request.kind.needs_leader for request in sent.requests)
 
 
 def test_a_column_may_have_the_name_of_a_view(connection: Connection) -> None:

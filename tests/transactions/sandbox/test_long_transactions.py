@@ -18,12 +18,12 @@ from pyrqlite._protocol.messages import WireResult
 from pyrqlite._sandbox.transaction_sandbox import TransactionSandbox
 from pyrqlite._transaction.workspace.predicate_queries import unpack_predicates
 from pyrqlite._transaction.workspace.workspace import Workspace
+from tests.support.io_modes import sync_only
 from tests.support.rqlited import NodeOptions, running_node
 from tests.support.servers import RunningServer, fresh
-from tests.support.worlds import one_world
 from tests.transactions.clients import Connect, Counting, counting, query
 
-world = one_world
+io_mode = sync_only
 
 SETUP = """
 CREATE TABLE old (id INTEGER PRIMARY KEY, a UNIQUE);

@@ -29,10 +29,10 @@ def migrate(connection: Any) -> list[Any]:
     return [connection.execute(f"SELECT * FROM {name}").fetchall() for name in ("child3", "late")]
 
 
-def test_a_delete_reaches_both(enforcing: str) -> None:
+def test_a_delete_reaches_both(fk_server: str) -> None:
     with (
         closing(sqlite3.connect(":memory:")) as oracle,
-        closing(pyrqlite.connect(enforcing)) as connection,
+        closing(pyrqlite.connect(fk_server)) as connection,
     ):
         oracle.execute("PRAGMA foreign_keys = ON")
         assert migrate(connection) == migrate(oracle) == [[(2, 2)], [(2, 2)]]

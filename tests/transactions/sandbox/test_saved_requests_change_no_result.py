@@ -6,10 +6,10 @@ import pytest
 
 from pyrqlite import Connection, IntegrityError, ProgrammingError, SerializationError
 from pyrqlite._protocol.messages import dumps
-from tests.support.worlds import one_world
+from tests.support.io_modes import sync_only
 from tests.transactions.clients import query
 
-world = one_world  # nothing here depends on how requests are carried
+io_mode = sync_only  # nothing here depends on how requests are carried
 
 BILLS = """
 CREATE TABLE bill (shop INTEGER, id INTEGER, PRIMARY KEY (shop, id));

@@ -12,12 +12,12 @@ from sqlalchemy import create_engine, exc, inspect
 
 import pyrqlite
 from pyrqlite import Connection, ProgrammingError
+from tests.support.io_modes import asyncio_is_slow
 from tests.support.servers import RunningServer
-from tests.support.worlds import asyncio_is_slow
 from tests.support.write_queue import write_by_queue
 from tests.transactions.clients import Connect, counting, query
 
-world = asyncio_is_slow
+io_mode = asyncio_is_slow
 INSERT = "INSERT INTO plain VALUES (1, 1)"
 REFUSED = "has the name 'app', not 'test': nothing was applied"
 WRITES: dict[str, Callable[[Connection], Any]] = {

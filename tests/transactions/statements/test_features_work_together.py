@@ -7,10 +7,10 @@ import math
 import pytest
 
 from pyrqlite import Connection, IntegrityError, ProgrammingError, SerializationError
-from tests.support.worlds import one_world
+from tests.support.io_modes import sync_only
 from tests.transactions.clients import query
 
-world = one_world  # nothing here depends on how requests are carried
+io_mode = sync_only  # nothing here depends on how requests are carried
 
 
 @pytest.mark.parametrize(

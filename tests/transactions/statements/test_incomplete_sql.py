@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from pyrqlite import Connection, DatabaseError
-from tests.support.worlds import one_world
+from tests.support.io_modes import sync_only
 
-world = one_world  # nothing here depends on how requests are carried
+io_mode = sync_only  # nothing here depends on how requests are carried
 
 INCOMPLETE = [
     "DELETE FROM t WHERE",

@@ -15,9 +15,9 @@ import pytest
 from pyrqlite import Connection, OperationalError, ProgrammingError, SerializationError
 from pyrqlite._plan.packing import packed_query, row_window
 from pyrqlite._transaction.log import digest
-from tests.support.worlds import asyncio_is_slow
+from tests.support.io_modes import asyncio_is_slow
 
-world = asyncio_is_slow
+io_mode = asyncio_is_slow
 
 SERIES = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < {}) "
 EVENTS = rf"""

@@ -70,12 +70,12 @@ def test_rows_are_stored_as_they_were_made(writer: Connection) -> None:
 
 def test_a_value_is_adapted_once(writer: Connection, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(pyrqlite.types.adapters, float, lambda value: value * 2)
-    pyrqlite.types.AS_THEY_ARE.remove(float)
+    pyrqlite.types.NATIVE_TYPES.remove(float)
     try:
         writer.execute(INSERT, (1.0,))
         writer.executemany(INSERT, [(2.0,), (3.0,)])
     finally:
-        pyrqlite.types.AS_THEY_ARE.add(float)
+        pyrqlite.types.NATIVE_TYPES.add(float)
     assert query(writer, STORED) == [(2.0, "real"), (4.0, "real"), (6.0, "real")]
 
 

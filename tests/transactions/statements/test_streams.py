@@ -18,12 +18,12 @@ from pyrqlite._transport import Transport
 from pyrqlite._transport.sans_io import Request, Response, ResponseLost
 from pyrqlite.node import Node
 from tests.costs.meter import measure
+from tests.support.io_modes import ASYNCIO, SYNC, asyncio_is_slow, replace_transport
 from tests.support.servers import ClusterFactory
-from tests.support.worlds import ASYNCIO, SYNC, asyncio_is_slow, replace_transport
 from tests.transactions.clients import Connect
 from tests.transactions.conftest import TABLES
 
-world = asyncio_is_slow
+io_mode = asyncio_is_slow
 
 DATA = """
 WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 40)
@@ -85,7 +85,7 @@ ROWS = [(n, n % 3) for n in range(1, 41)]
 
 @pytest.fixture(autouse=True)
 def _small_responses_are_large(monkeypatch: pytest.MonkeyPatch) -> None:
-    for name, size in {"_LARGE_RESPONSE": 20, "_LONG_TEXT": 20, "_PIECE": 7}.items():
+    for name, size in {"_LARGE_RESPONSE": 20, "_LONG_TEXT": 20, "_CHUNK_SIZE": 7}.items():
         monkeypatch.setattr(spool, name, size)
 
 
@@ -288,9 +288,9 @@ def test_streams_go_on_after_the_leader_has_died(cluster_factory: ClusterFactory
     url = "http://" + ",".join(node.url.removeprefix("http://") for node in cluster.nodes)
     with ExitStack() as stack:
         clients = [
-            stack.enter_context(closing(world.connect(url, autocommit=n > 1)))
+            stack.enter_context(closing(io_mode.connect(url, autocommit=n > 1)))
             for n in range(4)
-            for world in (SYNC, ASYNCIO)
+            for io_mode in (SYNC, ASYNCIO)
         ]
         clients[-1].executescript(TABLES + DATA)
         streams = [stream(client, PAGED) for client in clients]

@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from pyrqlite import Connection, NotSupportedError, ProvisionalValueWarning
-from tests.support.worlds import asyncio_is_slow
+from tests.support.io_modes import asyncio_is_slow
 from tests.transactions.clients import query
 
-world = asyncio_is_slow
+io_mode = asyncio_is_slow
 
 pytestmark = pytest.mark.filterwarnings(
     "ignore::pyrqlite.DeterminismWarning", "error::pyrqlite.ProvisionalValueWarning"

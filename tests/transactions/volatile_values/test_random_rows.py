@@ -6,14 +6,14 @@ import pytest
 
 import pyrqlite
 from pyrqlite import Connection
-from tests.support.worlds import SYNC, World
+from tests.support.io_modes import SYNC, IOMode
 from tests.transactions.clients import Connect, counting, query
 
 FILL = "INSERT INTO t (id, a) VALUES (1, 1), (2, 1), (3, 2), (4, 2)"
 
 
 @pytest.fixture
-def world() -> World:
+def io_mode() -> IOMode:
     return SYNC
 
 

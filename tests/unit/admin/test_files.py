@@ -42,9 +42,9 @@ class Stream(io.RawIOBase):
         return True
 
     def write(self, data: object) -> int:
-        piece = bytes(cast(bytes, data))[:10]
-        self.taken += piece
-        return len(piece)
+        chunk = bytes(cast(bytes, data))[:10]
+        self.taken += chunk
+        return len(chunk)
 
 
 class TestTargets:

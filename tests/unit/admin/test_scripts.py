@@ -113,10 +113,10 @@ def test_large_statements_are_not_held(tmp_path: Path) -> None:
     try:
         with file.open("rb") as opened:
             assert check_script(opened, "script.sql").is_one_transaction
-        most = tracemalloc.get_traced_memory()[1]
+        maximum = tracemalloc.get_traced_memory()[1]
     finally:
         tracemalloc.stop()
-    assert most < 3 * size
+    assert maximum < 3 * size
 
 
 def test_comments_that_never_end_take_no_time(tmp_path: Path) -> None:

@@ -13,7 +13,7 @@ import pytest
 from pyrqlite._cluster.failover import send_request
 from pyrqlite._transport.sans_io import Request, RequestKind, SendAll, SendResult
 from pyrqlite.node import Node
-from tests.unit.cluster.world import OK, READ, WRITE, Told, World, made
+from tests.unit.cluster.fake_cluster import OK, READ, WRITE, FakeCluster, Told, made
 from tests.unit.nodes import Nodes, Reply, attempts, failed_request, no_leader, redirect
 
 ROLES = {
@@ -41,7 +41,7 @@ class Balancer:
         return redirect("http://x:4001/") if role == "follower" and request.wants_redirect else OK
 
     def together(self, io_operation: SendAll) -> list[SendResult]:
-        return World({"a": ROLES[next(self._roles)]}).together(io_operation)
+        return FakeCluster({"a": ROLES[next(self._roles)]}).together(io_operation)
 
 
 @pytest.mark.parametrize("discovery", [False, True])
@@ -63,7 +63,7 @@ def test_two_balancers() -> None:
             return balancers[node.host].reply(node, request)
 
         def together(io_operation: SendAll) -> list[SendResult]:
-            return World(
+            return FakeCluster(
                 {host: ROLES[next(each._roles)] for host, each in balancers.items()}
             ).together(io_operation)
 

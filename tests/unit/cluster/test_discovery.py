@@ -5,75 +5,83 @@ from __future__ import annotations
 import pytest
 
 from pyrqlite._cluster.cluster import Cluster
-from pyrqlite._cluster.discovery import MOST_KNOWN, find_leader, update_nodes
-from pyrqlite._cluster.leader_probe import MOST_ASKED
+from pyrqlite._cluster.discovery import MAX_KNOWN_NODES, find_leader, update_nodes
+from pyrqlite._cluster.leader_probe import MAX_PROBED_NODES
 from pyrqlite._cluster.retry_policies import with_deadline
 from pyrqlite._cluster.single_flight import SingleFlight
 from pyrqlite._transport.sans_io import Flow, RequestKind, Response, SendAll, SendResult, Sleep
-from tests.unit.cluster.world import Told, World, listed, made, play, search
+from tests.unit.cluster.fake_cluster import FakeCluster, Told, listed, made, play, search
 from tests.unit.nodes import Nodes
 
 
 class TestLeader:
     def test_is_found(self) -> None:
         known = made()
-        probe = search(World({"a": Told(), "b": Told(leads=True), "c": Told()}), known)
+        probe = search(FakeCluster({"a": Told(), "b": Told(leads=True), "c": Told()}), known)
         assert probe.leader is not None
         assert probe.leader.host == "b"
         assert known.nodes.leader == probe.leader
 
     def test_of_an_earlier_term_is_none(self) -> None:
-        world = World({"a": Told(term=3), "b": Told(leads=True, term=2), "c": Told(term=3)})
-        assert search(world, made()).leader is None
+        fake_cluster = FakeCluster(
+            {"a": Told(term=3), "b": Told(leads=True, term=2), "c": Told(term=3)}
+        )
+        assert search(fake_cluster, made()).leader is None
 
     def test_of_the_latest_term(self) -> None:
         old, new = Told(leads=True, term=2), Told(leads=True, term=3, seconds=0.1)
-        probe = search(World({"a": old, "b": Told(term=2), "c": new}), made())
+        probe = search(FakeCluster({"a": old, "b": Told(term=2), "c": new}), made())
         # The first two have a majority, and neither knows of the third.
         assert probe.leader is not None
-        world = World({"a": old, "b": Told(term=3), "c": new})
-        probe = search(world, made())
+        fake_cluster = FakeCluster({"a": old, "b": Told(term=3), "c": new})
+        probe = search(fake_cluster, made())
         assert probe.leader is not None
         assert probe.leader.host == "c"
 
     @pytest.mark.parametrize("seconds", [0.0, 0.1, 1.0])
     def test_of_another_cluster_is_none(self, seconds: float) -> None:
         """A node that has lost its data, and leads itself; or the address is another cluster's by now."""
-        for stranger in (
+        for foreign_node in (
             Told(leads=True, term=9, members=("a",), seconds=seconds),
             Told(leads=True, term=9, members=("x", "y"), seconds=seconds),
             Told(term=9, members=("x", "y"), seconds=seconds),
         ):
-            world = World(
-                {"a": stranger, "b": Told(leads=True, term=3), "c": Told(term=3, seconds=0.5)}
+            fake_cluster = FakeCluster(
+                {"a": foreign_node, "b": Told(leads=True, term=3), "c": Told(term=3, seconds=0.5)}
             )
-            probe = search(world, made())
+            probe = search(fake_cluster, made())
             assert probe.leader is not None
             assert probe.leader.host == "b"
-            world.told["b"].leads = False
-            probe = search(world, made())
+            fake_cluster.told["b"].leads = False
+            probe = search(fake_cluster, made())
             assert probe.leader is None
             assert "a" not in {node.host for node in probe.followers}
 
     def test_of_whom_the_latest_term_is_known(self) -> None:
         """A node that has lost its data, and one that has not: there is no third to ask."""
-        world = World({"a": Told(leads=True, term=2, members=("a",)), "b": Told(term=5)})
-        assert search(world, made()).leader is None
-        world = World({"a": Told(term=5, members=("a", "b", "x")), "b": Told(leads=True, term=5)})
-        assert search(world, made()).leader is not None
+        fake_cluster = FakeCluster(
+            {"a": Told(leads=True, term=2, members=("a",)), "b": Told(term=5)}
+        )
+        assert search(fake_cluster, made()).leader is None
+        fake_cluster = FakeCluster(
+            {"a": Told(term=5, members=("a", "b", "x")), "b": Told(leads=True, term=5)}
+        )
+        assert search(fake_cluster, made()).leader is not None
 
     def test_does_not_wait_for_a_silent_node(self) -> None:
-        world = World({"a": Told(silent=True), "b": Told(leads=True), "c": Told()})
+        fake_cluster = FakeCluster({"a": Told(silent=True), "b": Told(leads=True), "c": Told()})
         known = made()
-        assert search(world, known).leader is not None
+        assert search(fake_cluster, known).leader is not None
         assert not known.nodes.is_in_backoff(known.nodes.seeds[0])
 
     def test_followers_count_when_they_have_heard_of_one_since(self) -> None:
         known = made()
         known.nodes.set_leader(known.nodes.seeds[0])
         known.nodes.mark_failed(known.nodes.seeds[0])
-        world = World({"b": Told(contact="0.1ns", seconds=0), "c": Told(contact="1m2.5s")})
-        probe = search(world, known)
+        fake_cluster = FakeCluster(
+            {"b": Told(contact="0.1ns", seconds=0), "c": Told(contact="1m2.5s")}
+        )
+        probe = search(fake_cluster, known)
         assert probe.leader is None
         assert [node.host for node in probe.followers] == ["b"]
         assert {node.host for node in probe.statuses} == {"b", "c"}
@@ -109,75 +117,77 @@ class TestLeader:
 
 
 class TestLookingAround:
-    def look(self, world: World, known: Cluster) -> list[str]:
-        play(world, update_nodes(known))
+    def look(self, fake_cluster: FakeCluster, known: Cluster) -> list[str]:
+        play(fake_cluster, update_nodes(known))
         return [node.host for node in known.nodes.known]
 
     def test_nodes_are_found(self) -> None:
         nodes = {"a": Told(leads=True, nodes=listed("a", "b", "c")), "b": Told(), "c": Told()}
         known = made("a")
-        assert self.look(World(nodes), known) == ["a", "b", "c"]
+        assert self.look(FakeCluster(nodes), known) == ["a", "b", "c"]
         assert known.nodes.leader == known.nodes.seeds[0]
 
     def test_only_where_it_is_wanted(self) -> None:
         nodes = {"a": Told(leads=True, nodes=listed("a", "b", "c")), "b": Told(), "c": Told()}
-        assert self.look(World(nodes), made("a", discovery=False)) == ["a"]
+        assert self.look(FakeCluster(nodes), made("a", discovery=False)) == ["a"]
 
     def test_ones_that_cannot_be_reached_are_left_out(self) -> None:
-        world = World({"a": Told(leads=True, nodes=listed("a", "b", "c")), "c": Told()})
-        assert self.look(world, made("a")) == ["a", "c"]
+        fake_cluster = FakeCluster(
+            {"a": Told(leads=True, nodes=listed("a", "b", "c")), "c": Told()}
+        )
+        assert self.look(fake_cluster, made("a")) == ["a", "c"]
 
     def test_address_of_another_machine_is_left_out(self) -> None:
         """Behind NAT an advertised address may be anybody's."""
         nodes = {"a": Told(leads=True, nodes=listed("a", "b")), "b": Told(id="someone else")}
-        assert self.look(World(nodes), made("a")) == ["a"]
+        assert self.look(FakeCluster(nodes), made("a")) == ["a"]
 
     def test_users_address_of_a_node_is_kept(self) -> None:
         nodes = {"nat": Told(id="a", leads=True, nodes=listed("a", "b")), "b": Told(), "a": Told()}
         known = made("nat")
-        assert self.look(World(nodes), known) == ["nat", "b"]
+        assert self.look(FakeCluster(nodes), known) == ["nat", "b"]
 
     def test_a_node_that_is_down_is_kept_while_it_is_listed(self) -> None:
         leader = Told(leads=True, nodes=listed("a", "b", "c"))
-        world = World({"a": leader, "b": Told(), "c": Told()})
+        fake_cluster = FakeCluster({"a": leader, "b": Told(), "c": Told()})
         known = made("a")
-        self.look(world, known)
-        del world.told["c"]
+        self.look(fake_cluster, known)
+        del fake_cluster.told["c"]
         leader.nodes = {"nodes": [*listed("a", "b")["nodes"], {"id": "c", "reachable": False}]}
-        assert sorted(self.look(world, known)) == ["a", "b", "c"]
+        assert sorted(self.look(fake_cluster, known)) == ["a", "b", "c"]
 
     def test_cluster_that_changes(self) -> None:
         leader = Told(leads=True, nodes=listed("a", "b", "c"))
-        world = World({"a": leader, "b": Told(), "c": Told()})
+        fake_cluster = FakeCluster({"a": leader, "b": Told(), "c": Told()})
         known = made("a,b")
-        assert self.look(world, known) == ["a", "b", "c"]
+        assert self.look(fake_cluster, known) == ["a", "b", "c"]
         leader.nodes, leader.members = listed("a", "b", "d"), ("a", "b", "d")
-        world.told["d"] = Told(members=leader.members)
-        assert self.look(world, known) == ["a", "b", "d"]
+        fake_cluster.told["d"] = Told(members=leader.members)
+        assert self.look(fake_cluster, known) == ["a", "b", "d"]
         leader.nodes, leader.members = listed("a", "d"), ("a", "d")
-        assert self.look(world, known) == ["a", "d", "b"]  # to be looked at, not asked
+        assert self.look(fake_cluster, known) == ["a", "d", "b"]  # to be looked at, not asked
         assert [node.host for node in known.nodes.others(())] == ["a", "d"]
         leader.nodes, leader.members = listed("a", "b"), ("a", "b")
-        assert self.look(world, known) == ["a", "b"]
+        assert self.look(fake_cluster, known) == ["a", "b"]
 
     def test_a_follower_is_not_believed(self) -> None:
-        world = World({"a": Told(nodes=listed("a", "evil")), "evil": Told()})
-        assert self.look(world, made("a")) == ["a"]
-        assert world.asked == ["a /status"]
+        fake_cluster = FakeCluster({"a": Told(nodes=listed("a", "evil")), "evil": Told()})
+        assert self.look(fake_cluster, made("a")) == ["a"]
+        assert fake_cluster.asked == ["a /status"]
 
     def test_translator(self) -> None:
         nodes = {"a": Told(leads=True, nodes=listed("a", "b", "c")), "outside": Told(id="c")}
         addresses = {"http://c:4001": "http://outside:1"}
         known = made("a", translate_address=addresses.get)
-        assert self.look(World(nodes), known) == ["a", "outside"]
+        assert self.look(FakeCluster(nodes), known) == ["a", "outside"]
 
     def test_thousands(self) -> None:
         hosts = [f"n{number}" for number in range(5000)]
-        world = World({host: Told() for host in hosts})
-        world.told["a"] = Told(leads=True, nodes=listed("a", *hosts))
+        fake_cluster = FakeCluster({host: Told() for host in hosts})
+        fake_cluster.told["a"] = Told(leads=True, nodes=listed("a", *hosts))
         known = made("a")
-        assert len(self.look(world, known)) <= MOST_KNOWN + 1
-        assert len(world.asked) <= 2 * MOST_ASKED + 2
+        assert len(self.look(fake_cluster, known)) <= MAX_KNOWN_NODES + 1
+        assert len(fake_cluster.asked) <= 2 * MAX_PROBED_NODES + 2
 
     @pytest.mark.parametrize(
         "nodes",
@@ -203,14 +213,14 @@ class TestLookingAround:
         ],
     )
     def test_garbage(self, nodes: object) -> None:
-        world = World({"a": Told(leads=True, nodes=nodes), "evil": Told()})
-        assert self.look(world, made("a")) == ["a"]
-        assert not [asked for asked in world.asked if "evil" in asked]
+        fake_cluster = FakeCluster({"a": Told(leads=True, nodes=nodes), "evil": Told()})
+        assert self.look(fake_cluster, made("a")) == ["a"]
+        assert not [asked for asked in fake_cluster.asked if "evil" in asked]
 
     def test_no_credentials_without_tls(self) -> None:
-        world = World({"a": Told(leads=True, nodes=listed("a", "b")), "b": Told()})
+        fake_cluster = FakeCluster({"a": Told(leads=True, nodes=listed("a", "b")), "b": Told()})
         known = made("a", scheme="https", user="me", password="secret")
-        assert self.look(world, known) == ["a"]
+        assert self.look(fake_cluster, known) == ["a"]
 
     def test_latencies_are_measured(self) -> None:
         nodes = {
@@ -219,7 +229,7 @@ class TestLookingAround:
             "c": Told(silent=True),
         }
         known = made(discovery=False)
-        self.look(World(nodes), known)
+        self.look(FakeCluster(nodes), known)
         assert known.nodes.choose(RequestKind.ANY_NODE).host == "b"
         assert known.nodes.is_in_backoff(known.nodes.seeds[2])
 

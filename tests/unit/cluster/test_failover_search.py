@@ -24,26 +24,28 @@ from pyrqlite._transport.sans_io import (
 )
 from pyrqlite.errors import NoLeaderError, OperationalError, UnreachableError
 from pyrqlite.node import Node
-from tests.unit.cluster.world import LOCAL, OK, READ, WRITE, Told, World, made, play
+from tests.unit.cluster.fake_cluster import LOCAL, OK, READ, WRITE, FakeCluster, Told, made, play
 from tests.unit.nodes import Answering, Nodes, Reply, redirect
 
 
 class TestWrites:
     """Writes around the loss of a leader."""
 
-    def lost(self, known: Cluster, world: World) -> None:
+    def lost(self, known: Cluster, fake_cluster: FakeCluster) -> None:
         """Have the driver know a leader, and lose it."""
         known.nodes.set_leader(known.nodes.seeds[0])
-        nodes = Nodes(ResponseLost("silence", timed_out=True), together=world.together)
+        nodes = Nodes(ResponseLost("silence", timed_out=True), together=fake_cluster.together)
         with pytest.raises(OutcomeUnknownError):
             nodes.play(send_request(known, WRITE))
 
     def test_nobody_is_asked_before_the_search(self) -> None:
         """A follower whose leader is stopped would keep the write for a minute."""
         known = made()
-        world = World({"a": Told(silent=True), "b": Told(contact="5s"), "c": Told(contact="5s")})
-        self.lost(known, world)
-        nodes = Nodes(together=world.together)
+        fake_cluster = FakeCluster(
+            {"a": Told(silent=True), "b": Told(contact="5s"), "c": Told(contact="5s")}
+        )
+        self.lost(known, fake_cluster)
+        nodes = Nodes(together=fake_cluster.together)
         with pytest.raises(NoLeaderError) as caught:
             nodes.play(send_request(known, WRITE))
         assert nodes.sent == []
@@ -58,28 +60,30 @@ class TestWrites:
 
     def test_dead_nodes_are_reported_with_the_reason(self) -> None:
         known = made()
-        world = World({"b": Told(contact="5s")})
-        self.lost(known, world)
+        fake_cluster = FakeCluster({"b": Told(contact="5s")})
+        self.lost(known, fake_cluster)
         with pytest.raises(NoLeaderError, match="http://a:4001: refused"):
-            Nodes(together=world.together).play(send_request(known, WRITE))
+            Nodes(together=fake_cluster.together).play(send_request(known, WRITE))
 
     def test_another_thread_has_found_the_leader_just_now(self) -> None:
         known = made()
         known.nodes.set_leader(known.nodes.seeds[1])
-        node, nodes = play(World(), _Failover(known, WRITE).first_node())
+        node, nodes = play(FakeCluster(), _Failover(known, WRITE).first_node())
         assert node.host == "b"
         assert nodes.looks == []
 
     def test_new_leader_is_asked(self) -> None:
         known = made()
-        world = World({"a": Told(silent=True), "b": Told(contact="5s"), "c": Told(contact="5s")})
-        self.lost(known, world)
+        fake_cluster = FakeCluster(
+            {"a": Told(silent=True), "b": Told(contact="5s"), "c": Told(contact="5s")}
+        )
+        self.lost(known, fake_cluster)
 
         def elect(io_operation: SendAll) -> list[SendResult]:
             if len(nodes.looks) == 3:
-                world.told["c"] = Told(leads=True, term=3)
-                world.told["b"] = Told(term=3)
-            return world.together(io_operation)
+                fake_cluster.told["c"] = Told(leads=True, term=3)
+                fake_cluster.told["b"] = Told(term=3)
+            return fake_cluster.together(io_operation)
 
         nodes = Nodes(OK, together=elect)
         assert nodes.play(send_request(known, WRITE)).node.host == "c"
@@ -87,21 +91,21 @@ class TestWrites:
 
     def test_nodes_that_may_not_tell_are_asked_by_the_write_itself(self) -> None:
         known = made()
-        world = World({"b": Told(mute=True), "c": Told(mute=True)})
-        self.lost(known, world)
+        fake_cluster = FakeCluster({"b": Told(mute=True), "c": Told(mute=True)})
+        self.lost(known, fake_cluster)
         responses = [redirect("http://c:4001/"), OK]
-        _, nodes = play(world, send_request(known, WRITE), *responses)
+        _, nodes = play(fake_cluster, send_request(known, WRITE), *responses)
         assert nodes.hosts == ["b", "c"]
 
     def test_leader_that_cannot_be_reached_is_reached_by_a_follower(self) -> None:
         known = made(host="b")
-        world = World({"b": Told(contact="-")})
+        fake_cluster = FakeCluster({"b": Told(contact="-")})
         b = known.nodes.seeds[0]
 
         def heard(io_operation: SendAll) -> list[SendResult]:
             # Just now, so later than the leader was lost.
-            world.told["b"] = Told(contact=0, seconds=0)
-            return world.together(io_operation)
+            fake_cluster.told["b"] = Told(contact=0, seconds=0)
+            return fake_cluster.together(io_operation)
 
         nodes = Nodes(
             redirect("http://x:4001/"), redirect("http://x:4001/"), OK, OK, together=heard
@@ -117,16 +121,16 @@ class TestWrites:
         """A load balancer's, which all of them advertise: there is nowhere else to go."""
         known = made(host="a")
         here = redirect("http://a:4001/")
-        _, nodes = play(World(), send_request(known, WRITE), here, here, OK)
+        _, nodes = play(FakeCluster(), send_request(known, WRITE), here, here, OK)
         assert nodes.hosts == ["a", "a", "a"]
         assert [sent.request.wants_redirect for sent in nodes.sent] == [True, True, False]
-        _, nodes = play(World(), send_request(known, WRITE), OK)
+        _, nodes = play(FakeCluster(), send_request(known, WRITE), OK)
         assert not nodes.sent[0].request.wants_redirect
 
     def test_proxy_ends_when_somebody_sees_the_leader(self) -> None:
         known = made(host="b")
         known.nodes.set_proxy(known.nodes.seeds[0], Node("http", "x", 4001))
-        play(World({"b": Told(), "x": Told(leads=True)}), update_nodes(known))
+        play(FakeCluster({"b": Told(), "x": Told(leads=True)}), update_nodes(known))
         assert known.nodes.proxy is None
         assert known.nodes.leader == Node("http", "x", 4001)
 
@@ -135,12 +139,12 @@ class TestWrites:
         [b] = known.nodes.seeds
         x = Node("http", "x", 4001)
         known.nodes.set_proxy(b, x)
-        world = World({"b": Told(), "x": Told(leads=True)})
-        _, nodes = play(world, send_request(known, WRITE), OK)
+        fake_cluster = FakeCluster({"b": Told(), "x": Told(leads=True)})
+        _, nodes = play(fake_cluster, send_request(known, WRITE), OK)
         assert nodes.hosts == ["b"]
         assert known.nodes.proxy is not None
         known.nodes.proxy = known.nodes.proxy._replace(until=0.0)
-        _, nodes = play(world, send_request(known, WRITE), OK)
+        _, nodes = play(fake_cluster, send_request(known, WRITE), OK)
         assert nodes.hosts == ["x"]
         assert known.nodes.proxy is None
 
@@ -148,8 +152,8 @@ class TestWrites:
         known = made(host="b,c")
         b, _ = known.nodes.seeds
         known.nodes.set_proxy(b, Node("http", "x", 4001))
-        world = World({"c": Told(leads=True)})
-        _, nodes = play(world, send_request(known, WRITE), NotSent("refused"), OK)
+        fake_cluster = FakeCluster({"c": Told(leads=True)})
+        _, nodes = play(fake_cluster, send_request(known, WRITE), NotSent("refused"), OK)
         assert nodes.hosts == ["b", "c"]
         assert nodes.sent[-1].request.wants_redirect
         assert known.nodes.proxy is None
@@ -161,8 +165,8 @@ class TestWrites:
         assert known.nodes.proxy is not None
         first = known.nodes.proxy.seconds
         known.nodes.proxy = known.nodes.proxy._replace(until=0.0)
-        world = World({"b": Told()})
-        play(world, send_request(known, WRITE), OK)
+        fake_cluster = FakeCluster({"b": Told()})
+        play(fake_cluster, send_request(known, WRITE), OK)
         assert known.nodes.proxy.seconds == first * 2
 
 
@@ -181,24 +185,29 @@ class TestRedirectToNewAddress:
         ],
     )
     def test_is_followed_only_in_one_cluster(self, told: Told, host: str) -> None:
-        known, world = made("a"), World({"a": Told(), "b": told})
-        _, nodes = play(world, send_request(known, WRITE), redirect("http://b:4001/"), OK)
+        known, fake_cluster = made("a"), FakeCluster({"a": Told(), "b": told})
+        _, nodes = play(fake_cluster, send_request(known, WRITE), redirect("http://b:4001/"), OK)
         assert nodes.hosts == ["a", host]
         assert {node.host for node in known.nodes.known} == {"a", host}
 
     def test_is_tried_again_later(self) -> None:
-        known, world = made("a"), World({"a": Told(), "b": Told(term=3)})
-        play(world, send_request(known, WRITE), redirect("http://b:4001/"), OK)
+        known, fake_cluster = made("a"), FakeCluster({"a": Told(), "b": Told(term=3)})
+        play(fake_cluster, send_request(known, WRITE), redirect("http://b:4001/"), OK)
         assert known.nodes.proxy is not None
         known.nodes.proxy = known.nodes.proxy._replace(until=0)
-        world.told["b"] = Told(leads=True)
-        play(world, send_request(known, WRITE), redirect("http://b:4001/"), OK)
-        assert play(world, send_request(known, WRITE), OK)[1].hosts == ["b"]
+        fake_cluster.told["b"] = Told(leads=True)
+        play(fake_cluster, send_request(known, WRITE), redirect("http://b:4001/"), OK)
+        assert play(fake_cluster, send_request(known, WRITE), OK)[1].hosts == ["b"]
 
     def test_finds_a_leader_that_was_named_by_another_address(self) -> None:
-        known, world = made("a,b", discovery=False), World({"a": Told(), "b": Told(leads=True)})
+        known, fake_cluster = (
+            made("a,b", discovery=False),
+            FakeCluster({"a": Told(), "b": Told(leads=True)}),
+        )
         known.nodes.set_leader(known.nodes.seeds[0])
-        _, nodes = play(world, send_request(known, WRITE), redirect("http://inside:4001/"), OK)
+        _, nodes = play(
+            fake_cluster, send_request(known, WRITE), redirect("http://inside:4001/"), OK
+        )
         assert nodes.hosts == ["a", "b"]
 
 
@@ -206,18 +215,18 @@ class TestFirstRequest:
     """Nobody knows yet who leads."""
 
     def test_goes_to_the_leader(self) -> None:
-        world = World({"a": Told(), "b": Told(leads=True), "c": Told()})
-        _, nodes = play(world, send_request(made(), WRITE), OK)
+        fake_cluster = FakeCluster({"a": Told(), "b": Told(leads=True), "c": Told()})
+        _, nodes = play(fake_cluster, send_request(made(), WRITE), OK)
         assert nodes.hosts == ["b"]
 
     def test_is_not_kept_by_a_follower_whose_leader_is_stopped(self) -> None:
         old = Told(contact="5s")
-        world = World({"a": old, "b": Told(silent=True), "c": old})
+        fake_cluster = FakeCluster({"a": old, "b": Told(silent=True), "c": old})
 
         def elect(io_operation: SendAll) -> list[SendResult]:
             if len(nodes.looks) == 3:
-                world.told.update(a=Told(term=3), c=Told(leads=True, term=3))
-            return world.together(io_operation)
+                fake_cluster.told.update(a=Told(term=3), c=Told(leads=True, term=3))
+            return fake_cluster.together(io_operation)
 
         nodes = Nodes(OK, together=elect)
         nodes.play(send_request(made(), WRITE))
@@ -226,21 +235,23 @@ class TestFirstRequest:
     def test_waits_for_the_next_leader_of_followers_that_heard_the_last_one_just_now(self) -> None:
         """They do not know yet that it is stopped, and would not say a word of it."""
         heard = Told(contact=0, seconds=0)
-        world = World({"a": heard, "b": Told(silent=True), "c": heard})
+        fake_cluster = FakeCluster({"a": heard, "b": Told(silent=True), "c": heard})
 
         def elect(io_operation: SendAll) -> list[SendResult]:
             if len(nodes.looks) == 2:
-                world.told.update(a=Told(term=3), c=Told(leads=True, term=3))
-            return world.together(io_operation)
+                fake_cluster.told.update(a=Told(term=3), c=Told(leads=True, term=3))
+            return fake_cluster.together(io_operation)
 
         nodes = Nodes(OK, together=elect)
         nodes.play(send_request(made(), READ))
         assert nodes.hosts == ["c"]
 
     def test_goes_to_a_follower_of_a_leader_that_cannot_be_reached(self) -> None:
-        world = World({"a": Told(contact=0, seconds=0), "b": Told(contact=0, seconds=0)})
+        fake_cluster = FakeCluster(
+            {"a": Told(contact=0, seconds=0), "b": Told(contact=0, seconds=0)}
+        )
         here = redirect("http://x:4001/")
-        _, nodes = play(world, send_request(made("a,b"), READ), here, here, OK)
+        _, nodes = play(fake_cluster, send_request(made("a,b"), READ), here, here, OK)
         assert nodes.hosts == ["a", "a", "a"]
         assert not nodes.sent[-1].request.wants_redirect
         assert (
@@ -248,13 +259,15 @@ class TestFirstRequest:
         )  # only what is heard behind the first is proof that the leader is alive
 
     def test_of_a_single_node_is_what_finds_the_leader(self) -> None:
-        world = World({"a": Told(), "b": Told(leads=True)})
-        _, nodes = play(world, send_request(made("a"), WRITE), redirect("http://b:4001/"), OK)
+        fake_cluster = FakeCluster({"a": Told(), "b": Told(leads=True)})
+        _, nodes = play(
+            fake_cluster, send_request(made("a"), WRITE), redirect("http://b:4001/"), OK
+        )
         assert nodes.hosts == ["a", "b"]
-        assert world.asked == ["a /status", "b /status"]
+        assert fake_cluster.asked == ["a /status", "b /status"]
 
     def test_at_the_level_none_is_answered_by_whom_it_reaches(self) -> None:
-        _, nodes = play(World(), send_request(made(), LOCAL), OK)
+        _, nodes = play(FakeCluster(), send_request(made(), LOCAL), OK)
         assert nodes.looks == []
 
 
@@ -274,52 +287,62 @@ def silent(times: int = 3) -> Callable[[Node, Request], Reply]:
 class TestNoResponse:
     """The leader that is known does not answer a request."""
 
-    def ask(self, world: World, request: Request, *replies: Answering) -> list[str]:
+    def ask(self, fake_cluster: FakeCluster, request: Request, *replies: Answering) -> list[str]:
         known = made()
         known.nodes.set_leader(known.nodes.seeds[0])
-        return play(world, send_request(known, request), *replies)[1].hosts
+        return play(fake_cluster, send_request(known, request), *replies)[1].hosts
 
     def test_read_goes_to_the_new_leader(self) -> None:
-        world = World({"a": Told(silent=True), "b": Told(term=3), "c": Told(leads=True, term=3)})
-        assert self.ask(world, READ, silent(), OK) == ["a", "c"]
+        fake_cluster = FakeCluster(
+            {"a": Told(silent=True), "b": Told(term=3), "c": Told(leads=True, term=3)}
+        )
+        assert self.ask(fake_cluster, READ, silent(), OK) == ["a", "c"]
 
     def test_write_is_given_up(self) -> None:
-        world = World({"a": Told(silent=True), "b": Told(term=3), "c": Told(leads=True, term=3)})
+        fake_cluster = FakeCluster(
+            {"a": Told(silent=True), "b": Told(term=3), "c": Told(leads=True, term=3)}
+        )
         with pytest.raises(OutcomeUnknownError, match="frozen, or cut off"):
-            self.ask(world, WRITE, silent())
+            self.ask(fake_cluster, WRITE, silent())
 
     def test_there_is_no_other_leader_yet(self) -> None:
-        world = World({"a": Told(silent=True), "b": Told(), "c": Told()})
+        fake_cluster = FakeCluster({"a": Told(silent=True), "b": Told(), "c": Told()})
         for request in (READ, WRITE):
-            assert self.ask(world, request, silent()) == ["a"]
+            assert self.ask(fake_cluster, request, silent()) == ["a"]
 
     def test_it_is_well(self) -> None:
-        world = World({"a": Told(leads=True), "b": Told(), "c": Told()})
+        fake_cluster = FakeCluster({"a": Told(leads=True), "b": Told(), "c": Told()})
         for request in (READ, WRITE):
-            assert self.ask(world, request, silent()) == ["a"]
+            assert self.ask(fake_cluster, request, silent()) == ["a"]
 
     def test_it_is_well_and_leads_no_more(self) -> None:
         """It may still be at the write, and say so; a read is quicker elsewhere."""
-        world = World({"a": Told(term=3), "b": Told(term=3), "c": Told(leads=True, term=3)})
-        assert self.ask(world, WRITE, silent()) == ["a"]
-        assert self.ask(world, READ, silent(), OK) == ["a", "c"]
+        fake_cluster = FakeCluster(
+            {"a": Told(term=3), "b": Told(term=3), "c": Told(leads=True, term=3)}
+        )
+        assert self.ask(fake_cluster, WRITE, silent()) == ["a"]
+        assert self.ask(fake_cluster, READ, silent(), OK) == ["a", "c"]
 
     def test_it_leads_no_more_and_cannot_reach_the_new_leader(
         self, monkeypatch: pytest.MonkeyPatch
     ) -> None:
         clock = itertools.count(100.0, 0.1)
         monkeypatch.setattr("time.monotonic", lambda: next(clock))
-        world = World({"a": Told(term=3), "b": Told(term=3), "c": Told(leads=True, term=3)})
+        fake_cluster = FakeCluster(
+            {"a": Told(term=3), "b": Told(term=3), "c": Told(leads=True, term=3)}
+        )
         with pytest.raises(OutcomeUnknownError, match="frozen, or cut off"):
-            self.ask(world, WRITE, silent(60))
+            self.ask(fake_cluster, WRITE, silent(60))
 
     def test_it_leads_only_now(self) -> None:
         """A follower was asked that pointed to no leader, and has become the next one meanwhile."""
-        world = World({"a": Told(silent=True), "b": Told(leads=True, term=3), "c": Told(term=3)})
+        fake_cluster = FakeCluster(
+            {"a": Told(silent=True), "b": Told(leads=True, term=3), "c": Told(term=3)}
+        )
         known = made()
         known.nodes.lost_at = None
         known.nodes.mark_failed(known.nodes.seeds[0])
-        _, nodes = play(world, send_request(known, READ), silent(), OK)
+        _, nodes = play(fake_cluster, send_request(known, READ), silent(), OK)
         assert nodes.hosts == ["b", "b"]
 
     def test_a_write_that_waited_behind_another_goes_on(self) -> None:
@@ -332,22 +355,22 @@ class TestNoResponse:
             known.nodes.set_leader(last)
             raise NodeSkipped("others go on")
 
-        _, nodes = play(World(), send_request(known, WRITE), skipped, OK)
+        _, nodes = play(FakeCluster(), send_request(known, WRITE), skipped, OK)
         assert nodes.hosts == ["a", "c"]
         assert not known.nodes.is_in_backoff(first)
 
     def test_nobody_else_can_be_reached(self) -> None:
         for request in (READ, WRITE):
-            assert self.ask(World(), request, silent()) == ["a"]
+            assert self.ask(FakeCluster(), request, silent()) == ["a"]
 
     def test_nobody_may_tell(self) -> None:
-        world = World({host: Told(mute=True) for host in "abc"})
+        fake_cluster = FakeCluster({host: Told(mute=True) for host in "abc"})
         for request in (READ, WRITE):
-            assert self.ask(world, request, silent()) == ["a"]
+            assert self.ask(fake_cluster, request, silent()) == ["a"]
 
     def test_read_at_the_level_none_goes_to_another_node(self) -> None:
-        assert self.ask(World({"b": Told()}), LOCAL, silent(), OK)[1:] == ["b"]
-        assert len(self.ask(World({host: Told() for host in "abc"}), LOCAL, silent())) == 1
+        assert self.ask(FakeCluster({"b": Told()}), LOCAL, silent(), OK)[1:] == ["b"]
+        assert len(self.ask(FakeCluster({host: Told() for host in "abc"}), LOCAL, silent())) == 1
 
 
 class TestReads:
@@ -356,22 +379,22 @@ class TestReads:
     def test_new_leader_is_asked(self) -> None:
         known = made()
         known.nodes.set_leader(known.nodes.seeds[0])
-        world = World({"b": Told(leads=True, term=3), "c": Told(term=3)})
-        nodes = Nodes(self.SILENCE, OK, together=world.together)
+        fake_cluster = FakeCluster({"b": Told(leads=True, term=3), "c": Told(term=3)})
+        nodes = Nodes(self.SILENCE, OK, together=fake_cluster.together)
         nodes.play(send_request(known, READ))
         assert nodes.hosts == ["a", "b"]
 
     def test_one_that_takes_too_long_is_not_begun_again(self) -> None:
         """The leader is well: it has only this to do for longer than was allowed."""
         known = made()
-        world = World(
+        fake_cluster = FakeCluster(
             {
                 "a": Told(leads=True, seconds=0.5),
                 "b": Told(contact=0, seconds=0),
                 "c": Told(contact=0, seconds=0),
             }
         )
-        nodes = Nodes(OK, self.SILENCE, OK, together=world.together)
+        nodes = Nodes(OK, self.SILENCE, OK, together=fake_cluster.together)
         nodes.run(send_request(known, READ))
         with pytest.raises(OperationalError, match=r"silence.*longer `timeout`"):
             nodes.run(send_request(known, READ))
@@ -380,8 +403,8 @@ class TestReads:
 
     def test_one_whose_connection_broke_is(self) -> None:
         known = made()
-        world = World({"a": Told(leads=True), "b": Told(), "c": Told()})
-        nodes = Nodes(OK, ResponseLost("reset"), OK, together=world.together)
+        fake_cluster = FakeCluster({"a": Told(leads=True), "b": Told(), "c": Told()})
+        nodes = Nodes(OK, ResponseLost("reset"), OK, together=fake_cluster.together)
         nodes.run(send_request(known, READ))
         nodes.play(send_request(known, READ))
         assert nodes.hosts == ["a", "a", "a"]
@@ -400,22 +423,24 @@ class TestReads:
         known = made()
         known.nodes = Racing(known.nodes.seeds)
         known.nodes.set_leader(known.nodes.seeds[0])
-        _, nodes = play(World(), send_request(known, READ), ResponseLost("reset"), OK)
+        _, nodes = play(FakeCluster(), send_request(known, READ), ResponseLost("reset"), OK)
         assert nodes.hosts == ["a", found]
 
     @pytest.mark.parametrize("request_", [READ, WRITE], ids=["read", "write"])
     def test_leader_dies_just_after_it_was_found(self, request_: Request) -> None:
         known = made()
-        world = World({"a": Told(leads=True), "b": Told(contact="5s"), "c": Told(contact="5s")})
+        fake_cluster = FakeCluster(
+            {"a": Told(leads=True), "b": Told(contact="5s"), "c": Told(contact="5s")}
+        )
 
         def die(node: Node, request: Request) -> Reply:
-            del world.told["a"]
+            del fake_cluster.told["a"]
             raise NotSent("refused") if request.kind is RequestKind.WRITE else ResponseLost("reset")
 
         def elect(io_operation: SendAll) -> list[SendResult]:
             if len(nodes.looks) == 3:
-                world.told["c"] = Told(leads=True, term=3)
-            return world.together(io_operation)
+                fake_cluster.told["c"] = Told(leads=True, term=3)
+            return fake_cluster.together(io_operation)
 
         nodes = Nodes(die, OK, together=elect)
         assert nodes.play(send_request(known, request_)).node.host == "c"
@@ -423,8 +448,8 @@ class TestReads:
 
     def test_leader_that_breaks_every_connection(self) -> None:
         known = made()
-        world = World({"a": Told(leads=True), "b": Told(), "c": Told()})
-        nodes = Nodes(ResponseLost("reset"), ResponseLost("reset"), together=world.together)
+        fake_cluster = FakeCluster({"a": Told(leads=True), "b": Told(), "c": Told()})
+        nodes = Nodes(ResponseLost("reset"), ResponseLost("reset"), together=fake_cluster.together)
         with pytest.raises(UnreachableError, match="reset"):
             nodes.play(send_request(known, READ))
         assert nodes.hosts == ["a", "a"]

@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pyrqlite import InterfaceError
-from pyrqlite._cluster.node_pool import FIRST_BACKOFF, LONGEST_BACKOFF, Member, NodePool
+from pyrqlite._cluster.node_pool import FIRST_BACKOFF, MAX_BACKOFF, ClusterMember, NodePool
 from pyrqlite._transport.sans_io import RequestKind
 from pyrqlite.node import Node, node_from_url
 from pyrqlite.selectors import (
@@ -66,7 +66,7 @@ class TestRests:
                 clock.now += FIRST_BACKOFF
             seconds.append(clock.now - began)
         assert seconds[:4] == [FIRST_BACKOFF * 2**n for n in range(4)]
-        assert seconds[-1] == LONGEST_BACKOFF
+        assert seconds[-1] == MAX_BACKOFF
         assert pool.seconds_failing(A) == sum(seconds)
 
     def test_failures_at_rest_change_nothing(self, pool: NodePool, clock: Clock) -> None:
@@ -147,18 +147,18 @@ class TestLeader:
 
 class TestMembers:
     def test_are_asked_behind_the_users_nodes(self, pool: NodePool) -> None:
-        pool.set_members({D: Member("4", True), B: Member("2", True)}, ())
+        pool.set_members({D: ClusterMember("4", True), B: ClusterMember("2", True)}, ())
         assert pool.others(()) == pool.known == [A, B, C, D]
 
     def test_are_dropped_when_they_are_not_listed(self, pool: NodePool) -> None:
-        pool.set_members({D: Member("4", True)}, ())
+        pool.set_members({D: ClusterMember("4", True)}, ())
         pool.mark_failed(D)
         pool.set_members({}, ())
         assert D not in pool.known
         assert not pool.is_in_backoff(D)
 
     def test_users_nodes_are_never_forgotten(self, pool: NodePool) -> None:
-        pool.set_members({A: Member("1", True)}, [B, C])
+        pool.set_members({A: ClusterMember("1", True)}, [B, C])
         assert pool.others(()) == [A]
         assert pool.known == [A, B, C]
         pool.set_members({}, [A, B, C])
@@ -169,7 +169,7 @@ class TestMembers:
     def test_read_replicas_answer_auto(self, pool: NodePool) -> None:
         assert pool.choose(RequestKind.AUTO) == A
         pool.set_leader(B)
-        pool.set_members({B: Member("2", True), C: Member("3", False)}, ())
+        pool.set_members({B: ClusterMember("2", True), C: ClusterMember("3", False)}, ())
         assert pool.choose(RequestKind.AUTO) == C
         pool.mark_failed(C)
         assert pool.choose(RequestKind.AUTO) == B

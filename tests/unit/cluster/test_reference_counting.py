@@ -9,14 +9,14 @@ from pathlib import Path
 import pytest
 
 import pyrqlite
-from pyrqlite._cluster.reference_counting import Shared
+from pyrqlite._cluster.reference_counting import RefCountedRegistry
 
 SECONDS = 10.0
 
 
 def test_the_last_one_closes_it() -> None:
     closed = list[object]()
-    shared = Shared[object](closed.append)
+    shared = RefCountedRegistry[object](closed.append)
     thing = shared.acquire("key", object)
     assert shared.acquire("key", object) is thing
     shared.release("key", thing)
@@ -40,7 +40,7 @@ def test_the_next_is_made_when_the_last_is_closed() -> None:
         order.append("made")
         return object()
 
-    shared = Shared(slowly)
+    shared = RefCountedRegistry(slowly)
     thing = shared.acquire("key", object)
     with ThreadPoolExecutor(2) as pool:
         releasing = pool.submit(shared.release, "key", thing)
@@ -54,7 +54,7 @@ def test_the_next_is_made_when_the_last_is_closed() -> None:
 
 
 def test_what_cannot_be_closed_does_not_stand_in_the_way() -> None:
-    shared = Shared[object](lambda thing: 1 // 0)
+    shared = RefCountedRegistry[object](lambda thing: 1 // 0)
     thing = shared.acquire("key", object)
     with pytest.raises(ZeroDivisionError):
         shared.release("key", thing)

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from pyrqlite import OperationalError, OutcomeUnknownError
-from pyrqlite._cluster.retry_decision import Action, Failure, action_after
+from pyrqlite._cluster.retry_decision import Failure, RetryAction, action_after
 from pyrqlite._database.delivery.exactly_once import send_write
 from pyrqlite._database.delivery.write_request import WriteForm
 from pyrqlite._database.state.session import send_statements
@@ -76,7 +76,13 @@ FAILURES: dict[Failure, list[Answering]] = {
     ],
 }
 # What each kind of request does, in the words of the documentation.
-F, W, E, X, U = Action.FOLLOW, Action.WAIT, Action.ELSEWHERE, Action.FAIL, Action.UNKNOWN
+F, W, E, X, U = (
+    RetryAction.FOLLOW,
+    RetryAction.WAIT,
+    RetryAction.ELSEWHERE,
+    RetryAction.FAIL,
+    RetryAction.UNKNOWN,
+)
 COLUMNS = (
     (RequestKind.READ, RequestKind.REPEATABLE_WRITE, RequestKind.ADMIN),
     (RequestKind.ANY_NODE, RequestKind.AUTO),
@@ -162,11 +168,11 @@ def asks_elsewhere(kind: Sent, response: Answering) -> None:
     seen = told(kind, response)
     assert seen.answered
     assert (seen.nodes.hosts, seen.nodes.slept) == (["a", "b"], [])
-    most = 10 if response in FAILURES[Failure.STALE] else 4
-    exhausted = told(kind, *[response] * most)
+    maximum = 10 if response in FAILURES[Failure.STALE] else 4
+    exhausted = told(kind, *[response] * maximum)
     assert type(exhausted.error) in (OperationalError, UnreachableError)
     assert exhausted.nodes.slept == []
-    assert 2 <= len(exhausted.nodes.sent) <= most
+    assert 2 <= len(exhausted.nodes.sent) <= maximum
 
 
 def fails(kind: Sent, response: Answering) -> None:
@@ -196,12 +202,12 @@ def is_sent_again_with_its_key(response: Answering) -> None:
     assert len(exhausted.nodes.sent) == len(exhausted.error.attempts) == 3
 
 
-PLAYS: dict[Action, Callable[[Sent, Answering], None]] = {
-    Action.FOLLOW: follows,
-    Action.WAIT: waits,
-    Action.ELSEWHERE: asks_elsewhere,
-    Action.FAIL: fails,
-    Action.UNKNOWN: is_unknown,
+PLAYS: dict[RetryAction, Callable[[Sent, Answering], None]] = {
+    RetryAction.FOLLOW: follows,
+    RetryAction.WAIT: waits,
+    RetryAction.ELSEWHERE: asks_elsewhere,
+    RetryAction.FAIL: fails,
+    RetryAction.UNKNOWN: is_unknown,
 }
 
 

@@ -20,7 +20,7 @@ from pyrqlite._runner import run
 from pyrqlite._transport.sans_io import NodeUnresponsive, Request, Response, SendAll, SendResult
 from pyrqlite.errors import NoLeaderError, UnreachableError
 from pyrqlite.node import Node
-from tests.unit.cluster.world import OK, READ, WRITE, Told, World, made, play
+from tests.unit.cluster.fake_cluster import OK, READ, WRITE, FakeCluster, Told, made, play
 from tests.unit.nodes import Answering, Nodes, Reply, redirect
 
 any_user = pytest.mark.parametrize("mute", [False, True], ids=["status", "no-status"])
@@ -29,7 +29,7 @@ START = 1000.0
 
 
 @dataclass
-class Network(World):
+class Network(FakeCluster):
     """Three nodes and a clock. The host `lb` hands each request to the next node of `rotation`."""
 
     now: float = START

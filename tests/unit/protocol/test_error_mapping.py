@@ -178,8 +178,12 @@ def test_errors_of_the_driver_itself_have_no_sqlite_code() -> None:
 def test_errors_can_be_sent_to_other_processes(again: object) -> None:
     error = http_error(503, "leader not found", "http://h:1")
     error.sqlite_errorname = "SQLITE_BUSY"
-    twin = again(error)  # type: ignore[operator]
-    assert (type(twin), str(twin), vars(twin)) == (type(error), str(error), vars(error))
+    counterpart = again(error)  # type: ignore[operator]
+    assert (type(counterpart), str(counterpart), vars(counterpart)) == (
+        type(error),
+        str(error),
+        vars(error),
+    )
 
 
 @pytest.mark.parametrize("kind", ["OperationalError", "ProgrammingError"])
@@ -193,8 +197,8 @@ def test_programs_for_sqlite_know_a_conflict() -> None:
     error = pyrqlite.SerializationError("run it again", "SELECT 1")
     assert "database is locked" in str(error)
     assert (error.sqlite_errorcode or 0) & 0xFF == 5  # SQLITE_BUSY
-    twin = copy.copy(error)
-    assert (str(twin), vars(twin)) == (str(error), vars(error))
+    counterpart = copy.copy(error)
+    assert (str(counterpart), vars(counterpart)) == (str(error), vars(error))
 
 
 def test_http_in_place_of_https() -> None:

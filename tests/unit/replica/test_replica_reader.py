@@ -20,7 +20,7 @@ from pyrqlite._plan.binding.system_table_names import VERSIONS, create
 from pyrqlite._replica import replica_reader
 from pyrqlite._replica.replica_reader import POSITION, ReplicaReader, ReplicaState
 from pyrqlite._sql.parameters import bind
-from pyrqlite._sql.statement import Query, parse
+from pyrqlite._sql.statement import ParameterizedStatement, parse
 from pyrqlite.types import adapt
 
 KNOWN = 5, 10  # the number of the database, and the time
@@ -56,15 +56,15 @@ def file(
     writer: sqlite3.Connection, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> Iterator[ReplicaReader]:
     """The same file, as an application reads it. A busy machine does not end a read."""
-    monkeypatch.setattr(replica_reader, "_MOST_SECONDS", 1e6)
+    monkeypatch.setattr(replica_reader, "_MAX_SECONDS", 1e6)
     opened = replica_reader.acquire(str(tmp_path / "db.sqlite"))
     yield opened
     replica_reader.release(opened)
 
 
-def query(sql: str, *values: Any) -> Query:
+def query(sql: str, *values: Any) -> ParameterizedStatement:
     statement = parse(sql)
-    return Query(statement, statement, bind(values, adapt).values)
+    return ParameterizedStatement(statement, statement, bind(values, adapt).values)
 
 
 def rows(file: ReplicaReader, sql: str, *values: Any, known: tuple[int, int] = KNOWN) -> Any:
@@ -229,7 +229,7 @@ def test_a_pattern_matches_a_blob(file: ReplicaReader, writer: sqlite3.Connectio
 
 def test_values_that_only_the_server_understands(file: ReplicaReader) -> None:
     statement, rewritten = parse(BY_KEY), parse(BY_KEY.replace("?", "(?*9e999)"))
-    assert file.query_for(Query(statement, rewritten, [1])) is None
+    assert file.query_for(ParameterizedStatement(statement, rewritten, [1])) is None
 
 
 def test_a_schema_that_changes(file: ReplicaReader, writer: sqlite3.Connection) -> None:
@@ -256,7 +256,7 @@ def test_columns_from_before_another_thread_has_opened_it_again(
 def test_a_long_read_ends(file: ReplicaReader, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(replica_reader, "_STEPS", 1)
     assert rows(file, BY_KEY, 1)
-    monkeypatch.setattr(replica_reader, "_MOST_SECONDS", 0)
+    monkeypatch.setattr(replica_reader, "_MAX_SECONDS", 0)
     assert rows(file, BY_KEY, 1) is None
 
 
@@ -296,14 +296,14 @@ def test_an_event_loop_waits_less(file: ReplicaReader, monkeypatch: pytest.Monke
         return rows(file, BY_KEY, 1)
 
     monkeypatch.setattr(replica_reader, "_STEPS", 1)
-    monkeypatch.setattr(replica_reader, "_MOST_SECONDS_IN_LOOP", -1)
+    monkeypatch.setattr(replica_reader, "_MAX_SECONDS_IN_LOOP", -1)
     assert rows(file, BY_KEY, 1)
     assert asyncio.run(read()) is None
 
 
 def test_a_long_count_is_not_repeated(file: ReplicaReader, monkeypatch: pytest.MonkeyPatch) -> None:
     """Nothing can interrupt it."""
-    monkeypatch.setattr(replica_reader, "_MOST_SECONDS", -1)
+    monkeypatch.setattr(replica_reader, "_MAX_SECONDS", -1)
     assert [rows(file, "SELECT count(*) FROM u") for _ in range(2)] == [[(3,)], None]
 
 
@@ -331,9 +331,9 @@ def test_a_long_read_is_not_tried_again_at_once(
     monkeypatch.setattr(replica_reader, "monotonic", lambda: now)
     monkeypatch.setattr(replica_reader, "_STEPS", 1)
     assert rows(file, BY_KEY, 1)
-    monkeypatch.setattr(replica_reader, "_MOST_SECONDS", -1)
+    monkeypatch.setattr(replica_reader, "_MAX_SECONDS", -1)
     assert rows(file, BY_KEY, 1) is None
-    monkeypatch.setattr(replica_reader, "_MOST_SECONDS", 1)
+    monkeypatch.setattr(replica_reader, "_MAX_SECONDS", 1)
     now += 1
     assert rows(file, BY_KEY, 1) is None
     assert rows(file, "SELECT id FROM u WHERE id = 1")

@@ -7,7 +7,7 @@ import apsw
 from pyrqlite._plan.binding.schema_copy import SchemaCopy, empty_copy
 from pyrqlite._plan.conflicts.predicate import Predicate, layouts_of
 from pyrqlite._plan.plan import plan
-from pyrqlite._sandbox.run_result import Attempt
+from pyrqlite._sandbox.run_result import SandboxRun
 from pyrqlite._sandbox.sandbox import Sandbox
 from pyrqlite._sandbox.transaction_sandbox import TransactionSandbox
 from pyrqlite._sql.schema import Schema
@@ -40,7 +40,7 @@ def test_a_row_without_its_parent_leaves_keys_enforced_and_statements_compiled()
         compiled.append(action)
         return apsw.SQLITE_OK
 
-    def load_and_update(key: int) -> Attempt:
+    def load_and_update(key: int) -> SandboxRun:
         assert not isinstance(update, str)
         sandbox.load(Predicate("shelf", ("id",), (key,)), [(key, 1)])
         return sandbox.run(update, [(key,)], range(0), {})

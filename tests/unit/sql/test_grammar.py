@@ -81,14 +81,14 @@ def their_shape(node: Any) -> Shape:
     return inside
 
 
-def our_shape(node: tree.Node) -> Shape:
+def our_shape(node: tree.AstNode) -> Shape:
     inside = sorted(part for child in node.children() for part in our_shape(child))
     match node:
         case tree.ResultColumn(alias=tree.Name()):
             return [("alias", inside)]
         case tree.ResultColumn() | tree.Star():
             return [("result", inside)]
-        case tree.Call(function) if not function.startswith("current_"):
+        case tree.FunctionCall(function) if not function.startswith("current_"):
             return [("Call", inside)]
     kind = type(node).__name__
     return [(kind, inside)] if kind in THEIR_TYPES.values() else inside
@@ -97,7 +97,7 @@ def our_shape(node: tree.Node) -> Shape:
 def check_spans(statement: Statement) -> None:
     """Spans are nested and in order, and the text of a name is that name."""
     assert statement.text_of(statement.tree) == statement.text
-    for node in statement.tree.walk(tree.Node):
+    for node in statement.tree.walk(tree.AstNode):
         inner = [place for child in node.children() for place in (child.start, child.stop)]
         assert all(a <= b for a, b in pairwise([node.start, *inner, node.stop])), statement.text
         if isinstance(node, tree.Name) and not node.quote:
@@ -123,7 +123,7 @@ def test_random_statements(oracle: Syntaqlite) -> None:
     for _ in range(COUNT):
         words = [*words_of("statement", random)]
         if compare(sql := joined(words, random), oracle):
-            seen.update(map(type, parse_once(sql).tree.walk(tree.Node)))
+            seen.update(map(type, parse_once(sql).tree.walk(tree.AstNode)))
     kinds = {each for each in vars(tree).values() if hasattr(each, "__dataclass_fields__")}
     assert kinds - seen == {tree.Create, tree.Unknown}
 
@@ -151,8 +151,10 @@ def test_what_the_server_may_never_see_is_read_exactly(rule: str) -> None:
 
 
 def test_the_text_of_a_span_gives_the_same_node() -> None:
-    def form(node: tree.Node) -> list[tuple[type, int, int]]:
-        return [(type(n), n.start - node.start, n.stop - node.start) for n in node.walk(tree.Node)]
+    def form(node: tree.AstNode) -> list[tuple[type, int, int]]:
+        return [
+            (type(n), n.start - node.start, n.stop - node.start) for n in node.walk(tree.AstNode)
+        ]
 
     random = Random(4)
     for _ in range(COUNT // 5):

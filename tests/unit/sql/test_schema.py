@@ -12,7 +12,7 @@ import pytest
 
 from pyrqlite._sql.schema import ForeignKey, Schema, Table, Trigger
 from pyrqlite._sql.schema_queries import SCHEMA_QUERIES, schema_from_rows
-from pyrqlite._sql.volatile_functions import Source
+from pyrqlite._sql.volatile_functions import Volatility
 from tests.unit.sql.sqlite_oracle import schema_of
 
 DEFINITIONS = """
@@ -142,26 +142,26 @@ def test_keys_have_no_nulls_no_conditions_and_the_columns_collations(schema: Sch
 def test_what_defaults_read(schema: Schema) -> None:
     sources = {c.name: c.default_source for c in _table(schema, "defaults").columns}
     assert sources == {
-        "a": Source.CLOCK,
-        "b": Source.CLOCK | Source.ZONE,
-        "c": Source.RANDOM,
-        "h": Source.CLOCK,
-        "j": Source.RANDOM,
-        "k": Source.STATE,
-        **dict.fromkeys("defgil", Source.NONE),
+        "a": Volatility.CLOCK,
+        "b": Volatility.CLOCK | Volatility.ZONE,
+        "c": Volatility.RANDOM,
+        "h": Volatility.CLOCK,
+        "j": Volatility.RANDOM,
+        "k": Volatility.STATE,
+        **dict.fromkeys("defgil", Volatility.NONE),
     }
 
 
 def test_triggers_and_views(schema: Schema) -> None:
     [stamp] = _table(schema, "plain").triggers
-    assert (stamp.fires_on("UPDATE"), stamp.sources) == (True, Source.CLOCK)
+    assert (stamp.fires_on("UPDATE"), stamp.sources) == (True, Volatility.CLOCK)
     assert stamp.writes == {"plain"}
     [through] = schema.triggers_on("Seen")
     assert through.fires_on("INSERT")
     assert through.writes == {"keys"}
     clocked = schema.view("clocked")
     assert clocked is not None
-    assert clocked.sources == Source.CLOCK
+    assert clocked.sources == Volatility.CLOCK
 
 
 def test_the_same_answers_give_the_same_schema() -> None:

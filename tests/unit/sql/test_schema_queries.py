@@ -8,7 +8,7 @@ import apsw
 import pytest
 
 from pyrqlite._sql.schema import Schema
-from pyrqlite._sql.schema_queries import Changes
+from pyrqlite._sql.schema_queries import SchemaDiffQuery
 from tests.unit.sql.sqlite_oracle import schema_of
 
 TRIGGER = "CREATE TRIGGER {} AFTER INSERT ON Doc BEGIN UPDATE doc SET n = n + {}; END"
@@ -41,7 +41,7 @@ CHANGES = {
 
 def load(database: apsw.Connection, known: Schema | None) -> tuple[Schema, str]:
     """Return the schema, and the text that has come for it."""
-    changes = Changes(known)
+    changes = SchemaDiffQuery(known)
     text, *values = changes.wire_statement
     row: Any = database.execute(text, values).get
     return changes.schema(row), "".join(row)

@@ -62,9 +62,10 @@ SPACES = st.lists(
 
 @given(st.lists(st.tuples(SPACES, st.sampled_from(STATEMENTS), SPACES, SPACES), max_size=5))
 @examples(70)
-def test_scripts_are_cut_where_sqlite_cuts_them(pieces: list[tuple[str, str, str, str]]) -> None:
+def test_scripts_are_cut_where_sqlite_cuts_them(fragments: list[tuple[str, str, str, str]]) -> None:
     script = "".join(
-        f"{before}{statement}\n{between};{behind}" for before, statement, between, behind in pieces
+        f"{before}{statement}\n{between};{behind}"
+        for before, statement, between, behind in fragments
     )
     found = []
     rest: str | None = script
@@ -74,7 +75,7 @@ def test_scripts_are_cut_where_sqlite_cuts_them(pieces: list[tuple[str, str, str
         assert len(split(details.first_query)) <= 1
         rest = details.query_remaining
     assert split(script) == found
-    assert len(found) == len(pieces)
+    assert len(found) == len(fragments)
 
 
 @pytest.mark.parametrize("sql", STATEMENTS)

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 import pyrqlite
 from pyrqlite import ProgrammingError
 from pyrqlite._sql.template import bind_template
-from tests.support.worlds import World
+from tests.support.io_modes import IOMode
 
 
 @dataclass(frozen=True)
@@ -95,8 +95,8 @@ def test_no_name_changes_the_statement(before: str, written: str) -> None:
     assert (identifier.name, source.text, table.text) == (written, "FROM", "t")
 
 
-def test_execute(world: World) -> None:
-    connection = world.connect(":memory:", autocommit=True)
+def test_execute(io_mode: IOMode) -> None:
+    connection = io_mode.connect(":memory:", autocommit=True)
     connection.execute(t("CREATE TABLE ", name("my star"), " (name)"))
     connection.execute(
         t("INSERT INTO ", name("my star"), " VALUES (", Interpolation("O'Neil"), ")")

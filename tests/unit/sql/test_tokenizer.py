@@ -9,7 +9,7 @@ import pytest
 from hypothesis import assume, example, given
 from hypothesis import strategies as st
 
-from pyrqlite._sql.identifiers import quote_name, quote_text, words
+from pyrqlite._sql.identifiers import quote_name, quote_string, words
 from pyrqlite._sql.tokenizer import Token, TokenKind, significant, unquote
 from tests.support.properties import examples
 from tests.unit.sql.all_tokens import tokenize
@@ -33,8 +33,8 @@ BEYOND_ASCII = [
     "\ufeff",
     "\u2028",
 ]
-PIECES = st.sampled_from([*sorted(WORDS), *BEYOND_ASCII, *" \n\t\r\f\v", "--c\n"])
-NASTY = st.lists(PIECES, max_size=12).map("".join)
+FRAGMENTS = st.sampled_from([*sorted(WORDS), *BEYOND_ASCII, *" \n\t\r\f\v", "--c\n"])
+NASTY = st.lists(FRAGMENTS, max_size=12).map("".join)
 
 
 @given(TEXTS | NASTY)
@@ -124,6 +124,6 @@ def test_kinds(sql: str, kinds: list[TokenKind]) -> None:
 @given(TEXTS)
 @examples(100)
 def test_quoting_comes_back(text: str) -> None:
-    for quoted in (quote_name(text), quote_text(text), f"`{text.replace('`', '``')}`"):
+    for quoted in (quote_name(text), quote_string(text), f"`{text.replace('`', '``')}`"):
         [token] = tokenize(quoted)
         assert unquote(token.text) == token.name == text

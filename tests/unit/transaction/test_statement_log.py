@@ -77,7 +77,7 @@ def test_a_probe_moves_the_time_of_no_step_that_it_has_not_asked_for() -> None:
 def test_with_very_many_conflict_ranges_anything_is_a_change(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(read_set_module, "_MOST_ASSERTED", 2)
+    monkeypatch.setattr(read_set_module, "_MAX_ASSERTED", 2)
     log = opened(read("SELECT * FROM t WHERE id IN (1, 2)", 5))
     assert log.asserted() == {READS_ALL: 5, WRITES_ALL: 5}
 
@@ -98,7 +98,7 @@ def test_after_a_restore_all_steps_are_possibly_stale() -> None:
 
 
 def test_of_too_many_reads_the_conflict_ranges_are_kept(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(log_module, "_MOST_READ_ONLY_ENTRIES", 0)
+    monkeypatch.setattr(log_module, "_MAX_READ_ONLY_ENTRIES", 0)
     log = opened(read("SELECT * FROM u", 5, (1,), (2,)))
     assert log.entries == []
     assert log.asserted() == {"u*": 5, WRITES_ALL: 5}

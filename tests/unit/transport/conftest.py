@@ -14,10 +14,10 @@ import requests
 import trustme
 
 from pyrqlite._transport import Transport, TransportOptions
-from pyrqlite._transport.blocking import Urllib3Transport
+from pyrqlite._transport.blocking import BlockingTransport
 from pyrqlite._transport.event_loop import AsyncioTransport
 from pyrqlite._transport.requests_session import RequestsTransport
-from tests.support.worlds import Carried
+from tests.support.io_modes import BlockingTransportAdapter
 
 MakeTransport = Callable[..., Transport]
 
@@ -40,9 +40,9 @@ def make(name: str) -> Iterator[MakeTransport]:
             if name == "requests":
                 transport = RequestsTransport(made, stack.enter_context(requests.Session()))
             elif name == "loop":
-                transport = Carried(AsyncioTransport(made))
+                transport = BlockingTransportAdapter(AsyncioTransport(made))
             else:
-                transport = Urllib3Transport(made)
+                transport = BlockingTransport(made)
             stack.callback(transport.close)
             return transport
 

@@ -9,22 +9,22 @@ import pytest
 from urllib3.connection import HTTPConnection
 
 from pyrqlite._transport import TransportOptions
-from pyrqlite._transport.blocking import _Connection
+from pyrqlite._transport.blocking import _NodeConnection
 from pyrqlite._transport.http1 import InvalidResponse
 from pyrqlite._transport.sans_io import Request, RequestKind, Response
 from pyrqlite.node import Node
 
 
-def received(*pieces: bytes) -> Response:
+def received(*chunks: bytes) -> Response:
     """What is read of a connection on which so much comes before it ends."""
     ours, theirs = socket.socketpair()
     with ours, theirs:
-        for piece in pieces:
-            theirs.sendall(piece)
+        for chunk in chunks:
+            theirs.sendall(chunk)
         theirs.shutdown(socket.SHUT_WR)
         opened = HTTPConnection("a")
         opened.sock = ours
-        connection = _Connection(opened, Node("http", "a", 80), TransportOptions({}))
+        connection = _NodeConnection(opened, Node("http", "a", 80), TransportOptions({}))
         return connection.send(Request("GET", "/", None, RequestKind.READ, None))
 
 
@@ -45,7 +45,7 @@ def test_the_end_of_the_connection_is_that_of_the_response() -> None:
     assert (answer.body, answer.reusable) == (b"abcd", False)
 
 
-def test_a_long_body_in_pieces() -> None:
+def test_a_long_body_in_chunks() -> None:
     body = bytes(range(256)) * 600
     with suppress(BlockingIOError):
         answer = received(b"HTTP/1.1 200 OK\r\nContent-Length: 153600\r\n\r\n" + body)

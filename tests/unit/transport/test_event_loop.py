@@ -184,8 +184,8 @@ class Endless:
     def begin(self) -> None:
         """There is nothing to go back to."""
 
-    def read(self, most: int = 1 << 16) -> bytes:
-        return bytes(most)
+    def read(self, maximum: int = 1 << 16) -> bytes:
+        return bytes(maximum)
 
 
 class Nowhere:
@@ -197,7 +197,7 @@ class Nowhere:
     def begin(self, length: int | None) -> None:
         self.begun.set()
 
-    def write(self, piece: bytes) -> None:
+    def write(self, chunk: bytes) -> None:
         """Nobody wants it."""
 
 

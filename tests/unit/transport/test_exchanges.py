@@ -137,7 +137,7 @@ class TestResponses:
         with SocketServer([raw(data)]) as server:
             assert post(make(), server).body == b"abcde"
 
-    def test_in_pieces(self, make: MakeTransport) -> None:
+    def test_in_chunks(self, make: MakeTransport) -> None:
         data = b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nabcde"
         with SocketServer([together(*[raw(bytes([byte])) for byte in data])]) as server:
             assert post(make(), server).body == b"abcde"

@@ -19,19 +19,19 @@ Read = tuple[int, bytes, str | None] | type[Exception]
 CHUNKED = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n"
 
 
-def arrived(pieces: Sequence[bytes]) -> Response:
+def arrived(chunks: Sequence[bytes]) -> Response:
     """What is made of these pieces, before the connection ends."""
     arriving = ResponseParser(EMBEDDED)
-    for piece in pieces:
-        answer = arriving.feed(piece)
+    for chunk in chunks:
+        answer = arriving.feed(chunk)
         if answer is not None:
             return answer
     return arriving.end()
 
 
-def by_us(pieces: Sequence[bytes]) -> Read:
+def by_us(chunks: Sequence[bytes]) -> Read:
     try:
-        answer = arrived(pieces)
+        answer = arrived(chunks)
     except InvalidResponse:
         return InvalidResponse
     return answer.status, answer.body, answer.headers.get("x-a", "") or None
@@ -218,7 +218,7 @@ def test_nonsense_is_noticed_at_once(data: bytes) -> None:
         ResponseParser(EMBEDDED).feed(data)
 
 
-def test_many_small_pieces_of_a_large_response() -> None:
+def test_many_small_chunks_of_a_large_response() -> None:
     chunk = b"8000\r\n" + b"x" * 0x8000 + b"\r\n"
     data = CHUNKED + chunk * 100 + b"0\r\n\r\n"
     answer = arrived([data[start : start + 4096] for start in range(0, len(data), 4096)])
@@ -242,8 +242,8 @@ def test_whether_the_connection_can_go_on(head: bytes, reusable: bool) -> None:
 def test_a_repeated_head_is_parsed_once() -> None:
     parser, head = ResponseParser(EMBEDDED), b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n"
     longer = head.replace(b": 2", b": %d" % (len(head) + 2))
-    pieces = [head + b"ab", head + b"cd", head + b"e", b"f", longer, head + b"gh", head + b"ijk"]
-    responses = [*filter(None, map(parser.feed, pieces))]
+    chunks = [head + b"ab", head + b"cd", head + b"e", b"f", longer, head + b"gh", head + b"ijk"]
+    responses = [*filter(None, map(parser.feed, chunks))]
     assert [each.body for each in responses] == [b"ab", b"cd", b"ef", head + b"gh", b"ij"]
     assert responses[1].headers is responses[0].headers
     assert not responses[-1].reusable

@@ -38,13 +38,13 @@ class Source:
     def begin(self) -> None:
         self.left = self.size
 
-    def read(self, most: int = 1 << 16) -> bytes:
+    def read(self, maximum: int = 1 << 16) -> bytes:
         start = self.size - self.left
         if start and self._fail is not None:
             raise self._fail
-        piece = self._data[start : start + most]
-        self.left -= len(piece)
-        return piece
+        chunk = self._data[start : start + maximum]
+        self.left -= len(chunk)
+        return chunk
 
 
 class Sink:
@@ -59,10 +59,10 @@ class Sink:
         self.lengths.append(length)
         self.taken.clear()
 
-    def write(self, piece: bytes) -> None:
+    def write(self, chunk: bytes) -> None:
         if self._fail is not None:
             raise self._fail
-        self.taken += piece
+        self.taken += chunk
 
 
 def node(server: SocketServer, scheme: str = "http") -> Node:
@@ -273,8 +273,8 @@ class Counter(Sink):
 
     count = 0
 
-    def write(self, piece: bytes) -> None:
-        self.count += len(piece)
+    def write(self, chunk: bytes) -> None:
+        self.count += len(chunk)
 
 
 class Zeros(Source):
@@ -284,20 +284,20 @@ class Zeros(Source):
         super().__init__(b"")
         self.size = self.left = size
 
-    def read(self, most: int = 1 << 16) -> bytes:
-        count = min(most, self.left)
+    def read(self, maximum: int = 1 << 16) -> bytes:
+        count = min(maximum, self.left)
         self.left -= count
         return bytes(count)
 
 
 def test_nothing_large_is_held(make: MakeTransport) -> None:
     size = 40_000_000
-    piece = bytes(1 << 16)
+    chunk = bytes(1 << 16)
 
     def serve(server: SocketServer, connection: socket.socket, received: Received) -> None:
         connection.sendall(f"HTTP/1.1 200 OK\r\nContent-Length: {size}\r\n\r\n".encode())
-        for start in range(0, size, len(piece)):
-            connection.sendall(piece[: size - start])
+        for start in range(0, size, len(chunk)):
+            connection.sendall(chunk[: size - start])
 
     def take(connection: socket.socket) -> None:
         left = size - 10_000

@@ -7,7 +7,7 @@ import ssl
 import pytest
 
 from pyrqlite._transport import Transport, TransportOptions
-from pyrqlite._transport.blocking import Urllib3Transport
+from pyrqlite._transport.blocking import BlockingTransport
 from pyrqlite._transport.sans_io import (
     NotSent,
     Request,
@@ -86,7 +86,7 @@ def test_missing_client_certificate(make: MakeTransport, certificates: Certifica
 
 def test_own_context(certificates: Certificates) -> None:
     context = ssl.create_default_context(cafile=certificates.ca)
-    transport = Urllib3Transport(TransportOptions({}, connect_timeout=5.0, ssl_context=context))
+    transport = BlockingTransport(TransportOptions({}, connect_timeout=5.0, ssl_context=context))
     with SocketServer([answer()], tls=certificates.server) as server:
         assert post(transport, server).status == 200
     transport.close()

@@ -200,8 +200,8 @@ def test_half_a_request_may_take_longer_than_a_look(make: MakeTransport, name: s
             with accepted:
                 threading.Event().wait(5 * _transport.PROBE_INTERVAL)
                 left = len(body)
-                while left > 0 and (piece := accepted.recv(1 << 20)):
-                    left -= len(piece)
+                while left > 0 and (chunk := accepted.recv(1 << 20)):
+                    left -= len(chunk)
                 accepted.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\nlate")
 
         thread = threading.Thread(target=serve)

@@ -177,7 +177,7 @@ class FakeCluster:
     def connected(self) -> Iterator[None]:
         """Have all connections lead to this cluster."""
         with (
-            patch("pyrqlite._transport.blocking.Urllib3Transport", lambda wire: self),
+            patch("pyrqlite._transport.blocking.BlockingTransport", lambda wire: self),
             patch(
                 "pyrqlite._cluster.cluster.has_name", lambda node: False
             ),  # no resolver knows them

@@ -154,7 +154,7 @@ def test_rows_that_differ_on_several_nodes() -> None:
     assert report.tables[0].nodes == {"n2": {"changed": 1, "missing": 1}, "n3": {"changed": 1}}
 
 
-def test_rows_at_the_edges_of_pieces() -> None:
+def test_rows_at_the_edges_of_chunks() -> None:
     cluster = FakeCluster(
         f"CREATE TABLE t (id INTEGER PRIMARY KEY, a); INSERT INTO t {NUMBERS.format(5000)} i * 2, i FROM n"
     )

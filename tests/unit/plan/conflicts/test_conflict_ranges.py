@@ -117,7 +117,7 @@ def test_conflict_ranges_meet_if_a_write_changes_a_result_or_a_cover(seed: int) 
     check_covers(seed)
 
 
-SABOTAGES: dict[str, tuple[object, str, object]] = {
+MUTATIONS: dict[str, tuple[object, str, object]] = {
     "REPLACE": (
         UsedTablesFinder,
         "_vacated",
@@ -131,7 +131,7 @@ SABOTAGES: dict[str, tuple[object, str, object]] = {
     ),
     "the other columns of a cover": (
         predicate,
-        "_entrances",
+        "_partition_entries",
         lambda layout, key, columns: [
             each for each in layout.lookups if {*each.names} <= {*columns}
         ],
@@ -140,9 +140,9 @@ SABOTAGES: dict[str, tuple[object, str, object]] = {
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("left_out", SABOTAGES)
+@pytest.mark.parametrize("left_out", MUTATIONS)
 def test_finds_what_is_left_out(left_out: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(*SABOTAGES[left_out])
+    monkeypatch.setattr(*MUTATIONS[left_out])
     with pytest.raises(AssertionError, match="Sql"):
         [each(seed) for seed in range(300) for each in (check_statements, check_covers)]
 

@@ -18,7 +18,7 @@ from pyrqlite._plan.conflicts.conflict_ranges import (
     ConflictRange,
     bucket,
 )
-from pyrqlite._plan.conflicts.predicate_ranges import MOST_KEYS
+from pyrqlite._plan.conflicts.predicate_ranges import MAX_KEYS
 from pyrqlite._plan.conflicts.read_write_sets import DDL, UNKNOWN, ReadWriteSets
 from pyrqlite._plan.plan import rw_sets_of
 from pyrqlite._sql.statement import parse
@@ -97,7 +97,7 @@ def test_rows_after_a_column_are_read_by_their_keys() -> None:
         "orders:1",
         "orders:2",
     }
-    assert found.with_keys([[key] for key in range(MOST_KEYS + 1)]) == {"orders*"}
+    assert found.with_keys([[key] for key in range(MAX_KEYS + 1)]) == {"orders*"}
     assert found.with_keys([[1], [2.5]]) == {"orders*"}
 
 
@@ -139,7 +139,7 @@ def test_many_rows_have_the_names_of_each() -> None:
     assert found.write_set == {"orders*", "orders:1", "orders:2", "orders.customer:7"}
     found = rw_sets_of(statement, [(None, 7, "a")] * 2, SHOP)
     assert found.write_set == {"orders*", "orders!", "orders.customer:7"}
-    found = rw_sets_of(statement, [(1, 7, "a")] * (MOST_KEYS + 1), SHOP)
+    found = rw_sets_of(statement, [(1, 7, "a")] * (MAX_KEYS + 1), SHOP)
     assert found.write_set == {"orders*", "orders!"}
     found = rw_sets_of(parse("DELETE FROM orders WHERE id = ?"), [(1,), (2,)], SHOP)
     assert found.read_set == {"orders!", "orders:1", "orders:2"}
@@ -197,7 +197,7 @@ def _exact_bucket(value: Value) -> int | None:
 
 
 # What the rules must not leave out.
-SABOTAGES: dict[str, tuple[object, str, object]] = {
+MUTATIONS: dict[str, tuple[object, str, object]] = {
     "the keys after a column's value": (
         ReadWriteSets,
         "with_keys",
@@ -208,9 +208,9 @@ SABOTAGES: dict[str, tuple[object, str, object]] = {
 }
 
 
-@pytest.mark.parametrize("left_out", SABOTAGES)
+@pytest.mark.parametrize("left_out", MUTATIONS)
 def test_finds_what_is_left_out(left_out: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(*SABOTAGES[left_out])
+    monkeypatch.setattr(*MUTATIONS[left_out])
     with pytest.raises(AssertionError, match="Sql"):
         all(map(check_random, range(1000)))
 
@@ -234,7 +234,7 @@ def _changed_join(change: Callable[[str, list[Any]], object]) -> tuple[str, obje
     return "_join", lambda *given: (found := join(*given)) and change(*found)
 
 
-JOIN_SABOTAGES = {
+JOIN_MUTATIONS = {
     "the joined values": _changed_join(lambda text, cells: (text, cells[-1:])),
     "the keys of joined rows": _changed_join(lambda text, cells: (text, cells[:1])),
     "values without a partner": _changed_join(
@@ -246,9 +246,9 @@ JOIN_SABOTAGES = {
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("left_out", JOIN_SABOTAGES)
+@pytest.mark.parametrize("left_out", JOIN_MUTATIONS)
 def test_finds_what_joins_leave_out(left_out: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(predicate_ranges, *JOIN_SABOTAGES[left_out])
+    monkeypatch.setattr(predicate_ranges, *JOIN_MUTATIONS[left_out])
     with pytest.raises(AssertionError, match="JOIN"):
         all(map(check_joins, range(1000)))
 

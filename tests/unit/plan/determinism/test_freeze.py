@@ -21,7 +21,7 @@ from pyrqlite._plan.determinism.volatile_calls import calls_in
 from pyrqlite._protocol.error_mapping import statement_error
 from pyrqlite._sql.statement import parse
 from pyrqlite._sql.tokenizer import TokenKind, significant
-from pyrqlite._sql.volatile_functions import Meaning, meaning_of
+from pyrqlite._sql.volatile_functions import TimeArgument, meaning_of
 from pyrqlite.errors import NotSupportedError, ProgrammingError
 from pyrqlite.types import Value
 from tests.support.properties import examples
@@ -150,22 +150,24 @@ MODIFIERS = st.sampled_from(
 FORMATS = st.sampled_from(["'%s'", "'%Y-%m-%d %H:%M:%f'", "'%J'", "'%w %j %W'", "'now'", "NULL"])
 
 
-class Piece(NamedTuple):
+class Fragment(NamedTuple):
     sql: str
     values: tuple[Value, ...]
 
 
-def _call(name: str, arguments: Sequence[Piece]) -> Piece:
+def _call(name: str, arguments: Sequence[Fragment]) -> Fragment:
     inside = ", ".join(argument.sql for argument in arguments)
-    return Piece(f"{name}({inside})", tuple(v for argument in arguments for v in argument.values))
+    return Fragment(
+        f"{name}({inside})", tuple(v for argument in arguments for v in argument.values)
+    )
 
 
-def _plain(sql: str) -> Piece:
-    return Piece(sql, ())
+def _plain(sql: str) -> Fragment:
+    return Fragment(sql, ())
 
 
 @st.composite
-def calls(draw: st.DrawFn, modifiers: st.SearchStrategy[str] = MODIFIERS) -> Piece:
+def calls(draw: st.DrawFn, modifiers: st.SearchStrategy[str] = MODIFIERS) -> Fragment:
     """A call of a date function."""
     name = draw(
         st.sampled_from(
@@ -182,7 +184,7 @@ def calls(draw: st.DrawFn, modifiers: st.SearchStrategy[str] = MODIFIERS) -> Pie
         )
     )
     times = st.one_of(
-        LITERALS.map(_plain), st.sampled_from(VALUES).map(lambda value: Piece("?", (value,)))
+        LITERALS.map(_plain), st.sampled_from(VALUES).map(lambda value: Fragment("?", (value,)))
     )
     if name == "timediff":
         arguments = [draw(times), draw(times)]
@@ -205,14 +207,14 @@ CURRENT = st.sampled_from(
     ]
 ).map(_plain)
 STATE = st.sampled_from(["1", "'CURRENT_TIMESTAMP'", "b", "'now'", "?"]).map(
-    lambda sql: Piece(sql, ("now",) if sql == "?" else ())
+    lambda sql: Fragment(sql, ("now",) if sql == "?" else ())
 )
 
 
 @st.composite
-def items(draw: st.DrawFn, impure: st.SearchStrategy[Piece]) -> Piece:
+def items(draw: st.DrawFn, impure: st.SearchStrategy[Fragment]) -> Fragment:
     """An entry of a SELECT list."""
-    piece = draw(impure)
+    fragment = draw(impure)
     shape = draw(
         st.sampled_from(
             ["{}"] * 4
@@ -242,7 +244,7 @@ def items(draw: st.DrawFn, impure: st.SearchStrategy[Piece]) -> Piece:
             ]
         )
     )
-    return Piece(shape.format(piece.sql), piece.values)
+    return Fragment(shape.format(fragment.sql), fragment.values)
 
 
 QUERIES = [
@@ -262,7 +264,7 @@ QUERIES = [
 
 
 @st.composite
-def queries(draw: st.DrawFn) -> Piece:
+def queries(draw: st.DrawFn) -> Fragment:
     """A query with such expressions at its places."""
     shape = draw(st.sampled_from(QUERIES))
     sql = ""
@@ -275,7 +277,7 @@ def queries(draw: st.DrawFn) -> Piece:
             values += chosen.values
         else:
             sql += part
-    return Piece(sql, values)
+    return Fragment(sql, values)
 
 
 INSTANTS = st.one_of(
@@ -285,7 +287,7 @@ INSTANTS = st.one_of(
 
 @given(queries(), INSTANTS)
 @examples(200)
-def test_queries_give_what_they_give_at_that_instant(query: Piece, milliseconds: int) -> None:
+def test_queries_give_what_they_give_at_that_instant(query: Fragment, milliseconds: int) -> None:
     statement = parse(query.sql)
     result = freeze(statement, [query.values], context(time_at(milliseconds)))
     wanted = ask(DATABASE, milliseconds, statement.text, query.values)
@@ -295,7 +297,7 @@ def test_queries_give_what_they_give_at_that_instant(query: Piece, milliseconds:
 
 @given(queries(), INSTANTS)
 @examples(100)
-def test_freezing_again_changes_nothing(query: Piece, milliseconds: int) -> None:
+def test_freezing_again_changes_nothing(query: Fragment, milliseconds: int) -> None:
     once = freeze(parse(query.sql), [query.values], context(time_at(milliseconds)))
     again = freeze(parse(once.text), [once.rows[0]], context(NOON, seed=2))
     assert (again.text, list(again.rows[0])) == (once.text, list(once.rows[0]))
@@ -308,7 +310,7 @@ def _kept(sql: str) -> list[str]:
         for token in tokenize(sql)
         if token.text.isspace() is False
         and token.text not in ("(", ")", "+", "COLLATE", "nocase", "?")
-        and meaning_of(token.name) is Meaning.OTHER
+        and meaning_of(token.name) is TimeArgument.OTHER
         and token.kind is not TokenKind.BLOB
         and not token.name.upper().startswith("CURRENT_")
     ]
@@ -316,7 +318,7 @@ def _kept(sql: str) -> list[str]:
 
 @given(queries())
 @examples(100)
-def test_all_other_tokens_stay_in_their_order(query: Piece) -> None:
+def test_all_other_tokens_stay_in_their_order(query: Fragment) -> None:
     statement = parse(query.sql)
     after = iter(_kept(freeze(statement, [query.values], context()).text))
     assert all(text in after for text in _kept(statement.text))
@@ -342,7 +344,7 @@ WRITES = [
 
 
 @st.composite
-def writes(draw: st.DrawFn) -> Piece:
+def writes(draw: st.DrawFn) -> Fragment:
     """A write with such expressions at its places."""
     sql = ""
     values: tuple[Value, ...] = ()
@@ -350,7 +352,7 @@ def writes(draw: st.DrawFn) -> Piece:
         chosen = draw(st.one_of(calls(PURE_MODIFIERS), CURRENT)) if part == "{}" else _plain(part)
         sql += chosen.sql
         values += chosen.values
-    return Piece(sql, values)
+    return Fragment(sql, values)
 
 
 def _after(
@@ -372,7 +374,7 @@ def _after(
 
 @given(writes(), INSTANTS)
 @examples(130)
-def test_writes_do_what_they_do_at_that_instant(write: Piece, milliseconds: int) -> None:
+def test_writes_do_what_they_do_at_that_instant(write: Fragment, milliseconds: int) -> None:
     result = freeze(parse(write.sql), [write.values], context(time_at(milliseconds)))
     wanted = _after(milliseconds, write.sql, write.values)
     assert _after(milliseconds + 86_400_000_000, result.text, result.rows[0]) == wanted, result

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from pyrqlite.admin import verify
+from tests.determinism.fault_injection import CLOCKED_TABLES, INVARIANTS, PROVISIONAL, FaultInjector
 from tests.determinism.nodes import contents, differing_tables, replay, rows, settle
-from tests.determinism.storm import CLOCKED_TABLES, INVARIANTS, PROVISIONAL, Storm
 from tests.support.rqlited import (
     NodeOptions,
     RqlitedCluster,
@@ -32,9 +32,9 @@ DONE = "SELECT id FROM done"
 VACUUM = ("-auto-vacuum-int", "1s", "-raft-snap", "40", "-raft-snap-int", "1s")
 
 
-def look(storm: Storm, cluster: RqlitedCluster) -> set[str]:
+def look(injector: FaultInjector, cluster: RqlitedCluster) -> set[str]:
     """Every node holds what was acknowledged, nothing that was refused, and the same as the others: the ids."""
-    tally = storm.tally
+    tally = injector.tally
     assert not tally.errors, "\n".join(tally.errors)
     held = [{str(each) for (each,) in rows(node, DONE)} for node in cluster.nodes]
     for node, ids in zip(cluster.nodes, held, strict=True):
@@ -52,8 +52,8 @@ def look(storm: Storm, cluster: RqlitedCluster) -> set[str]:
     return held[0]
 
 
-def tell(storm: Storm) -> None:
-    print(f"seed {SEED}: {dict(storm.tally.counts)}")
+def tell(injector: FaultInjector) -> None:
+    print(f"seed {SEED}: {dict(injector.tally.counts)}")
 
 
 @pytest.mark.cluster
@@ -61,23 +61,23 @@ def test_cluster(rqlited_binary: Path, tmp_path: Path) -> None:
     """Three nodes, and later a fourth."""
     nodes = {1: OPTIMIZE, 2: VACUUM}
     with running_cluster(rqlited_binary, tmp_path, per_node=nodes) as cluster:
-        storm = Storm(cluster, SEED)
+        injector = FaultInjector(cluster, SEED)
         added = RqlitedNode(rqlited_binary, tmp_path / "added", cluster.nodes[0].options)
         added.join = tuple(node.raft_address for node in cluster.nodes)
         try:
-            with storm.blowing(writers=5):
-                storm.kill_nodes(KILLS)
+            with injector.blowing(writers=5):
+                injector.kill_nodes(KILLS)
                 added.start()
                 added.wait_ready()
-                storm.kill_nodes(KILLS)
+                injector.kill_nodes(KILLS)
             everything = RqlitedCluster([*cluster.nodes, added])
-            tell(storm)
+            tell(injector)
             settle(everything)
-            before = look(storm, everything)
+            before = look(injector, everything)
             replay(everything)
-            assert look(storm, everything) == before
-            assert storm.tally.acknowledged
-            assert storm.tally.counts["kills"]
+            assert look(injector, everything) == before
+            assert injector.tally.acknowledged
+            assert injector.tally.counts["kills"]
             report = verify(everything.leader().url)
             settle(everything)  # a late node may still have the table of verify
             print({table.name: table.differing for table in report.tables})
@@ -95,15 +95,15 @@ def test_single_node(rqlited_binary: Path, tmp_path: Path) -> None:
     options = NodeOptions(raft_timeout="500ms", extra=OPTIMIZE + VACUUM[:2])
     with running_node(rqlited_binary, tmp_path, options) as node:
         single = RqlitedCluster([node])
-        storm = Storm(single, SEED)
-        with storm.blowing(writers=3):
-            storm.kill_nodes(KILLS)
-        tell(storm)
+        injector = FaultInjector(single, SEED)
+        with injector.blowing(writers=3):
+            injector.kill_nodes(KILLS)
+        tell(injector)
         settle(single)
-        look(storm, single)
+        look(injector, single)
         before = contents(node)
         replay(single)
-        look(storm, single)
+        look(injector, single)
         after = contents(node)
         assert {name for name in before if before[name] != after[name]} <= CLOCKED_TABLES
         assert before.keys() == after.keys()

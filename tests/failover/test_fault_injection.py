@@ -10,13 +10,13 @@ import pytest
 
 from tests.failover.clients import Clients, check, connecting, write
 from tests.failover.conftest import Wired, hosts_of
+from tests.support.io_modes import ASYNCIO, SYNC
 from tests.support.rqlited import RqlitedCluster
-from tests.support.worlds import ASYNCIO, SYNC
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 
-class Storm:
+class FaultInjector:
     """Hurts one node at a time, so that a majority lives, and the wires to all."""
 
     def __init__(self, wired: Wired, seed: int) -> None:
@@ -40,28 +40,28 @@ class Storm:
         if kind == "step down":
             cluster.leader().send("POST", "/leader?wait")
         clients.wait(chance.randint(1, 3))
-        wire.mend()
+        wire.repair()
         cluster.revive()
 
 
 def rounds(wired: Wired, seed: int, count: int) -> str:
-    storm = Storm(wired, seed)
-    world = (SYNC, ASYNCIO)[seed % 2]
-    connect = wired.connecting(exactly_once=True, timeout=0.9, world=world)
+    injector = FaultInjector(wired, seed)
+    io_mode = (SYNC, ASYNCIO)[seed % 2]
+    connect = wired.connecting(exactly_once=True, timeout=0.9, io_mode=io_mode)
     clients = Clients(connect, write, count=4)
     with clients.working():
         for _ in range(count):
-            storm.blow(clients)
-        clients.hurt(lambda: None, then=5)
+            injector.blow(clients)
+        clients.inject_fault(lambda: None, then=5)
     clients.tally.show_errors()
     check(connecting(hosts_of(wired.cluster), timeout=30.0), clients.tally)
     assert not clients.tally.ambiguous
-    return clients.tally.figures(f"storm {seed}, {world.name}: {', '.join(storm.done)}")
+    return clients.tally.figures(f"storm {seed}, {io_mode.name}: {', '.join(injector.done)}")
 
 
-@pytest.mark.parametrize("seed", range(int(os.environ.get("STORMS", "1"))))
-def test_storm(wired: Wired, seed: int) -> None:
-    """STORMS=10 in the environment makes it ten, each of which takes some seconds."""
+@pytest.mark.parametrize("seed", range(int(os.environ.get("FAULT_RUNS", "1"))))
+def test_fault_injection(wired: Wired, seed: int) -> None:
+    """FAULT_RUNS=10 in the environment makes it ten, each of which takes some seconds."""
     print(rounds(wired, seed, 4))
 
 
@@ -82,7 +82,7 @@ def test_threads_with_one_connection(cluster: RqlitedCluster) -> None:
         with clients.working():
             clients.wait(5)
             leader = cluster.leader()
-            clients.hurt(leader.kill, then=5)
+            clients.inject_fault(leader.kill, then=5)
     check(connecting(hosts_of(cluster), timeout=30.0), clients.tally)
     assert not clients.tally.ambiguous
     print(clients.tally.figures("eight threads, one connection"))

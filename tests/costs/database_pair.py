@@ -25,7 +25,7 @@ class Counts(NamedTuple):
     fetched: int  # the rows that the sandbox was given
 
 
-class Twins:
+class DatabasePair:
     """A server and a plain SQLite with the same database."""
 
     def __init__(
@@ -94,7 +94,7 @@ class Twins:
 
 
 @contextmanager
-def twins(script: str, *, foreign_keys: bool) -> Iterator[Twins]:
+def database_pair(script: str, *, foreign_keys: bool) -> Iterator[DatabasePair]:
     """Start both with the database that a script makes."""
     with (
         counted_server(foreign_keys=foreign_keys) as (url, counter),
@@ -104,5 +104,5 @@ def twins(script: str, *, foreign_keys: bool) -> Iterator[Twins]:
         plain.pragma("foreign_keys", foreign_keys)
         plain.execute(script)
         connection.executescript(script)
-        with closing(Twins(connection, counter, plain)) as both:
+        with closing(DatabasePair(connection, counter, plain)) as both:
             yield both

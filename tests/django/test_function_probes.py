@@ -11,13 +11,13 @@ import pytest
 
 import pyrqlite.sqlite3
 from django_rqlite.functions import TEMPLATES
-from django_rqlite.trials import TRIALS, UsableFunctions
+from django_rqlite.probes import PROBES, UsableFunctions
 from rqlite_embedded import EmbeddedServer, Options
 
 
-def test_each_function_that_is_needed_has_a_trial() -> None:
+def test_each_function_that_is_needed_has_a_probe() -> None:
     needed = {need for each in TEMPLATES.values() for one in each for need in one.needs}
-    assert set(TRIALS) == needed | {"regexp"}
+    assert set(PROBES) == needed | {"regexp"}
 
 
 @pytest.mark.parametrize(
@@ -29,7 +29,7 @@ def test_each_function_that_is_needed_has_a_trial() -> None:
         ("sha1", 2, lambda text, salt: text, False),
     ],
 )
-def test_trial(name: str, count: int, function: Callable[..., Any], is_usable: bool) -> None:
+def test_probe(name: str, count: int, function: Callable[..., Any], is_usable: bool) -> None:
     def connect() -> pyrqlite.Connection:
         connection = pyrqlite.sqlite3.connect(":memory:")
         connection.create_function(name, count, function)
@@ -39,7 +39,7 @@ def test_trial(name: str, count: int, function: Callable[..., Any], is_usable: b
     assert (name in usable, "sign" in usable, "cos" in usable) == (is_usable, True, False)
 
 
-def test_an_outage_at_the_trial_is_an_error_of_django_and_is_not_kept() -> None:
+def test_an_outage_at_the_probe_is_an_error_of_django_and_is_not_kept() -> None:
     with EmbeddedServer(None, Options(extensions=True)) as gone:
         url = gone.url
     usable = UsableFunctions(["sign"], lambda: pyrqlite.connect(url, autocommit=True))

@@ -41,7 +41,7 @@ _starting = threading.Lock()
 @functools.cache
 def _started() -> asyncio.AbstractEventLoop:
     made = asyncio.new_event_loop()
-    thread = threading.Thread(target=made.run_forever, name="asyncio world", daemon=True)
+    thread = threading.Thread(target=made.run_forever, name="asyncio test loop", daemon=True)
     thread.start()
 
     def stop() -> None:
@@ -55,11 +55,11 @@ def _started() -> asyncio.AbstractEventLoop:
 
 def wait_for(awaited: Coroutine[Any, Any, T]) -> T:
     """The result of a coroutine, which is run in the loop's thread."""
-    assert threading.current_thread().name != "asyncio world", "the loop would wait for itself"
+    assert threading.current_thread().name != "asyncio test loop", "the loop would wait for itself"
     return asyncio.run_coroutine_threadsafe(awaited, loop()).result(SECONDS)
 
 
-class Facade:
+class BlockingProxy:
     """An object of asyncio that blocks: what it would have awaited is run in the loop's thread."""
 
     def __init__(
@@ -88,8 +88,8 @@ class Facade:
     def __hash__(self) -> int:
         return hash(self.inner)
 
-    def __enter__(self) -> Facade:
-        entered: Facade = _blocking(wait_for(self.inner.__aenter__()))
+    def __enter__(self) -> BlockingProxy:
+        entered: BlockingProxy = _blocking(wait_for(self.inner.__aenter__()))
         return entered
 
     def __exit__(self, *error: Any) -> None:
@@ -105,15 +105,15 @@ class Facade:
             raise StopIteration from None
 
 
-_facades: weakref.WeakKeyDictionary[Any, Facade] = weakref.WeakKeyDictionary()
+_facades: weakref.WeakKeyDictionary[Any, BlockingProxy] = weakref.WeakKeyDictionary()
 
 
 def _blocking(value: Any) -> Any:
     """The value in its blocking form, where it has another."""
     if isinstance(value, (aio.AsyncConnection, aio.AsyncCursor, AsyncAdmin)):
-        return _facades.setdefault(value, Facade(value))
+        return _facades.setdefault(value, BlockingProxy(value))
     if isinstance(value, (aio.AsyncStream, aio.AsyncFeed, AsyncReplicaStatus)):
-        return Facade(value)
+        return BlockingProxy(value)
     if inspect.ismethod(value) or inspect.isfunction(value):
         return functools.partial(_called, value)
     return value
@@ -169,7 +169,7 @@ def _inner(connection: Connection) -> aio.AsyncConnection:
     return found
 
 
-class Carried:
+class BlockingTransportAdapter:
     """An event loop's transport, as a blocking one."""
 
     def __init__(self, transport: AsyncTransport, send: Sending | None = None) -> None:
@@ -188,10 +188,10 @@ def replace_transport(connection: Connection, transport: Callable[[Transport], T
 
     For a loop it runs in a thread, and may use connections.
     """
-    if isinstance(connection, Facade):
+    if isinstance(connection, BlockingProxy):
         inner: Any = _inner(connection)._transport
         _undo.callback(vars(inner).pop, "send", None)
-        made = transport(Carried(inner, inner.send))
+        made = transport(BlockingTransportAdapter(inner, inner.send))
 
         async def send(node: Node, request: Request) -> Response:
             return await asyncio.to_thread(made.send, node, request)
@@ -207,7 +207,7 @@ def replace_transport(connection: Connection, transport: Callable[[Transport], T
 _undo = ExitStack()
 
 
-def give_transports_back() -> None:
+def restore_transports() -> None:
     """Undo each `replace_transport`."""
     _undo.close()
 
@@ -223,7 +223,7 @@ class Module:
 
 
 @dataclass(frozen=True)
-class World:
+class IOMode:
     """How to connect in one of the worlds, and how to run transactions there."""
 
     name: str
@@ -231,22 +231,22 @@ class World:
     run_transaction: Callable[..., Any]
 
 
-SYNC = World("sync", pyrqlite.connect, pyrqlite.run_transaction)
-ASYNCIO = World("asyncio", connect, run_transaction)
+SYNC = IOMode("sync", pyrqlite.connect, pyrqlite.run_transaction)
+ASYNCIO = IOMode("asyncio", connect, run_transaction)
 
 
-@pytest.fixture(name="world")
-def one_world() -> World:
-    """For modules whose tests need not run twice: `world = one_world`."""
+@pytest.fixture(name="io_mode")
+def sync_only() -> IOMode:
+    """For modules whose tests need not run twice: `io_mode = sync_only`."""
     return SYNC
 
 
 @pytest.fixture(
-    name="world",
+    name="io_mode",
     params=[SYNC, pytest.param(ASYNCIO, marks=pytest.mark.slow)],
-    ids=lambda world: world.name,
+    ids=lambda io_mode: io_mode.name,
 )
-def asyncio_is_slow(request: pytest.FixtureRequest) -> World:
-    """For modules that test only flows, which both worlds share: `world = asyncio_is_slow`."""
-    chosen: World = request.param
+def asyncio_is_slow(request: pytest.FixtureRequest) -> IOMode:
+    """For modules that test only flows, which both worlds share: `io_mode = asyncio_is_slow`."""
+    chosen: IOMode = request.param
     return chosen

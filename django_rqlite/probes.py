@@ -39,7 +39,7 @@ def _hash(name: str, algorithm: str) -> str:
 
 
 # For each function that the backend may use, a condition that holds if it is right.
-TRIALS = {
+PROBES = {
     **{
         name: _near(name, *((x, getattr(math, name)(x)) for x in (0.5, _LARGE)))
         for name in ("atan", "cos", "sin", "sqrt", "tan")
@@ -80,7 +80,7 @@ class UsableFunctions:
             # Django converts no errors while it compiles a query, whose connection may be in a transaction.
             as_django_errors = DatabaseErrorWrapper(SimpleNamespace(Database=dbapi))
             with as_django_errors, closing(self._connect()) as connection:
-                self._failing = _failing(connection, sorted(self._listed & TRIALS.keys()))
+                self._failing = _failing(connection, sorted(self._listed & PROBES.keys()))
         return name not in self._failing
 
 
@@ -88,7 +88,7 @@ def _failing(connection: pyrqlite.Connection, names: Sequence[str]) -> set[str]:
     if not names:
         return set()
     try:
-        row = connection.execute(f"SELECT {','.join(TRIALS[name] for name in names)}").fetchone()
+        row = connection.execute(f"SELECT {','.join(PROBES[name] for name in names)}").fetchone()
     except pyrqlite.DatabaseError as error:
         if error.sqlite_errorcode != sqlite3.SQLITE_ERROR:
             raise

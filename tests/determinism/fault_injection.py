@@ -263,7 +263,7 @@ class Tally:
             self.counts[which] += len(ids)
 
 
-class Storm:
+class FaultInjector:
     """Threads that write, and others that do harm, until `stop` is set."""
 
     def __init__(self, cluster: RqlitedCluster, seed: int) -> None:

@@ -46,7 +46,7 @@ class Told:
 
 
 @dataclass
-class World:
+class FakeCluster:
     """Nodes by their hosts; those that are not there refuse connections."""
 
     told: dict[str, Told] = field(default_factory=dict)
@@ -96,8 +96,8 @@ def listed(*hosts: str, **more: Any) -> dict[str, Any]:
     }
 
 
-def play(world: World, flow: Flow[Any], *replies: Answering) -> tuple[Any, Nodes]:
-    nodes = Nodes(*replies, together=world.together)
+def play(fake_cluster: FakeCluster, flow: Flow[Any], *replies: Answering) -> tuple[Any, Nodes]:
+    nodes = Nodes(*replies, together=fake_cluster.together)
     return nodes.play(flow), nodes
 
 
@@ -105,6 +105,6 @@ def made(host: str = "a,b,c", **options: Any) -> Cluster:
     return cluster(host=host, **{"discovery": True, "retry": attempts(4), **options})
 
 
-def search(world: World, known: Cluster) -> Probe:
-    probe: Probe = play(world, find_leader(known))[0]
+def search(fake_cluster: FakeCluster, known: Cluster) -> Probe:
+    probe: Probe = play(fake_cluster, find_leader(known))[0]
     return probe

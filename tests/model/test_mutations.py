@@ -18,7 +18,7 @@ from tests.model.search import Checker
 from tests.support.properties import SCALE
 
 
-class Sabotage(NamedTuple):
+class Mutation(NamedTuple):
     target: str  # in `pyrqlite`
     replacement: object
     witness: Program  # a short program that needs the rule
@@ -80,13 +80,13 @@ STALE_READ = history("serializable", f"0 {GET}", f"0 {WORD}", f"1 {RAISE}", "0 c
 CLAIM = "UPDATE t SET tag = n WHERE id = (SELECT id FROM t ORDER BY id LIMIT 1)"
 MINE, FILL = "0 CREATE TEMP TABLE mine (k, v)", "0 INSERT INTO mine SELECT id, n FROM t"
 TRANSACTION = "_transaction.transaction.Transaction"
-SABOTAGES = {
-    "unknown is unknown": Sabotage(
+MUTATIONS = {
+    "unknown is unknown": Mutation(
         "_database.state.cursor_result.ConnectionState.defer_rowid",
         returns(None),
         history("serializable", "0 add", f"0 {WORD}", f"0 {ROWID}"),
     ),
-    "keys follow time": Sabotage(
+    "keys follow time": Mutation(
         "_database.writes.key_reservation.key_to_follow",
         flow_returns(0),
         history(
@@ -96,7 +96,7 @@ SABOTAGES = {
             "0 add",
         ),
     ),
-    "a write holds for its schema": Sabotage(
+    "a write holds for its schema": Mutation(
         "_database.schema_loader.fingerprint",
         returns(None),
         history(
@@ -108,7 +108,7 @@ SABOTAGES = {
             "0 commit",
         ),
     ),
-    "a restore ends transactions": Sabotage(
+    "a restore ends transactions": Mutation(
         "_database.system_tables.version_table.raise_watermark",
         lambda clock: ["DELETE FROM _pyrqlite_versions WHERE ? < 0", clock.next()],
         history(
@@ -123,17 +123,17 @@ SABOTAGES = {
             "0 commit",
         ),
     ),
-    "what was told is compared": Sabotage(
+    "what was told is compared": Mutation(
         "_transaction.log.digest.Digest.matches",
         returns(True),
         history("serializable", f"0 {RAISE} RETURNING n", f"1 {RAISE}", "0 commit"),
     ),
-    "own rows are validated": Sabotage(
+    "own rows are validated": Mutation(
         "_transaction.statements.transaction_read.validates_own_rows",
         returns(False),
         history("read committed", f"0 {RAISE}", f"0 {GET}", f"1 {RAISE}", "0 commit"),
     ),
-    "a change drops the copy of a table": Sabotage(
+    "a change drops the copy of a table": Mutation(
         "_transaction.log.row_cache.CachedRows.is_valid",
         returns(True),
         history(
@@ -146,31 +146,31 @@ SABOTAGES = {
             "0 UPDATE t SET n = 7 WHERE id = 2",
         )._replace(copies=True),
     ),
-    "one state is shown": Sabotage(
+    "one state is shown": Mutation(
         "_transaction.read_policy.ReadPolicy.shows_one_state",
         returns(False),
         history("autocommit", "0 begin", f"0 {GET}", f"1 {RAISE}", "0 SELECT sum(n) FROM t"),
     ),
-    "failed stays failed": Sabotage(f"{TRANSACTION}._stay_failed", returns(None), STALE_READ),
-    "the commit asserts versions": Sabotage(
+    "failed stays failed": Mutation(f"{TRANSACTION}._stay_failed", returns(None), STALE_READ),
+    "the commit asserts versions": Mutation(
         "_transaction.log.statement_log.StatementLog.asserted", returns({}), STALE_READ
     ),
-    "a lone client has no conflict": Sabotage(
+    "a lone client has no conflict": Mutation(
         "_transaction.validation.commit.needs_replay",
         mock.Mock(side_effect=SerializationError("no")),
         history("serializable", f"0 {RAISE}", "0 commit"),
     ),
-    "the query of a split write is validated": Sabotage(
+    "the query of a split write is validated": Mutation(
         f"{TRANSACTION}.validating_reads",
         returns(nullcontext()),
         history("read committed", f"0 {CLAIM}", f"1 {RAISE}", "0 commit"),
     ),
-    "a split write is one statement": Sabotage(
+    "a split write is one statement": Mutation(
         "_transaction.statements.split_write.run_split",
         row_by_row,
         history("serializable", "0 INSERT INTO link SELECT id, 3 - id FROM t"),
     ),
-    "a split write does not see its own changes": Sabotage(
+    "a split write does not see its own changes": Mutation(
         "_plan.write_splitting._sees_own_changes",
         returns(False),
         history(
@@ -179,7 +179,7 @@ SABOTAGES = {
             "0 commit",
         ),
     ),
-    "first rows make up for changed ones": Sabotage(
+    "first rows make up for changed ones": Mutation(
         "_sandbox.loaded_predicates.LoadedPredicates.record_write",
         returns(None),
         history(
@@ -189,17 +189,17 @@ SABOTAGES = {
             f"0 {CLAIM}",
         ),
     ),
-    "a function sees the rows of the commit": Sabotage(
+    "a function sees the rows of the commit": Mutation(
         "_transaction.log.statement_log.StatementLog.asserted",
         returns({}),
         history("serializable", "0 UPDATE t SET tag = py(n)", f"1 {RAISE}", "0 commit"),
     ),
-    "TEMP follows a rollback": Sabotage(
+    "TEMP follows a rollback": Mutation(
         "_client_objects.connection_sandbox.ConnectionSandbox.rollback",
         lambda sandbox: sandbox.commit(),
         history("autocommit", MINE, "0 begin", FILL, "0 rollback", "0 SELECT * FROM mine"),
     ),
-    "TEMP follows a savepoint": Sabotage(
+    "TEMP follows a savepoint": Mutation(
         "_client_objects.connection_sandbox.ConnectionSandbox.rollback_to",
         returns(None),
         history(
@@ -207,7 +207,7 @@ SABOTAGES = {
             *[MINE, "0 begin", "0 SAVEPOINT s", FILL, "0 ROLLBACK TO s", "0 SELECT * FROM mine"],
         ),
     ),
-    "known is known": Sabotage(
+    "known is known": Mutation(
         "_database.state.cursor_result.ConnectionState.record",
         lambda state, _: state.forget(),
         history("serializable", "0 add", f"0 {ROWID}"),
@@ -215,12 +215,12 @@ SABOTAGES = {
 }
 
 
-@pytest.mark.parametrize("rule", SABOTAGES)
+@pytest.mark.parametrize("rule", MUTATIONS)
 def test_model_notices(checker: Checker, rule: str) -> None:
-    sabotage = SABOTAGES[rule]
-    assert checker.difference(sabotage.witness) is None
-    with sabotage.applied():
-        difference = checker.difference(sabotage.witness)
+    mutation = MUTATIONS[rule]
+    assert checker.difference(mutation.witness) is None
+    with mutation.applied():
+        difference = checker.difference(mutation.witness)
     assert difference
     assert not difference.kind.startswith(("TypeError", "AttributeError")), "the sabotage is broken"
 
@@ -229,19 +229,19 @@ def test_model_notices_a_missing_replay(checker: Checker) -> None:
     """The replay guards against regions that miss something. So let them miss everything."""
     unusual = "SELECT a.n FROM t a JOIN t b USING (id)"
     program = history("serializable", f"0 {unusual}", f"0 {WORD}", f"1 {RAISE}", "0 commit")
-    with SABOTAGES["the commit asserts versions"].applied():
+    with MUTATIONS["the commit asserts versions"].applied():
         assert checker.difference(program) is None
-        with Sabotage(
+        with Mutation(
             "_transaction.validation.commit.needs_replay", returns(False), program
         ).applied():
             assert checker.difference(program)
 
 
 @pytest.mark.skipif(SCALE == 1, reason="takes minutes: set PYRQLITE_EXAMPLES")
-@pytest.mark.parametrize("rule", SABOTAGES)
+@pytest.mark.parametrize("rule", MUTATIONS)
 def test_random_programs_notice(checker: Checker, rule: str) -> None:
     for program in map(random_program, range(round(300 * SCALE))):
-        with SABOTAGES[rule].applied():
+        with MUTATIONS[rule].applied():
             difference = checker.difference(program)
         if difference and not checker.difference(program):
             return
@@ -255,7 +255,7 @@ def test_report_is_a_small_program_that_fails(checker: Checker) -> None:
         tuple(Step(0, "execute", sql) for sql in texts),
         ("autocommit",),
     )
-    with Sabotage(
+    with Mutation(
         "_database.state.cursor_result.ConnectionState.record", returns(None), program
     ).applied():
         difference = checker.difference(program)

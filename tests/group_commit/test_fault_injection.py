@@ -19,9 +19,9 @@ from pyrqlite._transport.sans_io import Request, RequestKind, Response, Response
 from pyrqlite.node import Node
 from tests.determinism.nodes import differing_tables, replay, rows, settle
 from tests.group_commit.failures import CONTENTS, FAILURES, SCHEMA, SUCCESSES, oracle, outcome
+from tests.support.io_modes import IOMode, replace_transport
 from tests.support.rqlited import NodeOptions, RqlitedCluster, running_cluster, wait_until
 from tests.support.servers import fresh
-from tests.support.worlds import World, replace_transport
 
 pytestmark = [pytest.mark.slow, pytest.mark.cluster]
 
@@ -64,11 +64,11 @@ def sizes(monkeypatch: pytest.MonkeyPatch) -> list[int]:
 
 
 def connections(
-    stack: ExitStack, cluster: RqlitedCluster, world: World, **options: Any
+    stack: ExitStack, cluster: RqlitedCluster, io_mode: IOMode, **options: Any
 ) -> list[Connection]:
     url = "http://" + ",".join(node.http_address for node in cluster.nodes)
     options = {"autocommit": True, **options}
-    return [stack.enter_context(closing(world.connect(url, **options))) for _ in range(WRITERS)]
+    return [stack.enter_context(closing(io_mode.connect(url, **options))) for _ in range(WRITERS)]
 
 
 def check_nodes(
@@ -86,7 +86,7 @@ def check_nodes(
 
 
 def test_each_write_ends_as_in_sqlite(
-    cluster: RqlitedCluster, world: World, has_keys: bool, sizes: list[int]
+    cluster: RqlitedCluster, io_mode: IOMode, has_keys: bool, sizes: list[int]
 ) -> None:
     def work(number: int, connection: Connection) -> list[tuple[str, str, Any]]:
         dice, told = random.Random(number), []
@@ -105,7 +105,7 @@ def test_each_write_ends_as_in_sqlite(
                 continue
 
     with ExitStack() as stack, ThreadPoolExecutor(WRITERS) as pool:
-        writers = connections(stack, cluster, world)
+        writers = connections(stack, cluster, io_mode)
         writers[1].executescript(f"{SCHEMA}; CREATE TABLE total (n); INSERT INTO total VALUES (0)")
         histories = [*pool.map(work, range(WRITERS), writers)]
     with closing(oracle(has_keys=has_keys)) as plain:
@@ -146,7 +146,7 @@ class Lossy:
 
 @pytest.mark.parametrize("exactly_once", [True, False], ids=["exactly once", "at most once"])
 def test_each_acknowledged_write_is_there_once(
-    cluster: RqlitedCluster, world: World, exactly_once: bool, sizes: list[int]
+    cluster: RqlitedCluster, io_mode: IOMode, exactly_once: bool, sizes: list[int]
 ) -> None:
     acknowledged, unknown, is_over = list[str](), list[str](), False
 
@@ -170,7 +170,7 @@ def test_each_acknowledged_write_is_there_once(
         wait_until(lambda: len(acknowledged) >= goal, what="writes", seconds=120)
 
     with ExitStack() as stack, ThreadPoolExecutor(WRITERS) as pool:
-        writers = connections(stack, cluster, world, exactly_once=exactly_once)
+        writers = connections(stack, cluster, io_mode, exactly_once=exactly_once)
         writers[0].execute("CREATE TABLE written (name)")
         replace_transport(writers[0], Lossy)
         running = [pool.submit(work, *each) for each in enumerate(writers)]

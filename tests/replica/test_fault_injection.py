@@ -32,7 +32,7 @@ ROUNDS = int(os.environ.get("REPLICA_STORM", "1"))
 WORKERS = 8
 
 
-def test_storm(cluster_factory: ClusterFactory, tmp_path: Path) -> None:
+def test_fault_injection(cluster_factory: ClusterFactory, tmp_path: Path) -> None:
     cluster = cluster_factory(options=NodeOptions(foreign_keys=True, raft_timeout="1s"))
     urls, path = (
         "http://" + ",".join(each.http_address for each in cluster.nodes),
