@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from pyrqlite._connection_base import BaseConnection
 from pyrqlite._cursor_base import BaseCursor
+from pyrqlite._plan.type_changes import conversion_sql
 from pyrqlite._sql.table_clauses import TableClauses, has_collation, parse_clauses
-from pyrqlite._sql.type_changes import conversion_sql
 
 if TYPE_CHECKING:
     from pyrqlite.aio.connection import AsyncConnection

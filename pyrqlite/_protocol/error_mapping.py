@@ -118,7 +118,7 @@ _RULES = (
 
 
 _REFUSAL = re.compile(r"JSON path[^']*'pyrqlite refuses: ([^']*)'")
-# Raised by the SQL of `migrations/type_changes.py`.
+# Raised by the SQL of `_plan/type_changes.py`.
 _FAILED_CONVERSION = re.compile(r"JSON path[^']*'(cannot convert .*)'", re.DOTALL)
 
 
