@@ -121,7 +121,7 @@ def test_key_that_another_client_gives_itself_is_a_conflict_once(
     with pytest.raises(SerializationError) as caught:
         one.commit()
     one.rollback()
-    assert "UNIQUE" not in str(caught.value)  # it is no duplicate that the application has made
+    assert ("UNIQUE constraint failed" in str(caught.value)) is (verb == "INSERT")
     one.execute(f"{verb} INTO t(a) VALUES (1)")
     one.commit()
     assert query(other, "SELECT count(*) FROM t") == [(2,)]

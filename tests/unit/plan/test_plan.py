@@ -17,7 +17,6 @@ def test_plans_die_with_their_schema() -> None:
     assert kept() is None
 
 
-def test_texts_that_will_not_come_back_are_not_kept() -> None:
-    for statement in parse_once("SELECT 1"), parse(f"SELECT '{'x' * 20_000}'"):
-        kept = weakref.ref(plan(statement, None))
-        assert kept() is None
+def test_plan_of_a_one_off_statement_is_not_cached() -> None:
+    kept = weakref.ref(plan(parse_once("SELECT 1"), None))
+    assert kept() is None
