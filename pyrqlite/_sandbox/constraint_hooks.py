@@ -1,12 +1,14 @@
-"""Generate triggers ("hooks") that report, while a write runs, which rows its constraints and triggers read.
+"""Generate hooks: triggers that report which rows a write's constraints and triggers read.
 
-The sandbox is a private SQLite with only some of the server's rows. Without hooks it would accept a duplicate of
-a row that it has not fetched, or refuse a child whose parent it lacks. The text of a statement does not tell
-those rows, but a trigger sees the new row with its defaults and conversions. For a unique column:
+The sandbox holds only some of the server's rows. Without hooks, it would accept a duplicate of an
+unfetched row, or reject a child row whose parent is not loaded. The SQL text is not enough to
+identify these rows, but a trigger sees the new row after defaults and type conversions. The hook
+for a unique column looks like this:
 
     CREATE TRIGGER ... BEFORE INSERT ON user BEGIN SELECT _pyrqlite_need(7, new.email); END
 
-Hook 7 has a scan of `user` by `email`. The table's own triggers get such a call before each of their steps.
+Here, 7 identifies a lookup in `user` by `email`. User-defined triggers are rewritten to make a
+similar call before each statement in their body.
 """
 
 from __future__ import annotations
@@ -31,46 +33,50 @@ from pyrqlite._sql.schema import INTERNAL_PREFIX, ForeignKey, Index, Schema, Tab
 from pyrqlite._sql.text_edits import Edit, splice
 from pyrqlite._sql.volatile_functions import Volatility, sources_of
 
-# The functions that the sandbox defines.
+# SQL functions defined by the sandbox.
 NEED = f"{INTERNAL_PREFIX}need"  # (hook, arguments...)
 REFUSE = f"{INTERNAL_PREFIX}refuse"  # (reason)
 AUTOMATIC_KEY = f"{INTERNAL_PREFIX}automatic_key"  # (table)
 NEW_ROWID = f"{INTERNAL_PREFIX}new_rowid"  # (table, rowid)
 MAY_REPLACE = f"{INTERNAL_PREFIX}may_replace"  # ()
-# An implicit rowid from here on is of a new row. So it comes last, and no fetched row has it.
+# Implicit rowids of new rows start here, so they sort last and do not collide with fetched rows.
 FIRST_NEW_ROWID = 1 << 62
-_MAX_HOOK_ARGUMENTS = 127  # the limit for a function call before SQLite 3.48
+_MAX_HOOK_ARGUMENTS = 127  # SQLite's limit on function arguments before 3.48
 
 
 class Hook(NamedTuple):
-    """The rows that are looked at where a trigger calls NEED."""
+    """The table scans that one call to the NEED function stands for."""
 
     scans: Sequence[Scan]
-    is_check: bool  # they decide whether the write fails, but not what it writes
+    is_check: bool  # the rows can make the write fail, but do not affect the written values
 
 
 class _HookCall(NamedTuple):
-    """A hook, and the columns of the written row that are its arguments."""
+    """A hook and the columns that are passed to it as arguments."""
 
     hook: Hook
     columns: Sequence[str]
-    other_causes: Sequence[str] = ()  # an UPDATE of these columns needs it too
+    other_causes: Sequence[str] = ()  # updating these columns also fires the hook
 
 
 class Hooks:
-    """Writes the triggers for the tables of a schema."""
+    """Generates the hook triggers for a schema's tables."""
 
     def __init__(self, schema: Schema, layout: Callable[[str], TableLayout]) -> None:
         self._schema, self._layout = schema, layout
-        self.all: list[Hook] = []  # by the numbers in the calls
+        self.all: list[Hook] = []  # indexed by the first argument of NEED
 
     def triggers(self, layout: TableLayout) -> list[str]:
-        """Return the DDL that prepares a table for writes. Raises NeedsServer if that is not possible."""
+        """Return the DDL that installs a table's hooks.
+
+        Raises NeedsServer if the table is unsupported.
+        """
         if any(sources_of(check) & Volatility.CLOCK for check in layout.table.checks):
-            # SQLite refuses date('now') there, but the date functions of the sandbox cannot tell.
+            # SQLite rejects date('now') in a CHECK, but the sandbox's date functions cannot detect
+            # where they are called from.
             raise NeedsServer(f"a CHECK of {layout.name} reads the clock")
         statements = []
-        for trigger in layout.table.triggers:  # they fire in the reverse of this order
+        for trigger in layout.table.triggers:  # triggers fire in reverse order of creation
             statements += [
                 f"DROP TRIGGER {quote_name(trigger.name)}",
                 self._hooked(trigger, layout),
@@ -92,7 +98,7 @@ class Hooks:
     # Constraints
 
     def _for_constraints(self, layout: TableLayout) -> Iterator[tuple[str, str]]:
-        """Yield the event of each trigger, and what it selects."""
+        """Yield the event and the SELECT body for each constraint hook."""
         table, name = layout.table, quote_string(layout.name)
         if rowid := layout.implicit_rowid:
             call = f"{NEW_ROWID}({name}, new.{rowid})"
@@ -103,11 +109,12 @@ class Hooks:
             call = self._call(hook, (_new_value(table, column) for column in columns))
             yield _before_update(table, [*columns, *other_causes]), call
             if table.rowid_column in map(table.column, columns) and table.rowid_column:
-                # SQLite shows -1 for a key that it has not made yet.
+                # In a BEFORE trigger, a key that SQLite has not generated yet is -1.
                 key = quote_name(table.rowid_column.name)
                 call = f"iif(new.{key} = -1, {AUTOMATIC_KEY}({name}), {call})"
             yield "BEFORE INSERT", call
-        # Without its old parent, SQLite would take a deleted child for one violation less.
+        # If the parent were not loaded, SQLite would count deleting the child as resolving a
+        # foreign key violation.
         for hook, columns, _ in related:
             call = self._call(hook, (f"old.{quote_name(column)}" for column in columns))
             yield "BEFORE DELETE", call
@@ -126,9 +133,9 @@ class Hooks:
     def _for_replaced_rows(
         self, layout: TableLayout, related: Sequence[_HookCall], *, has_only_keys: bool
     ) -> str:
-        """Return what a trigger selects to ask for the parents and children of rows that REPLACE deletes.
+        """Return a SELECT body that requests the parents and children of rows deleted by REPLACE.
 
-        REPLACE fires no DELETE trigger for them, but does apply their foreign keys.
+        REPLACE does not fire DELETE triggers, but it does enforce foreign keys.
         """
         if not has_only_keys:
             return f"{_refusal('it replaces rows that have foreign keys')} WHERE {MAY_REPLACE}()"
@@ -141,7 +148,7 @@ class Hooks:
         return f"{', '.join(calls)} FROM {in_the_way} AND {MAY_REPLACE}()"
 
     def duplicates(self, layout: TableLayout) -> Iterator[_HookCall]:
-        """Yield the lookups for rows that have one of a new row's unique values."""
+        """Yield lookups for existing rows that could collide with a new row on a unique key."""
         for key in layout.keys:
             yield _HookCall(Hook([_scan_by(layout, key)], is_check=False), key)
         for index in layout.table.unique_indexes:
@@ -149,24 +156,24 @@ class Hooks:
                 yield _index_lookup(layout, index)
 
     def parents(self, child: Table) -> Iterator[_HookCall]:
-        """Yield the lookups for the rows that a row refers to. The commit checks deferred keys."""
+        """Yield lookups for a row's parents. Deferred foreign keys are left to the commit."""
         for key in child.foreign_keys if self._schema.enforces_foreign_keys else ():
             if not key.is_deferred:
                 parent = self._layout(key.parent)
                 scan = _scan_by(parent, _parent_columns(key, parent.table))
-                # If an UPDATE changes any key, SQLite looks for a parent in the same table too.
+                # When an UPDATE changes any key, SQLite also checks self-referencing foreign keys.
                 others = self._key_columns(child) if key.parent == fold(child.name) else ()
                 yield _HookCall(Hook([scan], is_check=True), key.columns, others)
 
     def _key_columns(self, table: Table) -> list[str]:
-        """Return the columns of a table's foreign keys, and those that foreign keys refer to."""
+        """Return the table's foreign key, referenced and primary key columns."""
         names = [name for key in table.foreign_keys for name in key.columns]
         for _, key in self._schema.references.get(fold(table.name), ()):
             names += [name.folded for name in key.parent_columns]
         return [*names, *(fold(column.name) for column in table.primary_key)]
 
     def children(self, parent: Table) -> Iterator[_HookCall]:
-        """Yield the lookups for the rows that refer to a row."""
+        """Yield lookups for the child rows that reference a parent row."""
         if not self._schema.enforces_foreign_keys:
             return
         for name in dict(self._schema.references.get(fold(parent.name), ())):
@@ -175,7 +182,7 @@ class Hooks:
                 if key.parent == fold(parent.name) and (key.has_action or not key.is_deferred):
                     yield _children_lookup(parent, child, key)
 
-    # The table's own triggers
+    # User-defined triggers
 
     def _hooked(self, trigger: Trigger, layout: TableLayout) -> str:
         definition = trigger.definition
@@ -191,11 +198,14 @@ class Hooks:
         return splice(trigger.sql, edits)
 
     def _part(self, node: tree.AstNode, trigger: Trigger, table: Table) -> tuple[str, str | None]:
-        """Return the call to put before a part of a trigger, and its new text; None if it is left out."""
+        """Rewrite a trigger's WHEN clause or one statement of its body.
+
+        Returns the hook call to insert before it, and the new SQL (None to omit the original).
+        """
         if isinstance(node, tree.Write) and is_search_index(
             self._schema.table(node.target.name.folded)
         ):
-            return "NULL", None  # the program sees nothing of it: all searches go to the server
+            return "NULL", None  # safe to skip: all searches run on the server
         try:
             scans = Scans(node, trigger.sql, self._schema, self._layout, table)
             if isinstance(node, tree.Write):
@@ -214,7 +224,7 @@ class Hooks:
 
 
 def removal(layout: TableLayout, statements: Sequence[str]) -> Iterator[str]:
-    """Yield the DDL that undoes these statements of `Hooks.triggers`."""
+    """Yield the DDL that reverts `statements`, as returned by `Hooks.triggers`."""
     own = layout.table.triggers
     for trigger in own:
         yield from (f"DROP TRIGGER {quote_name(trigger.name)}", trigger.sql)
@@ -227,11 +237,15 @@ def _hook_name(layout: TableLayout, number: int) -> str:
 
 
 def can_make_keys(layout: TableLayout, *, is_new: bool) -> bool:
-    """Return whether an automatic key needs no more than the table's last row, or all rows if that `is_new`."""
+    """Return whether the sandbox can generate the same automatic key as the server.
+
+    The key must follow from the table's last row alone, unless the transaction created the table
+    (`is_new`), in which case all rows are available.
+    """
     table = layout.table
     if any(layout.keys[0][0] in key.columns for key in table.foreign_keys):
-        return False  # no hook sees the key in time to ask for its parent
-    # Such a trigger runs after the hook, and may delete the last row.
+        return False  # no hook sees the key early enough to request the parent row
+    # A BEFORE trigger runs after the hook and could delete the last row.
     writes_before = any(
         isinstance(each, tree.CreateTrigger)
         and each.timing != "AFTER"
@@ -282,7 +296,7 @@ def _children_lookup(parent: Table, child: TableLayout, key: ForeignKey) -> _Hoo
 
 
 def _index_lookup(layout: TableLayout, index: Index) -> _HookCall:
-    """Return the lookup for a unique index with expressions, other collations or a WHERE."""
+    """Return the lookup for a unique index with expressions, collations or a WHERE clause."""
     definition = index.definition
     if isinstance(definition, tree.Unknown):
         raise NeedsServer(f"the driver cannot read the index {index.name}")
@@ -303,9 +317,9 @@ def _index_lookup(layout: TableLayout, index: Index) -> _HookCall:
         else:
             continue
         conditions.append(f"({stored}) COLLATE {quote_name(collation)} = ({new})")
-    if definition and definition.where:  # without it the server could not use the index
+    if definition and definition.where:  # required for the server to use a partial index
         conditions.append(f"({index.sql[definition.where.start : definition.where.stop]})")
-    # SQLite counts the values by the highest number.
+    # Mention the last parameter: SQLite derives the parameter count from the highest number.
     conditions += [f"{number} IS {number}" for number in [*numbers.values()][-1:]]
     arguments = [Operand(number) for number in range(1, len(columns) + 1)]
     scan = Scan(layout, {}, f"WHERE {join_terms(' AND ', conditions) or 1}", arguments)
@@ -313,7 +327,10 @@ def _index_lookup(layout: TableLayout, index: Index) -> _HookCall:
 
 
 def _ignores_affinity(expression: tree.Expression) -> bool:
-    """Return whether an expression compares nothing, and so is the same with parameters in place of columns."""
+    """Return whether an expression is independent of column affinity.
+
+    This holds if it contains no comparison. Its columns can then be replaced by parameters.
+    """
     for each in expression.walk(tree.Expression):
         match each:
             case (

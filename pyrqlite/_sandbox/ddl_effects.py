@@ -1,7 +1,7 @@
-"""Run DDL in the client's private SQLite (the sandbox), and find out what it does to the rows of tables.
+"""Run DDL in the sandbox and determine which tables it creates or makes stale.
 
-Later statements of the transaction need to know. A table that it has created has all its rows here, and the
-server cannot be asked for them. A table that it has redefined is stale: the server's rows no longer fit.
+A table created by the transaction exists only in the sandbox, so its rows cannot be fetched from
+the server. A redefined table is stale: the server's rows no longer match its definition.
 """
 
 from __future__ import annotations
@@ -28,20 +28,21 @@ _IS_PARENT = """
 
 
 class DdlEffect(NamedTuple):
-    """What DDL has done to tables, by their folded names."""
+    """The tables affected by a DDL statement, as case-folded names."""
 
     used: Set[str] = frozenset()
-    made: Set[str] = frozenset()  # new ones, all of whose rows are here
-    stale: Set[str] = frozenset()  # gone, or only the server knows their rows now
+    made: Set[str] = frozenset()  # new tables whose rows are all in the sandbox
+    stale: Set[str] = frozenset()  # dropped tables, or tables whose rows only the server knows
 
 
 def run_ddl(
     sqlite: apsw.Connection, statement: Statement, whole: Set[str], *, is_accepted: bool
 ) -> DdlEffect:
-    """Run DDL. `whole` are the tables all of whose rows are here. If it raises NeedsServer, nothing has changed.
+    """Run a DDL statement, or raise NeedsServer and leave the sandbox unchanged.
 
-    On other tables it runs only if no row can make it fail, or if it `is_accepted` already: CREATE UNIQUE INDEX
-    succeeds on a part of the rows.
+    `whole` names the tables whose rows are all in the sandbox. DDL on other tables runs only if it
+    cannot fail because of their data, or if it is already part of the transaction (`is_accepted`).
+    For example, CREATE UNIQUE INDEX could succeed on a subset of the rows but fail on the server.
     """
     if statement.is_legacy_alter:
         raise NeedsServer("it runs with PRAGMA legacy_alter_table")
@@ -70,7 +71,10 @@ def run_ddl(
 
 
 def _succeeds_for_any_rows(sqlite: apsw.Connection, ddl: tree.AstNode) -> bool:
-    """Return whether the schema alone decides if DDL succeeds. These are the usual steps of a table's rebuild."""
+    """Return whether the DDL's success is independent of the data.
+
+    Only the usual steps of a table rebuild are recognized.
+    """
     match ddl:
         case tree.CreateIndex(is_unique=False, where=None):
             # An expression or a generated column may fail for a row.
@@ -82,7 +86,7 @@ def _succeeds_for_any_rows(sqlite: apsw.Connection, ddl: tree.AstNode) -> bool:
         case tree.AlterTable(name, "RENAME TO"):
             return bool(_plain_columns(sqlite, name.folded))
         case tree.Drop("table", name=name) if _plain_columns(sqlite, name.folded):
-            # With foreign keys on, SQLite first deletes the rows of a parent.
+            # With foreign keys on, dropping a parent table deletes its rows first.
             return not (
                 sqlite.pragma("foreign_keys") and sqlite.execute(_IS_PARENT, [name.folded]).get
             )
@@ -90,7 +94,7 @@ def _succeeds_for_any_rows(sqlite: apsw.Connection, ddl: tree.AstNode) -> bool:
 
 
 def _plain_columns(sqlite: apsw.Connection, table: str) -> set[str]:
-    """Return the columns that are not generated; none for a virtual table, whose module the server runs."""
+    """Return a table's non-generated columns, or an empty set for a virtual table."""
     return {fold(str(name)) for (name,) in sqlite.execute(_PLAIN_COLUMNS, [table])}
 
 
@@ -99,15 +103,18 @@ def _tables(sqlite: apsw.Connection) -> set[str]:
 
 
 def _run_and_watch(sqlite: apsw.Connection, statement: Statement) -> tuple[set[str], bool]:
-    """Return the names that SQLite reports for a statement, and whether a view or a trigger takes part."""
+    """Run a statement under an authorizer.
+
+    Returns the object names that SQLite reported, and whether a view or trigger was involved.
+    """
     names: set[str] = set()
     inside: set[str | None] = set()
 
     def authorize(action: int, *reported: str | None) -> int:
         inside.add(reported[3])
         if action in (apsw.SQLITE_READ, apsw.SQLITE_UPDATE):
-            reported = reported[:1]  # the second is a column
-        # IF NOT EXISTS may name a table that is there.
+            reported = reported[:1]  # drop the column name
+        # With IF NOT EXISTS, the name may belong to an existing table.
         if action not in (apsw.SQLITE_CREATE_TABLE, apsw.SQLITE_CREATE_VIEW):
             names.update(fold(name) for name in reported[:2] if name)
         return apsw.SQLITE_OK

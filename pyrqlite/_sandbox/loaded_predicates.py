@@ -1,14 +1,21 @@
-"""Track which predicates (sets of rows, such as `owner = 7`) a sandbox has loaded, and which a statement lacks.
+"""Track which predicates (row sets, such as `owner = 7`) are loaded in a sandbox.
 
-The sandbox is a private SQLite with some of the server's rows. Without this record, a row that was never fetched
-would look like one that does not exist.
+The sandbox holds only some of the server's rows. This module distinguishes a row that does not
+exist from a row that has not been fetched.
 
-| rule | without it |
-|---|---|
-| a predicate is held only when all its rows are loaded | a statement would run on too few rows |
-| a predicate is also held if one on fewer columns includes it | the same rows would be fetched again |
-| a table that only the server has written is stale | a statement would not see that write |
-| ROLLBACK TO forgets what was loaded after the savepoint | rows that SQLite has removed would count as loaded |
+rule                                                without it
+
+A predicate is held only after all its rows are     A statement would run on incomplete data.
+loaded.
+
+A predicate is also held if a broader predicate     The same rows would be fetched twice.
+covers it.
+
+A table is stale after a write that ran only on     Later statements would miss that write.
+the server.
+
+ROLLBACK TO discards the predicates loaded since    Rows removed by the rollback would still count
+the savepoint.                                      as loaded.
 """
 
 from __future__ import annotations
@@ -42,17 +49,21 @@ from pyrqlite._sql.identifiers import fold, quote_name
 from pyrqlite._sql.schema import Schema, Table
 from pyrqlite.types import Value
 
-# A scan by more values takes the whole table.
+# A scan that needs more predicates than this loads the whole table.
 _MAX_PREDICATES = 2000
-_MIN_FIRST_ROWS = 15  # by doubling, it comes close to the limit of a fetch
-_ROWS_PER_BATCH = 1000  # that are loaded
+_MIN_FIRST_ROWS = 15  # chosen so that repeated doubling lands near the fetch limit
+_ROWS_PER_BATCH = 1000
 
-# Tables that only the server has written, with the columns that it may have set; None for new rows.
+# Maps each table written only on the server to the columns that may have changed, or to None if
+# rows may have been added.
 Stale = Mapping[str, frozenset[str] | None]
 
 
 class Checkpoint(NamedTuple):
-    """The predicates at a savepoint. The numbers are lengths."""
+    """The state of `LoadedPredicates` at a savepoint.
+
+    `held` and `loaded` are collection lengths.
+    """
 
     held: int
     loaded: int
@@ -61,25 +72,29 @@ class Checkpoint(NamedTuple):
 
 
 class LoadedPredicates:
-    """The predicates of one transaction in a sandbox. `schema` is that of the server."""
+    """The predicates that one transaction has loaded. `schema` is the committed schema."""
 
     def __init__(self, sandbox: Sandbox, schema: Schema, stale: Stale) -> None:
         self._sandbox, self._schema, self._layouts = sandbox, schema, layouts_of(schema)
         self.stale = stale
-        # The tables that the transaction has made. Nobody else can write to them, so they need no predicates.
+        # Tables created by this transaction. No other client can write to them, so they need no
+        # predicates.
         self.made: frozenset[str] = frozenset()
         self.held: dict[tuple[object, ...], None] = {}  # an ordered set of predicates
-        # The columns of the predicates of each table, to find a wider one.
+        # The column combinations loaded per table, used to find a covering predicate.
         self._shapes: defaultdict[str, set[tuple[str, ...]]] = defaultdict(set)
-        # How many rows are loaded of each predicate that is here only in part.
+        # The number of rows loaded so far for each partially loaded predicate.
         self._progress: dict[Predicate, int] = {}
-        # The server's largest key of a table; None without rows.
+        # Each table's maximum key on the server, or None if the table is empty.
         self._last_keys: dict[str, Any] = {}
-        # At most so many of the server's rows of each table are updated or deleted here.
+        # Per table, an upper bound on the server rows updated or deleted in the sandbox.
         self._changed: dict[str, int] = {}
 
     def load(self, predicate: Predicate, rows: Sequence[Row], table: Table | None) -> bool:
-        """Store the next batch of a predicate's rows, and return whether it was the last. Raises SandboxLost."""
+        """Load the next batch of a predicate's rows, and return True after the last batch.
+
+        Raises SandboxLost if the rows cannot be inserted.
+        """
         name, columns, _, condition, _ = predicate
         layout, held, start = self._layouts[name], self.held, self._progress.pop(predicate, 0)
         stop = start + _ROWS_PER_BATCH
@@ -87,7 +102,7 @@ class LoadedPredicates:
         if columns or condition:  # a whole table includes all keys
             for row in new:
                 for key, pick in layout.key_pickers:
-                    # A plain tuple: the garbage collector would visit a named one again and again.
+                    # Use a plain tuple: the garbage collector never untracks named tuples.
                     held[name, key, pick(row), "", ()] = None
         if stop < len(rows):
             self._progress[predicate] = stop
@@ -102,7 +117,7 @@ class LoadedPredicates:
     def look(
         self, attempt: SandboxRun, scans: Sequence[Scan], values: Row, tables: set[str]
     ) -> None:
-        """Add the missing predicates of these scans to the attempt, and their tables to `tables`."""
+        """Record the scans' missing predicates in `attempt`, and add their tables to `tables`."""
         found: dict[Scan, list[Predicate]] = {}
         for scan in scans:
             layout, given = scan.layout, tuple(scan.pick(values))
@@ -136,7 +151,7 @@ class LoadedPredicates:
         if missing and (narrow := self._narrowed(scan, values)):
             predicates = [narrow]
             missing = [] if self._holds(attempt, layout, narrow) else predicates
-        # Of a stale table, only a set that is certainly empty is of use.
+        # For a stale table, only a predicate known to be empty is usable.
         if (
             missing
             and layout.name not in self.stale
@@ -146,13 +161,16 @@ class LoadedPredicates:
         attempt.missing.update(dict.fromkeys(missing))
 
     def _narrowed(self, scan: Scan, values: Row) -> Predicate | None:
-        """Return the predicate for the condition of a scan, if the server can apply one."""
+        """Return a predicate for the scan's condition, or None if the server cannot evaluate it."""
         if not scan.condition or self._added_columns(scan.layout):
             return None
         return _with_condition(scan, scan.condition, scan.arguments, values)
 
     def _first_rows(self, scan: Scan, values: Row, length: int = 0) -> Prefix | None:
-        """Return the predicate for the rows after which a scan stops, or `length` rows; None if it needs all."""
+        """Return a predicate for the leading rows of a scan that stops early.
+
+        It requests at least `length` rows. Returns None if the scan needs all rows.
+        """
         first = scan.first
         if (
             not first
@@ -162,17 +180,15 @@ class LoadedPredicates:
             return None
         table = scan.layout.table
         if self._schema.tables.get(scan.layout.name, table).indexes and not table.indexes:
-            return (
-                None  # the server may choose the rows by an index that the transaction has dropped
-            )
+            return None  # the server might use an index that the transaction has dropped
         length = max(length, needed, 1)
         prefix = Prefix(*_with_condition(scan, first.condition(length), first.arguments, values))
         prefix.length = length
         return prefix
 
     def _prefix(self, scan: Scan, values: Row, predicates: Sequence[Predicate]) -> Prefix | None:
-        """Return the server's first rows of these predicates, if they are enough for a scan."""
-        # For too many values, the only predicate is the whole table, which has other rows too.
+        """Return a predicate for just the leading rows of `predicates`, if the scan needs no more."""
+        # With too many values, the single predicate is the whole table, which is not exact.
         is_exact = len(predicates) == 1 and (
             scan.condition or (scan.has_only_terms and predicates[0].columns == scan.columns)
         )
@@ -183,9 +199,7 @@ class LoadedPredicates:
             not scan.is_followed and scan.layout.shape(predicates[0].columns).partition_entries
         )
         length = MAX_KEYS + 1 if has_ranges else _MIN_FIRST_ROWS
-        while (
-            length < needed
-        ):  # so a loop over pages, or one that takes from a queue, seldom fetches
+        while length < needed:  # doubling keeps fetches rare when paginating or consuming a queue
             length *= 2
         if prefix := self._first_rows(scan, values, length):
             prefix.whole = predicates[0] if is_exact else None
@@ -195,7 +209,8 @@ class LoadedPredicates:
         """Count the rows that a write may have changed."""
         plan = attempt.plan
         for layout in () if plan.only_inserts else plan.written:
-            # SQLite does not count the rows that REPLACE deletes: one for each unique index, and for the rowid.
+            # SQLite does not count rows deleted by REPLACE: up to one per unique index, plus one
+            # for the rowid.
             each = 2 + len(layout.table.unique_indexes) if plan.may_replace else 1
             self._changed[layout.name] = (
                 self._changed.get(layout.name, 0) + each * attempt.total_changes
@@ -224,7 +239,7 @@ class LoadedPredicates:
         return [Predicate(name, columns, each) for each in itertools.product(*choices)]
 
     def _added_columns(self, layout: TableLayout) -> list[str]:
-        """Return the columns that the server does not have yet. No fetch can name them."""
+        """Return the columns added by uncommitted DDL, which a fetch cannot refer to."""
         old = self._schema.tables.get(layout.name, layout.table)
         if old is layout.table:
             return []
@@ -255,9 +270,10 @@ class LoadedPredicates:
         return False
 
     def _check_unchanged(self, layout: TableLayout, predicate: Predicate) -> None:
-        """Raise NeedsServer unless a predicate of a stale table is certainly still empty.
+        """Raise NeedsServer unless a predicate on a stale table is known to be still empty.
 
-        It is if it has no rows here, and the server's write has neither added rows nor set its columns.
+        That requires that no sandbox row matches, and that the server-side write neither inserted
+        rows nor updated the predicate's columns.
         """
         changed = self.stale[predicate.table]
         if (
@@ -271,7 +287,7 @@ class LoadedPredicates:
             )
 
     def look_for_next_key(self, attempt: SandboxRun, layout: TableLayout) -> None:
-        """Add the missing predicates with which SQLite makes the same rowid here as on the server."""
+        """Request the rows that the sandbox needs to generate the same rowid as the server."""
         name = layout.name
         key = quote_name(layout.implicit_rowid or layout.keys[0][0])
         largest = self._sandbox.sqlite.execute(f"SELECT max({key}) FROM {quote_name(name)}").get
@@ -282,24 +298,24 @@ class LoadedPredicates:
         elif layout.last_row not in self.held:
             attempt.missing[layout.last_row] = None
         elif (last := self._last_keys[name]) is not None and (largest is None or largest < last):
-            attempt.missing[Predicate(name)] = None  # the last row is deleted
+            attempt.missing[Predicate(name)] = None  # the last row was deleted
 
     def mark_stale(self, tables: Stale) -> None:
-        """Record that a write which did not run here has changed these tables."""
-        stale = dict(self.stale)  # savepoints keep the old one
+        """Record that a write outside the sandbox changed these tables."""
+        stale = dict(self.stale)  # copy, because savepoints reference the old mapping
         for name, columns in tables.items():
             before = stale.get(name, frozenset())
             stale[name] = None if before is None or columns is None else before | columns
         self.stale = stale
 
     def follow_ddl(self, effect: DdlEffect) -> None:
-        """Take account of DDL that has run here."""
+        """Update the created and stale tables after DDL has run in the sandbox."""
         self.made = self.made - effect.stale | effect.made
         self.stale = {name: each for name, each in self.stale.items() if name not in effect.made}
         self.mark_stale(dict.fromkeys(effect.stale))
 
     def checkpoint(self) -> Checkpoint:
-        """Return what `restore` needs."""
+        """Capture the current state for a later `restore`."""
         return Checkpoint(len(self.held), len(self._sandbox.loaded), self.stale, self.made)
 
     def restore(self, checkpoint: Checkpoint) -> None:

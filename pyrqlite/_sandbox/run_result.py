@@ -1,7 +1,7 @@
-"""The result of one attempt to run a statement in the sandbox, the client's private SQLite.
+"""The result of one attempt to run a statement in the sandbox.
 
-Some of the rows that a write needs become known only while it runs. So an attempt may end with a list of missing
-predicates (sets of rows) instead of a result. The caller fetches them and tries again.
+Some rows that a write needs are discovered only while it runs. An attempt can therefore end with a
+list of missing predicates (row sets) instead of a result. The caller fetches them and retries.
 """
 
 from __future__ import annotations
@@ -15,42 +15,47 @@ from pyrqlite._plan.conflicts.predicate import Predicate
 from pyrqlite._plan.sandboxing.sandbox_plan import SandboxPlan
 from pyrqlite.types import Value
 
-# The results of calls that read the clock, by function and arguments. Each run of a statement gets the same ones.
+# Results of date and time calls, keyed by function and arguments. They are reused when a statement
+# is replayed.
 ClockReadings = dict[tuple[Value, ...], Value]
 _NO_TABLES = frozenset[str]()
 
 
 class SandboxRun:
-    """One run of a statement. If predicates are `missing`, it was undone, and the other fields mean nothing."""
+    """One attempt to run a statement.
+
+    If `missing` is not empty, the attempt was rolled back and the result fields are invalid.
+    """
 
     def __init__(self, plan: SandboxPlan, reserved: range, readings: ClockReadings) -> None:
         self.plan, self.readings = plan, readings
-        self.reserved = reserved  # keys of its target that no row has
+        self.reserved = reserved  # keys reserved for new rows in the target table
         self.missing: dict[Predicate, None] = {}  # an ordered set
-        # The predicates of the reserved keys that it has met.
+        # Predicates for the reserved keys that the statement looked up.
         self.free: dict[tuple[object, ...], None] = {}
         self.rows: list[tuple[Any, ...]] = []
-        # The changed rows: of all runs, of the last one, and with those of triggers and foreign keys.
+        # Changed rows: for all parameter sets, for the last set, and including triggers and
+        # cascades.
         self.count = self.changes = self.total_changes = 0
-        self.rowid: int | None = None  # of the last row that it has inserted, if that is a column
-        self.read: set[str] = set()  # tables whose rows may be in what it shows or writes
-        self.checked: set[str] = set()  # tables that could only make it fail
-        self.refusal = ""  # why the server has to run it
-        self.new_rowids: list[tuple[str, int]] = []  # implicit ones, with their tables
+        self.rowid: int | None = None  # the last inserted rowid, unless `has_implicit_rowid`
+        self.read: set[str] = set()  # tables that may affect the result or the written values
+        self.checked: set[str] = set()  # tables that can only cause a constraint error
+        self.refusal = ""  # why the statement must run on the server
+        self.new_rowids: list[tuple[str, int]] = []  # (table, implicit rowid)
         self.error: apsw.ConstraintError | None = None
-        # Its last new row has a rowid that is no column: the commit makes it.
+        # The last inserted row has an implicit rowid, which is assigned at commit.
         self.has_implicit_rowid = False
-        self.shows_next_key = False  # a new rowid of its target follows from the other rows
-        self.with_automatic_keys = _NO_TABLES  # tables in which SQLite made a key
+        self.shows_next_key = False  # a new rowid in the target table depends on existing rows
+        self.with_automatic_keys = _NO_TABLES  # tables in which SQLite generated a key
         self.ticks = 0
 
     @property
     def columns(self) -> list[tuple[str, str]]:
-        """The names and declared types of its result."""
+        """The names and declared types of the result columns."""
         return self.plan.described[0] if self.plan.described else []
 
     def visible_result(self) -> Sequence[tuple[Any, ...]]:
-        """Return all that the program learns from the statement, as rows, to compare a replay with."""
+        """Return everything the application can observe, as rows, for comparison with a replay."""
         if self.error is not None:
             return [(str(self.error),)]
         if self.plan.target is None:

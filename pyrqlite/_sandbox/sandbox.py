@@ -1,9 +1,10 @@
-"""A private SQLite with the server's schema: it loads rows, runs statements and describes them. It sends nothing.
+"""A private SQLite database with the server's schema, into which fetched rows are loaded.
 
-Loading is not inserting: a fetched row must fire no trigger and need no parent, and is loaded only once, or a row
-that was deleted here would come back.
+Loading differs from inserting: it fires no triggers and enforces no foreign keys. Each row is
+loaded only once, so a row deleted in the sandbox does not reappear.
 
-It knows no transaction of the driver. So both a transaction and a connection's TEMP objects can build on it.
+This module is independent of the driver's transactions. It backs both the transaction sandbox and a
+connection's TEMP objects.
 """
 
 from __future__ import annotations
@@ -33,13 +34,13 @@ class Sandbox:
     def __init__(self, copy: SchemaCopy) -> None:
         self.copy, self.sqlite = copy, copy.connection
         self.enforces_foreign_keys = bool(self.sqlite.pragma("foreign_keys"))
-        # The identities of the server's rows, in order. A row is loaded once: it may have been deleted since.
+        # Identities of the loaded rows, in load order, including rows deleted since.
         self.loaded: dict[tuple[Value, ...], None] = {}
 
     def run(
         self, text: str, values: Row = (), *, can_cache: bool = True
     ) -> tuple[Columns, list[tuple[Any, ...]]]:
-        """Return the columns and the rows of a statement. Raises the errors of apsw."""
+        """Run a statement and return its columns and rows. apsw exceptions propagate."""
         columns: Columns = []
         cursor = self.sqlite.cursor()
         cursor.exec_trace = partial(_take_columns, columns, True)
@@ -49,7 +50,7 @@ class Sandbox:
             cursor.close(force=True)
 
     def describe(self, text: str, placeholders: int) -> Columns:
-        """Return the columns of a statement, and do not run it. Raises the errors of apsw."""
+        """Return a statement's result columns without running it. apsw exceptions propagate."""
         columns: Columns = []
         cursor = self.sqlite.cursor()
         cursor.exec_trace = partial(_take_columns, columns, False)
@@ -60,9 +61,10 @@ class Sandbox:
     def load(
         self, layout: TableLayout, rows: Iterable[Row], table: Table | None = None
     ) -> list[Row]:
-        """Store rows of the server without their triggers and parents, and return those that are new.
+        """Insert fetched rows, bypassing triggers and foreign keys, and return the new rows.
 
-        `table` is the definition here, if DDL has changed it. Raises SandboxLost if the rows do not fit.
+        Pass `table` if uncommitted DDL has changed the table's definition. Raises SandboxLost if
+        the rows cannot be inserted.
         """
         new: list[Row] = []
         for row in rows:
@@ -87,28 +89,31 @@ class Sandbox:
 
     @contextmanager
     def undone(self) -> Iterator[None]:
-        """Open a block whose rows and writes are gone afterwards. An open transaction goes on."""
+        """Roll back everything loaded or written in the block, keeping an outer transaction open."""
         loaded = len(self.loaded)
         self.sqlite.execute("SAVEPOINT undone")
         try:
             yield
         finally:
             truncate(self.loaded, loaded)
-            if self.sqlite.in_transaction:  # some errors roll all back
+            if self.sqlite.in_transaction:  # some errors roll back the whole transaction
                 self.sqlite.execute("ROLLBACK TO undone; RELEASE undone")
 
     def enforce_foreign_keys(self, is_on: bool) -> None:
-        """Turn foreign keys on or off, also inside a transaction."""
+        """Turn foreign key enforcement on or off, even inside a transaction."""
         self.enforces_foreign_keys = is_on
         self.sqlite.config(apsw.SQLITE_DBCONFIG_ENABLE_FKEY, int(is_on))
 
     @contextmanager
     def without_actions(self, table: Table, *, needs_parents: bool = True) -> Iterator[None]:
-        """Turn off the table's triggers and foreign keys. SQLite then has to compile all statements again."""
+        """Temporarily disable triggers and foreign keys, if the table has any.
+
+        This invalidates all prepared statements.
+        """
         options = []
         if needs_parents and self._needs_parents(table):
             options.append(apsw.SQLITE_DBCONFIG_ENABLE_FKEY)
-        if options or table.triggers:  # hooks do no harm, but take long to compile
+        if options or table.triggers:  # hooks are harmless but slow to compile
             options.append(apsw.SQLITE_DBCONFIG_ENABLE_TRIGGER)
         try:
             for option in options:
@@ -119,9 +124,10 @@ class Sandbox:
                 self.sqlite.config(option, 1)
 
     def _insert_orphan(self, insert: str, row: Row) -> None:
-        """Insert a row without its parents, and keep the compiled statements.
+        """Insert a row whose parents may be missing, without invalidating prepared statements.
 
-        The PRAGMA takes effect when it is compiled. With EXPLAIN it does not run, which would drop them.
+        The PRAGMA takes effect at compile time but invalidates statements only when executed, so it
+        is compiled with EXPLAIN.
         """
         execute = self.sqlite.execute
         try:
@@ -135,12 +141,12 @@ class Sandbox:
 
 
 def truncate(entries: dict[Any, None], length: int) -> None:
-    """Remove the latest entries of an ordered set, until `length` are left."""
+    """Shrink an ordered set to `length` entries by removing the newest."""
     while len(entries) > length:
         entries.popitem()
 
 
 def _take_columns(columns: Columns, runs: bool, cursor: apsw.Cursor, *_: Any) -> bool:
-    """Take the columns before the statement runs: without a row, apsw would not tell them afterwards."""
+    """Capture the columns before execution, because apsw cannot describe an empty result later."""
     columns[:] = [(name, (declared or "").lower()) for name, declared in cursor.get_description()]
     return runs

@@ -1,14 +1,21 @@
-"""Run the statements of a transaction in a private SQLite that has a part of the server's rows.
+"""Run a transaction's statements in a private SQLite database with a subset of the server's rows.
 
-The invariant: for each predicate (set of rows) that it holds, it has exactly the rows that the server would have
-after the transaction's writes. So a statement that reads only such predicates has the server's result.
+Invariant: for each loaded predicate (row set), the sandbox holds exactly the rows that the server
+would hold after the transaction's writes. A statement that reads only loaded predicates therefore
+returns the same result as on the server.
 
-| rule | without it |
-|---|---|
-| a write that lacks a predicate is undone, to be run again | its effect would rest on too few rows |
-| functions on which the two SQLites may differ are refused | the commit would store what the program never saw |
-| each run of a statement gets the same clock readings | a replay would give another result |
-| a long statement is left to the server | it would block the event loop, beyond any timeout |
+rule                                                without it
+
+A write with missing predicates is rolled back      Its effect would be based on incomplete data.
+and retried.
+
+Functions that may behave differently on the        The commit could store values that the
+server are rejected.                                application never saw.
+
+A replayed statement reuses its clock readings.     The replay would return a different result.
+
+Long-running statements run on the server.          They would block the event loop and ignore
+                                                    timeouts.
 """
 
 from __future__ import annotations
@@ -39,30 +46,35 @@ from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.schema_queries import SCHEMA_QUERIES, schema_from_rows
 from pyrqlite._sql.statement import Statement
 
-# A longer statement is the server's work: it would hold up the event loop, and no timeout would end it.
+# Statements that exceed this budget run on the server. Locally, they would block the event loop and
+# ignore timeouts.
 _MAX_TICKS, _INSTRUCTIONS_PER_TICK = 50, 100_000
 _NO_ROWID = -(2**63)
 _EXISTENCE = ResultScope.EXISTENCE
-# A longer statement is usually a list of values, and takes up to a megabyte when compiled.
+# Longer SQL is usually a value list, which can take up to a megabyte when compiled.
 _MAX_CACHED_LENGTH = 2000
 _numbers = itertools.count()
 
 
 class _Definitions:
-    """The schema of a sandbox between two DDL statements, and the hooks that it has for it."""
+    """One version of the sandbox's schema, with the hooks installed for it."""
 
     def __init__(self, schema: Schema) -> None:
         self.schema, self.layouts = schema, layouts_of(schema)
         self.hooks = constraint_hooks.Hooks(schema, self.layouts.__getitem__)
-        # The tables that are prepared for writes, in order, with the DDL for it.
+        # The hook DDL for each table, in installation order.
         self.hooked: dict[str, list[str]] = {}
-        self.ready: set[tuple[str, bool]] = set()  # as `SandboxPlan.uses`
-        # Before each statement. After DDL, one from apsw's cache would describe its old columns.
+        self.ready: set[tuple[str, bool]] = set()  # same format as `SandboxPlan.uses`
+        # Prepended to each statement as a cache key. After DDL, a statement from apsw's cache would
+        # report outdated columns.
         self.prefix = f"/* {next(_numbers)} */"
 
 
 class _SandboxSavepoint(NamedTuple):
-    """What ROLLBACK TO returns to. SQLite also undoes the loading of rows, new tables and hooks."""
+    """The state that ROLLBACK TO restores.
+
+    The rollback also removes rows, tables and hooks that the sandbox added after the savepoint.
+    """
 
     predicates: Checkpoint
     made: int
@@ -72,7 +84,10 @@ class _SandboxSavepoint(NamedTuple):
 
 
 class TransactionSandbox:
-    """The sandbox of one transaction at a time. Its SQLite is always in a transaction, which is never committed."""
+    """A reusable sandbox that serves one transaction at a time.
+
+    Its SQLite connection always has an open transaction, which is never committed.
+    """
 
     def __init__(
         self,
@@ -87,26 +102,27 @@ class TransactionSandbox:
         self._parts = LazySchemaCopy(schema, copy, statistics)
         self._sandbox, self._sqlite = Sandbox(copy), copy.connection
         self._definitions = self._committed = _Definitions(schema)
-        self._cursor = self._sqlite.cursor()  # for statements that do not run inside of others
+        self._cursor = self._sqlite.cursor()  # for non-nested statements only
         self._attempt: SandboxRun | None = None
-        # So many tables were made, and prepared for writes, outside of a transaction.
+        # How many tables, and how many tables' hooks, were created outside a transaction and
+        # survive a rollback.
         self._lasting_tables = self._lasting_hooks = 0
-        self._lost = ""  # why it does not have the schema of the transaction
-        self._incomplete: Stale = {}  # the tables of which this SQLite cannot read a definition
+        self._lost = ""  # why the sandbox's schema no longer matches the transaction's
+        self._incomplete: Stale = {}  # tables with DDL that the client's SQLite cannot load
         self._savepoints: list[_SandboxSavepoint] = []
-        self.cached_bytes = 0  # the memory of its compiled statements at the last `reset`
+        self.cached_bytes = 0  # memory used by prepared statements at the last `reset`
         self._cache_misses = 0
         self._define_functions()
         self.reset()
 
     def _define_functions(self) -> None:
-        # With a strong reference, only the garbage collector could free a sandbox.
+        # Avoid a reference cycle, which only the garbage collector could free.
         own, define = weakref.proxy(self), self._sqlite.create_scalar_function
         known: Any = self._sqlite.execute(
             "SELECT name, narg FROM pragma_function_list WHERE builtin"
         )
         for name, count in known.fetchall():
-            if name not in supported_sql.FUNCTIONS:  # it may be in a CHECK or a DEFAULT
+            if name not in supported_sql.FUNCTIONS:  # a CHECK or DEFAULT could call it
                 refuse = partial(TransactionSandbox._refuse, own, f"its table uses {name}()")
                 define(name, refuse, max(count, -1), deterministic=True)
         plain = apsw.Connection(":memory:")
@@ -131,7 +147,7 @@ class TransactionSandbox:
         )
 
     def reset(self) -> None:
-        """Forget all rows. The tables and their hooks stay for the next transaction."""
+        """Discard all rows, but keep the tables and hooks for the next transaction."""
         if self._sqlite.in_transaction:
             self._cursor.execute("ROLLBACK")
         self._definitions, self._lost = self._committed, ""
@@ -143,7 +159,7 @@ class TransactionSandbox:
         self._predicates = LoadedPredicates(self._sandbox, self._committed.schema, self._incomplete)
         self.enforce_foreign_keys(self._committed.schema.enforces_foreign_keys)
         self._cursor.execute("BEGIN")
-        # Measuring walks through all statements, so it is skipped unless one is new.
+        # Measuring visits every statement, so do it only when a new statement was compiled.
         if (misses := self._sqlite.cache_stats()["misses"]) != self._cache_misses:
             self._cache_misses = misses
             self.cached_bytes = self._sqlite.status(apsw.SQLITE_DBSTATUS_STMT_USED)[0]
@@ -152,10 +168,10 @@ class TransactionSandbox:
         """Turn foreign keys on or off until the next `reset`."""
         self._sandbox.enforce_foreign_keys(is_on)
 
-    # Tables are made when they are needed
+    # Lazy table creation
 
     def _prepare(self, plan: SandboxPlan) -> None:
-        """Make the tables of a statement, and the hooks of those that it writes. Raises NeedsServer."""
+        """Create the tables and hooks that a statement needs. May raise NeedsServer."""
         self._parts.allow_reads(name for name, _ in plan.uses)
         self._parts.allow_writes(layout.name for layout in plan.written)
         self._mark_incomplete()
@@ -170,7 +186,10 @@ class TransactionSandbox:
             self.mark_stale(self._incomplete)
 
     def _recreate(self, made: int, hooked: int) -> None:
-        """Recreate what a rollback has removed: the tables after the first `made`, the hooks after `hooked`."""
+        """Recreate the tables and hooks removed by a rollback.
+
+        `made` and `hooked` are the numbers of tables and hooked tables that survived.
+        """
         self._parts.recreate(made)
         for statements in [*self._definitions.hooked.values()][hooked:]:
             self._sqlite.execute(";".join(statements))
@@ -178,7 +197,11 @@ class TransactionSandbox:
     # DDL
 
     def define(self, statement: Statement, *, is_accepted: bool) -> DdlEffect:
-        """Run DDL. Raises NeedsServer unless it `is_accepted`: part of the transaction, whatever happens here."""
+        """Run DDL, or raise NeedsServer if the sandbox cannot.
+
+        With `is_accepted`, the DDL is already part of the transaction. A failure then disables the
+        sandbox for later statements instead of raising.
+        """
         try:
             self._parts.allow_ddl(statement.tree)
             self._mark_incomplete()
@@ -196,11 +219,11 @@ class TransactionSandbox:
 
     @property
     def whole_tables(self) -> frozenset[str]:
-        """The tables that the transaction has made, and all of whose writes have run here."""
+        """The tables that this transaction created and has written only in the sandbox."""
         return self._predicates.made.difference(self._predicates.stale)
 
     def describe(self) -> Schema:
-        """Return the schema after the DDL so far. Raises NeedsServer."""
+        """Return the schema including uncommitted DDL. Raises NeedsServer if it is unknown."""
         if self._lost:
             raise NeedsServer(self._lost)
         if self._incomplete:
@@ -216,7 +239,7 @@ class TransactionSandbox:
         views = {name: each for name, each in found.views.items() if name != PLACEHOLDER}
         objects = {name: each for name, each in found.objects.items() if name != PLACEHOLDER}
         tables = dict(found.tables)
-        for name in STATISTICS_TABLES:  # the sandbox's own must not pass for the server's
+        for name in STATISTICS_TABLES:  # report the server's statistics tables, not the sandbox's
             if name in base.objects:
                 objects[name], tables[name] = base.objects[name], base.tables[name]
             elif name in objects:
@@ -224,7 +247,7 @@ class TransactionSandbox:
         return replace(found, tables=tables, views=views, objects=objects, tracked=base.tracked)
 
     def _use(self, schema: Schema) -> None:
-        """Remove all hooks. The next ones are for this schema."""
+        """Remove all hooks and switch to `schema`."""
         old = self._definitions
         for name, statements in old.hooked.items():
             self._sqlite.execute(";".join(constraint_hooks.removal(old.layouts[name], statements)))
@@ -240,9 +263,10 @@ class TransactionSandbox:
         readings: ClockReadings,
         take_if_empty: Callable[[Predicate], bool] = lambda _: False,
     ) -> SandboxRun:
-        """Run a statement once for each row of values: all or nothing. Raises NeedsServer.
+        """Run a statement atomically, once for each parameter set in `rows`.
 
-        If `take_if_empty` says that the server has no rows for a missing predicate, that counts as loaded.
+        A missing predicate counts as loaded if `take_if_empty` confirms that it matches no rows on
+        the server. Raises NeedsServer if the sandbox cannot run the statement.
         """
         if self._lost:
             raise NeedsServer(self._lost)
@@ -254,13 +278,13 @@ class TransactionSandbox:
         for values in rows if plan.scans else ():
             self._predicates.look(attempt, plan.scans, values, attempt.read)
         if attempt.missing and plan.shows is _EXISTENCE and len(rows) == len(plan.scans) == 1:
-            return attempt  # without its row, an UPDATE fires no hook
+            return attempt  # an UPDATE fires no hooks until its row is loaded
         if plan.target is not None and not attempt.refusal:
-            # Even with missing rows: its hooks may ask for more.
+            # Run even if rows are missing, because the hooks may request more.
             self._write(attempt, rows, take_if_empty)
         elif not (attempt.missing or attempt.refusal):
             self._execute(attempt, rows)
-        # On too few rows, a statement may take a way that it will not take on all.
+        # A refusal caused by incomplete data may go away once the missing rows are loaded.
         if attempt.refusal and not attempt.missing:
             raise NeedsServer(attempt.refusal)
         return attempt
@@ -283,7 +307,7 @@ class TransactionSandbox:
             execute("ROLLBACK TO attempt; RELEASE attempt")
             return
         execute("RELEASE attempt")
-        # Only for a write that has succeeded does the commit find out whether its keys are still free.
+        # The commit checks that reserved keys are still free only for successful writes.
         if attempt.free:
             self._predicates.held |= attempt.free
         attempt.total_changes = sqlite.total_changes() - before
@@ -306,7 +330,7 @@ class TransactionSandbox:
         self._attempt = attempt
         try:
             for values in rows:
-                # An earlier run may have changed where they lead.
+                # An earlier parameter set may have changed which rows the joins reach.
                 if attempt.count and plan.has_links:
                     self._predicates.look(attempt, plan.scans, values, attempt.read)
                 try:
@@ -316,10 +340,11 @@ class TransactionSandbox:
                         text, values, can_cache=can_cache
                     ).fetchall()
                 except apsw.ConstraintError as error:
-                    # For the hooks, STRICT is checked early: also in a row that the server would skip.
+                    # Hooks make SQLite check STRICT types early, even for rows the server would
+                    # skip.
                     if getattr(error, "extendedresult", 0) == apsw.SQLITE_CONSTRAINT_DATATYPE:
                         self._refuse(str(error))
-                    attempt.error = attempt.error or error  # the other rows may miss predicates too
+                    attempt.error = attempt.error or error  # continue, to find missing predicates
                 attempt.changes = self._sqlite.changes()
                 attempt.count += attempt.changes
                 if plan.allows_one_row and attempt.changes > 1:
@@ -327,10 +352,10 @@ class TransactionSandbox:
         except STORAGE_ERRORS as error:
             raise SandboxStorageError(str(error)) from error
         except (apsw.Error, UnicodeDecodeError) as error:
-            self._refuse(str(error))  # the server words all other errors
+            self._refuse(str(error))  # let the server produce the error message
         finally:
             self._attempt = None
-        if not self._sqlite.in_transaction:  # SQLite rolls all back if a write is interrupted
+        if not self._sqlite.in_transaction:  # an interrupted write rolls back the transaction
             raise SandboxLost(attempt.refusal)
 
     def _add_hooks(self, layout: TableLayout) -> None:
@@ -345,7 +370,7 @@ class TransactionSandbox:
         self._definitions.hooked[layout.name] = statements
 
     def _move_new_rows(self, rowids: Iterable[tuple[str, int]]) -> None:
-        """Give new rows implicit rowids that come after those of all rows on the server."""
+        """Renumber the implicit rowids of new rows so that they sort after all server rows."""
         for name, rowid in rowids:
             layout = self._definitions.layouts[name]
             values = rowid, constraint_hooks.FIRST_NEW_ROWID + (1 << 61)
@@ -355,7 +380,7 @@ class TransactionSandbox:
             with self._sandbox.without_actions(layout.table, needs_parents=False):
                 self._cursor.execute(layout.move, values)
 
-    # What SQLite calls. There is no attempt while rows are loaded.
+    # SQLite callbacks. `_attempt` is None while rows are being loaded.
 
     def _on_hook(self, number: Any, *values: Any) -> None:
         if (attempt := self._attempt) is not None:
@@ -365,7 +390,10 @@ class TransactionSandbox:
             )
 
     def _on_guarded_call(self, plain: apsw.Connection, function: str, *arguments: Any) -> Any:
-        """Look at the values of a built-in function. It is hidden here, so another connection runs it."""
+        """Call a built-in function and check that the server would return the same result.
+
+        The sandbox overrides the built-in, so it is evaluated on the `plain` connection.
+        """
         result = _call(plain, function, arguments)
         if (attempt := self._attempt) is not None and supported_sql.reads_clock(
             function, arguments
@@ -410,7 +438,7 @@ class TransactionSandbox:
             self._need_next_key(attempt, self._definitions.layouts[name])
 
     def _need_next_key(self, attempt: SandboxRun, layout: TableLayout) -> None:
-        """Ask for the rows with which SQLite makes the same rowid here as on the server."""
+        """Request the rows that the sandbox needs to generate the same rowid as the server."""
         name, target = layout.name, attempt.plan.target
         attempt.read.add(name)
         attempt.shows_next_key |= bool(target and target.name == name)
@@ -428,9 +456,9 @@ class TransactionSandbox:
     # Predicates
 
     def load(self, predicate: Predicate, rows: Sequence[Row]) -> bool:
-        """Store some more of the server's rows of a predicate, and return whether that was all.
+        """Load the next batch of a predicate's rows, and return True after the last batch.
 
-        Raises SandboxLost if they do not fit those that are here.
+        Raises SandboxLost if the rows conflict with the sandbox's contents.
         """
         if predicate.table not in self._parts.readable:
             self._parts.allow_reads([predicate.table])
@@ -440,15 +468,18 @@ class TransactionSandbox:
         )
 
     def load_keys(self, found: Mapping[Predicate, Sequence[Row]]) -> None:
-        """Load up to 1,000 predicates at once. They differ only in their values, and have at most one row each."""
+        """Load up to 1,000 predicates in one batch.
+
+        They must differ only in their values and match at most one row each.
+        """
         self.load(next(iter(found)), [row for rows in found.values() for row in rows])
         self._predicates.held.update(dict.fromkeys(found))
 
     def mark_stale(self, tables: Stale) -> None:
-        """Record that a write which did not run here has changed these tables."""
+        """Record that a write outside the sandbox changed these tables."""
         self._predicates.mark_stale(tables)
 
-    # Savepoints, by their depth from 0
+    # Savepoints, identified by zero-based depth
 
     def savepoint(self) -> None:
         """Set a savepoint."""
@@ -461,12 +492,12 @@ class TransactionSandbox:
         )
 
     def release(self, depth: int) -> None:
-        """Remove a savepoint and those after it."""
+        """Release a savepoint and all later savepoints."""
         self._sqlite.execute(f"RELEASE s{depth}")
         del self._savepoints[depth:]
 
     def rollback_to(self, depth: int) -> None:
-        """Undo all after a savepoint, which stays."""
+        """Roll back to a savepoint without releasing it."""
         self._sqlite.execute(f"ROLLBACK TO s{depth}")
         del self._savepoints[depth + 1 :]
         predicates, made, hooked, self._definitions, self._lost = self._savepoints[depth]

@@ -1,17 +1,19 @@
-"""Serializable transactions on a server that keeps none open between requests: optimistic concurrency control.
+"""Serializable transactions, implemented with optimistic concurrency control.
 
-The client records its statements, and keeps its writes back. The commit applies them in one request, provided that
-nothing the transaction has read has changed.
+rqlite cannot keep a transaction open between requests. The client therefore logs its statements and
+buffers its writes. The commit applies the writes in one request, provided that nothing the
+transaction read has changed.
 
-- `transaction`: the life cycle, and the owner of all state. Start there.
-- `log`: the statements so far, with the read set and the write set.
-- `workspace`: a local SQLite in which statements see the transaction's own writes.
-- `statements`: runs a statement, and adds it to the log.
-- `validation`: checks the read set, and commits.
-- `read_policy`: decides where a transaction may read, and when its reads are validated.
-- `pending_schema`: the schema after the transaction's uncommitted DDL.
-- `dry_run_cost`: counts dry runs, in which the server runs the writes so far and rolls them back.
-- `key_checks`: checks the foreign keys of many tables in one dry run.
+- `transaction`: the transaction's life cycle and state. Start here.
+- `log`: the statement log, read set and write set.
+- `workspace`: a local SQLite database in which statements see uncommitted writes.
+- `statements`: runs statements and logs them.
+- `validation`: validates the read set and commits.
+- `read_policy`: decides where a transaction may read and when its reads are validated.
+- `pending_schema`: the schema including uncommitted DDL.
+- `dry_run_cost`: tracks the cost of dry runs, in which the server runs the buffered writes and
+  rolls them back.
+- `key_checks`: checks the foreign keys of several tables in one dry run.
 - `migration_lock`: decides when a migration locks the database.
-- `reflection_cache`: answers questions about the schema after the transaction's own DDL.
+- `reflection_cache`: serves schema queries after uncommitted DDL.
 """

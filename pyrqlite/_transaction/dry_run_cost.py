@@ -1,8 +1,8 @@
-"""Estimate what the dry runs of a transaction have cost.
+"""Estimate the cumulative cost of a transaction's dry runs.
 
-In a dry run the server repeats all earlier writes and rolls them back, so many dry runs take quadratic time. As the
-cost grows, the workspace may fetch more rows instead. If that does not help, the program gets a warning that names
-the cause; otherwise it would only see its transaction slow down.
+Each dry run repeats all earlier writes on the server, so the total time is quadratic. As the cost
+grows, the workspace is allowed to fetch more rows instead. If dry runs continue, a
+PerformanceWarning names the statement that causes them.
 """
 
 from __future__ import annotations
@@ -13,21 +13,21 @@ from pyrqlite._plan.conflicts.read_write_sets import ReadWriteSets
 from pyrqlite._transaction.log.log_entries import Write
 from pyrqlite.errors import PerformanceWarning, warn
 
-# The unit of cost is the time that it takes to fetch one row. These are estimates.
+# Estimated costs, in units of the time needed to fetch one row.
 _REQUEST_COST, _WRITE_COST = 1000, 20
-_BYTES_FOR_ONE_UNIT = 128  # through the Raft log
-# The warning comes after so many dry runs. By then the workspace has tried its largest fetches.
+_BYTES_FOR_ONE_UNIT = 128  # for data sent through the Raft log
+# Warn after this many dry runs. By then, the workspace has reached its maximum fetch limits.
 _MAX_DRY_RUNS = 100
 
 
 class DryRunCost:
-    """Counts dry runs, and warns once if they are many."""
+    """Counts a transaction's dry runs, and warns once if there are too many."""
 
     def __init__(self) -> None:
-        self.rows = 0  # so many could have been fetched instead
+        self.rows = 0  # the total cost, as an equivalent number of fetched rows
         self.count = 0
-        self._cause = ""  # of the next dry run
-        self._first_writes: dict[str, str] = {}  # for each table, the cause that has made it stale
+        self._cause = ""  # why the next dry run is needed
+        self._first_writes: dict[str, str] = {}  # why each table first became stale
 
     def set_cause(self, statement: str, reason: object, rw_sets: ReadWriteSets) -> None:
         """Record why a statement needs a dry run."""
@@ -38,7 +38,10 @@ class DryRunCost:
             self._first_writes.setdefault(table, cause)
 
     def add_values(self, values: Sequence[object]) -> None:
-        """Count the values of a write in advance. With a large blob, even the first dry run is too costly."""
+        """Charge for a write's values in advance.
+
+        A large blob makes even the first dry run expensive.
+        """
         for value in values:
             if type(value) is str or type(value) is bytes:
                 self.rows += len(value) // _BYTES_FOR_ONE_UNIT

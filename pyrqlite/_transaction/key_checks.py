@@ -1,17 +1,19 @@
-"""Answer a series of `PRAGMA foreign_key_check(table)` without a dry run for each.
+"""Batch consecutive `PRAGMA foreign_key_check(table)` statements into one dry run.
 
-After an import, a program checks each table that it has filled, and each dry run would repeat all writes. So the
-second check in a row also checks the other written tables, and keeps the results until the program asks for them.
+After an import, applications typically check every table they filled, and each check's dry run
+would repeat all writes. The second consecutive check therefore also checks the other written tables
+and caches the results.
 
-rule                                                      without it
+rule                                                without it
 
-A result is used only while checks follow each other      It would miss a later write, or a ROLLBACK TO.
-directly in the log.
+Cached results are used only for consecutive        A check would miss a later write or ROLLBACK TO.
+checks.
 
-A result enters the log when the program asks for it,     A table that the program never checks could cause a
-with the time of its dry run.                             conflict, or a change since the dry run would cause none.
+A result is logged only when requested, with the    A table that was never checked could cause a
+time of its dry run.                                conflict, or a change since the dry run could be
+                                                    missed.
 
-A single check scans no other table.                      It could take much longer than in SQLite.
+A single check scans only its own table.            It could be much slower than in SQLite.
 """
 
 from __future__ import annotations
@@ -28,7 +30,10 @@ from pyrqlite._transport.sans_io import Flow
 
 
 class KeyCheck(NamedTuple):
-    """The result for one table. `time` and `seen_at` are those of its dry run, as in a `LoggedStatement`."""
+    """The foreign key check result for one table.
+
+    `time` and `seen_at` record when the dry run happened, as in `LoggedStatement`.
+    """
 
     result: WireResult
     time: int
@@ -36,12 +41,12 @@ class KeyCheck(NamedTuple):
 
 
 class KeyChecks:
-    """The latest series of checks in one transaction. Names of tables are folded."""
+    """A transaction's current series of foreign key checks. Table names are case-folded."""
 
     def __init__(self) -> None:
         self._asked: list[str] = []
         self._results: dict[str, KeyCheck] = {}
-        self._next_entry = -1  # the place in the log at which the series would go on
+        self._next_entry = -1  # the log index at which a check would continue the series
 
     def check(
         self,
@@ -49,7 +54,10 @@ class KeyChecks:
         table: str,
         run_after_writes: Callable[[Sequence[WireStatement]], Flow[DryRun]],
     ) -> Flow[KeyCheck]:
-        """Check a table after the writes, or raise the server's error. The caller then adds one step to the log."""
+        """Check a table's foreign keys with the buffered writes applied.
+
+        Server errors are raised. On success, the caller must add exactly one log entry.
+        """
         place = len(log.entries)
         if place != self._next_entry:
             self._asked, self._results = [], {}
@@ -61,7 +69,8 @@ class KeyChecks:
                 [f"PRAGMA foreign_key_check({quote_name(name)})" for name in tables]
             )
             found.results[0].check()
-            for name, result in zip(tables, found.results, strict=False):  # they end at an error
+            # Results stop at the first error.
+            for name, result in zip(tables, found.results, strict=False):
                 if result.error is None:
                     self._results[name] = KeyCheck(result, found.time, _monotonic.now())
         self._next_entry = place + 1

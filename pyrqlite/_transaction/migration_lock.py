@@ -1,8 +1,8 @@
-"""Decide when a migration has to make other writers wait.
+"""Decide when a migration must lock out other writers.
 
-SQLite locks the database for a migration, and tools do not run one again after a conflict. Rebuilding a table needs
-no lock by itself (see `log/deferred_copies.py`). But a migration that also reads or fills that table would conflict
-with each insert of another client, so it takes the database lock.
+SQLite locks the database during a migration, so migration tools do not retry after a conflict. A
+table rebuild alone needs no lock (see `log/deferred_copies.py`). A migration that also reads or
+writes that table would conflict with every concurrent insert, so it takes the database lock.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from pyrqlite._transaction.log.statement_log import StatementLog
 
 
 class Migration:
-    """The tables that a migration has defined, and those whose rows it has used."""
+    """Tracks the tables that a migration has changed with DDL, read or written."""
 
     def __init__(self, log: StatementLog) -> None:
         self._defined: set[str] = set()
@@ -31,10 +31,12 @@ class Migration:
                 self._used |= entry.rw_sets.tables
 
     def needs_lock(self, plan: Plan, before: Schema) -> bool:
-        """Take the next statement. Return whether writes of others would now be conflicts, or make it copy again.
+        """Record the next statement and return whether it requires the database lock.
 
-        Only the tables of the schema `before` the migration count: nobody else sees a new one. A table that is used
-        by key and keeps its definition does not count either. That is how tools note their version.
+        The lock is required if concurrent writes would cause a conflict or force a table to be
+        copied again. Only tables in the pre-migration schema (`before`) count, because new tables
+        are invisible to other clients. Access by key to an unaltered table is exempt, because that
+        is how migration tools record their version.
         """
         statement, rw_sets = plan.statement, plan.rw_sets
         if statement.kind is StatementKind.DDL:
@@ -53,7 +55,7 @@ class Migration:
 
 
 def _is_by_key(plan: Plan) -> bool:
-    """Return whether it updates one row, perhaps its key too."""
+    """Return whether the statement is an UPDATE that finds its row by primary key."""
     update = plan.statement.tree
     if not isinstance(update, tree.Update) or plan.schema is None:
         return False

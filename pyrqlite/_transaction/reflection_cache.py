@@ -1,8 +1,8 @@
-"""Answer questions about the schema after DDL, without a dry run for each.
+"""Serve schema queries after uncommitted DDL without a dry run for each query.
 
-Before Alembic rebuilds a table, it reflects that and all tables that it refers to: hundreds of statements. All
-their answers follow from the text of sqlite_master. So the transaction reads that once after its latest DDL, as a
-read that the commit validates, and a sandbox answers from a copy.
+Before rebuilding a table, Alembic reflects it and every table it references, which can take
+hundreds of statements. Their results depend only on sqlite_master. The transaction reads that table
+once after its latest DDL, as a validated read, and runs the queries on a local copy.
 """
 
 from __future__ import annotations
@@ -29,20 +29,23 @@ if TYPE_CHECKING:
 OBJECTS = "SELECT type, name, tbl_name, sql FROM main.sqlite_master"
 _TABLES = words("sqlite_master sqlite_schema sqlite_temp_master sqlite_temp_schema")
 _PRAGMAS = words("foreign_key_list index_info index_list index_xinfo table_info table_xinfo")
-# The types of a view's columns depend on the version of SQLite, those of a virtual table on its module.
+# Column types depend on the SQLite version for views, and on the module for virtual tables.
 _IS_DERIVED = "SELECT 1 FROM sqlite_master WHERE name = ? COLLATE NOCASE AND rootpage = 0"
-_ROOTPAGE = 3  # the number of this column
-# With a copy, all DDL of other clients is a conflict. A few questions are not worth that.
+_ROOTPAGE = 3  # column index in sqlite_master
+# Copying the schema makes all concurrent DDL a conflict, which is not worthwhile for a few queries.
 _DRY_RUNS_BEFORE_COPY = 10
 
 
 def can_reflect(
     log: StatementLog, cost: DryRunCost, prepared: Prepared, capabilities: Capabilities
 ) -> bool:
-    """Return whether a copy should answer a statement: it shows only the schema, and any SQLite shows the same."""
+    """Return whether a statement should be served from the reflection cache.
+
+    It must read only the schema, and return the same result in every SQLite build.
+    """
     if not log.changes_schema or cost.count < _DRY_RUNS_BEFORE_COPY:
         return False
-    # ANALYZE makes tables without DDL. At READ COMMITTED each statement has to see the DDL of others.
+    # ANALYZE creates tables without DDL. At READ COMMITTED, statements must see concurrent DDL.
     if log.has_pragma or not log.is_serializable:
         return False
     node = prepared.frozen.tree
@@ -60,31 +63,31 @@ def can_reflect(
 
 
 class ReflectionCache:
-    """The copy of sqlite_master that one transaction has."""
+    """A transaction's local copy of sqlite_master."""
 
     def __init__(self) -> None:
         self._last_ddl: Write | None = None
-        self._sandbox: Sandbox | None = None  # None if it cannot make the same objects
+        self._sandbox: Sandbox | None = None  # None if the schema cannot be reproduced locally
 
     def is_current(self, log: StatementLog) -> bool:
-        """Return whether it was loaded after the latest DDL."""
+        """Return whether the cache was loaded after the transaction's latest DDL."""
         return self._last_ddl is log.last_ddl
 
     def load(self, log: StatementLog, objects: Sequence[tuple[Any, ...]], encoding: str) -> None:
-        """Make a copy from the result of OBJECTS."""
-        from pyrqlite._sandbox.sandbox import Sandbox  # it imports apsw
+        """Rebuild the local schema from the rows of the OBJECTS query."""
+        from pyrqlite._sandbox.sandbox import Sandbox  # lazy, because it imports apsw
 
         copy = empty_copy(encoding)
         copy.connection.pragma("writable_schema", True)  # for sqlite_sequence and sqlite_stat1
         for *_, sql in objects:
             if sql is not None:
-                copy.accepts(sql)  # it fails for tables that an earlier statement has made too
+                copy.accepts(sql)  # may fail if an earlier statement created the table implicitly
         sandbox = Sandbox(copy)
         _, made = sandbox.run(OBJECTS)
         self._sandbox, self._last_ddl = sandbox if made == [*objects] else None, log.last_ddl
 
     def lookup(self, prepared: Prepared) -> CursorResult | None:
-        """Return the result of a statement that it `can_reflect`; None if only the server knows it."""
+        """Run a statement approved by `can_reflect`, or return None if it needs the server."""
         import apsw
 
         sandbox, statement, values = self._sandbox, prepared.frozen, prepared.rows[0]
@@ -93,16 +96,17 @@ class ReflectionCache:
                 return None
             columns, rows = sandbox.run(statement.text, values)
         except (apsw.Error, UnicodeDecodeError):
-            return None  # the server words the error
+            return None  # let the server produce the error message
         return CursorResult(columns or None, rows, len(rows))
 
 
 def _needs_server(sandbox: Sandbox, statement: Statement, values: Row) -> bool:
-    """Return whether a statement shows what a copy lacks, such as rowids, root pages, or rows of other tables."""
+    """Return whether a statement reads data missing from the copy, such as rowids or root pages."""
     if isinstance(statement.tree, tree.Pragma):
         _, derived = sandbox.run(_IS_DERIVED, (statement.tree.argument,))
         return bool(derived)
-    # The text does not tell: SQLAlchemy selects `*` in a subquery, and then uses three of the columns.
+    # Inspect the bytecode, not the SQL: SQLAlchemy selects `*` in a subquery but uses only three
+    # columns.
     _, program = sandbox.run(f"EXPLAIN {statement.text}", values)
     pages = {cursor: page for _, opcode, cursor, page, *_ in program if opcode == "OpenRead"}
     return any(page != 1 for page in pages.values()) or any(

@@ -1,29 +1,28 @@
-"""A transaction from its beginning to its end. Its writes are applied only at the commit.
+"""The transaction life cycle. Writes are buffered and applied at commit.
 
     IDLE -> ACTIVE -> COMMITTING -> ENDED
               |           |
               +-> FAILED <+-> REFUSED
 
-A rollback leads from any status to ENDED. A transaction is *explicit* if the program has asked for it, as with
-BEGIN; an *implicit* one is begun by the driver for a statement.
+A rollback moves any status to ENDED. A transaction is *explicit* if the application requested it,
+for example with BEGIN, and *implicit* if the driver started it for a statement.
 
-The `Transaction` owns the status, the log, the workspace and the lock. The code in `statements/` and `validation/`
-uses those, but assigns none of its fields.
+`Transaction` owns the status, log, workspace and lock. The code in `statements/` and `validation/`
+uses them but never assigns the transaction's fields.
 
-rule                                                      without it
+rule                                                without it
 
-After a failed commit, a second commit fails too.         It would succeed and store nothing.
+After a failed commit, further commits also fail.   They would succeed without storing anything.
 
-A conflict or an interrupted write fails the whole        The program could commit the remaining part.
-transaction.
+A conflict or an interrupted write fails the        The application could commit a partial
+whole transaction.                                  transaction.
 
-`rollback` sends nothing.                                 A cancelled task could not end its transaction.
+`rollback` does no I/O.                             A cancelled task could not end its transaction.
 
-A forked process cannot commit the writes that it has     Parent and child would both apply them.
-inherited.
+A forked child cannot commit inherited writes.      Both parent and child would apply them.
 
-A conflict is remembered in the session: the next         A retry could meet the same conflict for ever.
-transaction reads at the leader, and may lock first.
+After a conflict, the session's next transaction    Retries could hit the same conflict forever.
+reads from the leader and may lock first.
 """
 
 from __future__ import annotations
@@ -78,23 +77,23 @@ _OF_STATEMENT = "_pyrqlite_statement"
 
 
 class Status(enum.Enum):
-    """Where a transaction is in its life."""
+    """The life cycle state of a transaction."""
 
-    IDLE = enum.auto()  # it is implicit, and has nothing to apply or to validate
+    IDLE = enum.auto()  # implicit, with nothing to apply or validate
     ACTIVE = enum.auto()
-    FAILED = enum.auto()  # statements raise until it is rolled back
+    FAILED = enum.auto()  # statements raise until rollback
     COMMITTING = enum.auto()
-    # Its commit met a conflict, and fails again; any other statement begins anew.
+    # The commit hit a conflict. Committing again fails; any statement starts a new transaction.
     REFUSED = enum.auto()
     ENDED = enum.auto()
 
 
-# In Python 3.11, a member takes as long to get from its class as a call takes.
+# In Python 3.11, looking up an enum member is as slow as a function call.
 IDLE, ACTIVE, FAILED, COMMITTING, REFUSED, ENDED = Status
 
 
 class Participant(Protocol):
-    """A local database that commits after the cluster, and follows the savepoints of the transaction."""
+    """A local database that mirrors the transaction's savepoints and commits after the cluster."""
 
     def join(self, savepoints: int) -> None: ...
     def keep_savepoints(self, count: int) -> None: ...
@@ -105,12 +104,12 @@ class Participant(Protocol):
 
 
 class Transaction:
-    """One transaction of a session. Only this class sets its fields."""
+    """A session's transaction. Only this class assigns its fields."""
 
     # The connection's sandbox, once the transaction has used TEMP objects or attached files there.
     joined: Participant | None = None
     pending_schema = PendingSchema()
-    # `discard` ran to its end. If a signal handler interrupted it, the session calls it again.
+    # `discard` has completed. If a signal handler interrupts it, the session calls it again.
     is_cleaned_up = False
 
     def __init__(
@@ -124,36 +123,37 @@ class Transaction:
     ) -> None:
         self._session = session
         self._status = ACTIVE
-        # Its status is IDLE or ACTIVE.
+        # True while the status is IDLE or ACTIVE.
         self.takes_statements = True
-        # Why it has failed.
+        # The error that failed the transaction.
         self.error: Exception | None = None
-        # How often its commit was refused because a region was newer.
+        # The number of commit attempts rejected by a version conflict.
         self.conflicts = 0
         replica: TransactionReplica | None = session.database.replica  # type: ignore[assignment]
         self.log = StatementLog(isolation, None if replica is None else replica.begin())
-        # What gives results without the server, from the first write on.
+        # Computes results locally. Created at the first write.
         self.workspace: Workspace | None = None
         self.lock = Lock(session)
         self.read_policy = ReadPolicy(session, self.log, self.lock, is_explicit)
         self.dry_runs = DryRunCost()
         # The query of a split write is running.
         self.is_splitting = False
-        # Set by its first `migration` block; decides when to lock the database.
+        # Set by the first `migration` block. Decides when to lock the database.
         self.migration: Migration | None = None
-        # SAVEPOINT has begun it, so the release of that savepoint commits it.
+        # Started by SAVEPOINT, so releasing that savepoint commits.
         self._ends_with_release = ends_with_release
-        # A `transaction()` block has begun it. If that ends without an error, all of it must be applied.
+        # Started by a `transaction()` block. If the block exits normally, all its writes must
+        # apply.
         self._is_block = is_block
 
     @cached_property
     def reflection(self) -> ReflectionCache:
-        """What answers questions about the schema after its own DDL."""
+        """The reflection cache for this transaction's uncommitted DDL."""
         return ReflectionCache()
 
     @cached_property
     def key_checks(self) -> KeyChecks:
-        """What answers `PRAGMA foreign_key_check(table)` after its own writes."""
+        """The cache of `PRAGMA foreign_key_check(table)` results for the buffered writes."""
         return KeyChecks()
 
     @property
@@ -163,7 +163,7 @@ class Transaction:
 
     @property
     def status(self) -> Status:
-        """Where it is in its life."""
+        """The transaction's life cycle state."""
         if self.takes_statements and not self.read_policy.is_explicit and self.log.is_empty:
             return IDLE
         return self._status
@@ -178,12 +178,12 @@ class Transaction:
 
     @property
     def is_open(self) -> bool:
-        """Whether it waits for a commit or a rollback."""
+        """Whether the transaction still needs a commit or rollback."""
         return self.status in (ACTIVE, FAILED)
 
     @property
     def has_only_read(self) -> bool:
-        """Whether it is implicit, has no savepoint, and has neither written nor failed."""
+        """Whether the transaction is implicit and has no writes, savepoints or error."""
         log = self.log
         return not (self.read_policy.is_explicit or log.writes or log.savepoints or self.error)
 
@@ -192,15 +192,15 @@ class Transaction:
         self.read_policy.is_explicit = self._is_block = True
 
     def postpone(self) -> None:
-        """Leave it to the next statement whether a transaction begins, if this one is still empty.
+        """If the transaction is still empty, let the next statement decide whether it starts.
 
-        With the levels of `sqlite3` only a write begins one. That then goes on with this one.
+        With `sqlite3` isolation levels, only a write starts a transaction. See `resume`.
         """
         if self.log.is_empty and not self.log.checks_keys:
             self.read_policy.is_explicit = False
 
     def resume(self, *, writes: bool) -> Transaction | None:
-        """Go on after `postpone` if the next statement `writes`. Else end, and return None."""
+        """Continue a postponed transaction if `writes` is true; otherwise end it and return None."""
         self.read_policy.is_explicit = True
         if not writes:
             self.discard()
@@ -209,9 +209,10 @@ class Transaction:
     # Commit
 
     def commit(self) -> Flow[None]:
-        """Apply the writes, and end the transaction. After an error, a second commit fails too.
+        """Apply the buffered writes and end the transaction.
 
-        Raises SerializationError if it would read something else now; then nothing is applied.
+        Raises SerializationError, with nothing applied, if a result that the transaction read has
+        changed. After any error, further commits also fail.
         """
         if self._session.pipelines:
             raise NotSupportedError("commit after the pipeline block, not inside of it")
@@ -220,16 +221,16 @@ class Transaction:
         except Error as error:
             self._stay_failed(error)
             raise
-        except RowcountWarning:  # a filter has made it an error, but all is applied
+        except RowcountWarning:  # raised by a warnings filter after a successful commit
             raise
-        except BaseException:  # a signal handler may raise any class
+        except BaseException:  # a signal handler can raise any exception
             self._stay_failed(OperationalError("the commit was interrupted: roll back"))
             raise
 
     def _stay_failed(self, error: Error) -> None:
-        """Wait for a rollback. Else a repeated commit would succeed, and store nothing."""
+        """Record a failed commit, so that a second commit cannot succeed while storing nothing."""
         session = self._session
-        # A program for `sqlite3` believes that its writes are still there, and may add more.
+        # An `sqlite3` application assumes that its writes are still pending, and may add more.
         expects_writes = (
             session.mode.locking_policy.conflict_needs_rollback
             or session.compatibility.conflict_needs_rollback
@@ -239,7 +240,7 @@ class Transaction:
         self._leave(REFUSED if is_refused else FAILED)
 
     def commit_after(self, flow: Flow[T]) -> Flow[T]:
-        """Run `flow`, which has all statements of a transaction of the driver, and commit."""
+        """Run `flow` as the entire body of a driver-internal transaction, then commit."""
         try:
             result = yield from flow
         except SerializationError as error:
@@ -275,7 +276,7 @@ class Transaction:
         self._session.retry_hints.clear_conflict()
 
     def _commit_both(self, commit: Committer, sandbox: Participant) -> Flow[None]:
-        """Commit the cluster's writes, and then the private ones. A crash between the two loses the latter."""
+        """Commit on the cluster, then locally. A crash in between loses the local writes."""
         try:
             sandbox.prepare_commit()
         except Error:
@@ -283,7 +284,7 @@ class Transaction:
             raise
         try:
             yield from commit.run()
-        except RowcountWarning:  # a filter has made it an error, but all is applied
+        except RowcountWarning:  # raised by a warnings filter after a successful commit
             sandbox.commit()
             raise
         try:
@@ -296,25 +297,26 @@ class Transaction:
             raise partial from None
 
     def _remember_conflict(self, error: SerializationError) -> None:
-        """Let the next transaction read at the leader, and lock what this one had a conflict about."""
+        """Make the next transaction read from the leader and lock the contended ranges."""
         self._session.retry_hints.record_conflict(error)
         self._session.database.row_keys.clear()
 
     # Roll back and abort
 
     def rollback(self) -> None:
-        """End the transaction without its writes.
+        """End the transaction and discard its writes.
 
-        It sends nothing, so a cancelled task can call it. `release_locks` then lets other processes go on.
+        This does no I/O, so a cancelled task can call it. Call `release_locks` afterwards to
+        unblock other processes.
         """
         if isinstance(self.error, SerializationError):
             self._remember_conflict(self.error)
-        elif self.log.has_used_data:  # it was the next one
+        elif self.log.has_used_data:  # this transaction has consumed the retry hints
             self._session.retry_hints.clear_conflict()
         self.discard()
 
     def discard(self) -> None:
-        """End the transaction, and learn nothing from it for the next one."""
+        """End the transaction without updating the session's retry hints."""
         self._leave(ENDED)
         self.lock.abandon()
         self._close_workspace()
@@ -328,7 +330,7 @@ class Transaction:
             workspace.close()
 
     def restart_first_statement(self) -> None:
-        """Forget the first statement, whose result the program has not seen. Locks and savepoints stay."""
+        """Discard the first statement before its result is returned. Keep locks and savepoints."""
         self._end_snapshot()
         self._close_workspace()
         replica: TransactionReplica | None = self._session.database.replica  # type: ignore[assignment]
@@ -338,12 +340,12 @@ class Transaction:
         self.pending_schema = PendingSchema()
 
     def abort(self, error: Exception) -> Flow[None]:
-        """Let the transaction fail, and release its lock: nobody need wait for the rollback."""
+        """Fail the transaction and release its locks without waiting for the rollback."""
         self.fail(error)
         yield from self.lock.release()
 
     def fail(self, error: Exception) -> None:
-        """Refuse all further statements, and let a commit raise `error`. Its lock is not kept any more."""
+        """Reject further statements, make `commit` raise `error`, and abandon the locks."""
         if self._status is not ENDED:
             self.error = error
             self._leave(FAILED)
@@ -352,22 +354,26 @@ class Transaction:
                 record_conflict(error)
 
     def resolve(self, error: Error, resolutions: Set[str]) -> Flow[None]:
-        """Undo what SQLite undoes after a violation with one of these resolutions. If in doubt, abort."""
+        """Apply ON CONFLICT ROLLBACK after a constraint violation.
+
+        If several `resolutions` are possible, or inside a `transaction()` block, the transaction
+        fails instead of rolling back.
+        """
         if "ROLLBACK" in resolutions:
             yield from self.abort(error)
             if len(resolutions) == 1 and not self._is_block:
                 self.rollback()
 
-    # Private tables
+    # Client-side tables
 
     def join(self, sandbox: Participant) -> None:
-        """Have the next statement in the connection's sandbox belong to this transaction."""
+        """Enlist the connection's sandbox in this transaction."""
         self.check_usable()
-        self.joined, self.read_policy.is_explicit = sandbox, True  # now it waits for a commit
+        self.joined, self.read_policy.is_explicit = sandbox, True  # a commit is now required
         sandbox.join(len(self.log.savepoints))
 
     def leave_to_parent(self) -> None:
-        """Prevent that a forked process commits what its parent commits too."""
+        """In a forked child, prevent committing the writes inherited from the parent."""
         joined, self.joined = self.joined, None
         if joined is not None or self.log.writes:
             self.fail(
@@ -381,7 +387,7 @@ class Transaction:
 
     @contextmanager
     def all_or_nothing(self) -> Iterator[None]:
-        """Return a block whose writes are undone if it raises an error."""
+        """Roll back the block's writes if it raises an exception."""
         self.check_usable()
         self.savepoint(_OF_STATEMENT)
         try:
@@ -402,16 +408,17 @@ class Transaction:
             self.log.savepoint(name)
 
     def release(self, name: str) -> Flow[None]:
-        """Remove a savepoint and those after it. If it has begun the transaction, commit."""
+        """Release a savepoint and all later savepoints. Commit if it started the transaction."""
         with self._failing_if_interrupted():
             self.log.release(name)
         if self.log.replica_reads is not None and not self.read_policy.keeps_snapshot():
-            self.log.replica_reads.release_snapshot()  # an implicit transaction has no savepoint left
+            # An implicit transaction has released its last savepoint.
+            self.log.replica_reads.release_snapshot()
         if self._ends_with_release and not self.log.savepoints:
             yield from self.commit()
 
     def rollback_to(self, name: str) -> None:
-        """Undo the writes after a savepoint, which stays. A failed transaction stays failed."""
+        """Roll back to a savepoint without releasing it. A failed transaction remains failed."""
         with self._failing_if_interrupted():
             undone = self.log.rollback_to(name)
             if self.joined is not None:
@@ -423,7 +430,7 @@ class Transaction:
 
     @contextmanager
     def _failing_if_interrupted(self) -> Iterator[None]:
-        """Fail after an error of a signal handler: a part of the statement may have happened."""
+        """Fail the transaction if a signal handler interrupts the block partway through."""
         try:
             yield
         except Error:
@@ -438,7 +445,7 @@ class Transaction:
         """Raise OperationalError if the transaction has failed or ended."""
         if self._status is FAILED and isinstance(self.error, ClusterMovedError):
             if not (self.read_policy.is_explicit or self.log.writes or self.log.savepoints):
-                self._leave(REFUSED)  # a program that only reads never rolls back
+                self._leave(REFUSED)  # a read-only application may never call rollback
             raise self.error
         if self._status is FAILED:
             raise OperationalError(
@@ -452,7 +459,7 @@ class Transaction:
 
     @contextmanager
     def validating_reads(self) -> Iterator[None]:
-        """Have the commit validate the reads of a block even at READ COMMITTED: a write stores their rows."""
+        """Validate the block's reads even at READ COMMITTED, because a write will store the rows."""
         before, self.is_splitting = self.is_splitting, True
         try:
             yield
@@ -460,7 +467,10 @@ class Transaction:
             self.is_splitting = before
 
     def probe(self) -> VersionProbe | None:
-        """Return what a request adds to its snapshot, so that `check_consistent` needs none of its own."""
+        """Return a version probe to add to a request, or None if none is needed.
+
+        This saves `check_consistent` a separate request.
+        """
         return (
             self.log.read_set.probe()
             if self.read_policy.needs_consistent_snapshot(self.workspace)
@@ -468,7 +478,7 @@ class Transaction:
         )
 
     def check_consistent(self, dependency: Dependency = Dependency.OBSERVED) -> Flow[None]:
-        """Raise SerializationError if what was read was never the state of the database."""
+        """Raise SerializationError unless the results so far form a consistent snapshot."""
         log, workspace = self.log, self.workspace
         if (
             has_possibly_stale(log, workspace, dependency)
@@ -477,11 +487,14 @@ class Transaction:
             yield from validate(self._session, log, workspace, dependency=dependency)
 
     def validate(self, entries: Iterable[LoggedStatement]) -> Flow[int]:
-        """Run these steps again, and all in doubt. Raises SerializationError if a result has changed."""
+        """Rerun `entries` and all possibly stale entries.
+
+        Raises SerializationError if a result has changed.
+        """
         return validate(self._session, self.log, self.workspace, entries)
 
     def lock_name(self, name: str, *, wait: bool) -> Flow[bool]:
-        """Take a lock that the program has named. Without `wait`, return False if another transaction has it."""
+        """Acquire a named lock. If `wait` is false, return False when the lock is taken."""
         # Otherwise a block would replace the transaction and lose the lock.
         self.read_policy.is_explicit = True
         self._end_snapshot()
@@ -491,17 +504,17 @@ class Transaction:
         return True
 
     def begin_migration(self) -> None:
-        """Treat the rest of the transaction as a migration, which nobody runs again after a conflict."""
+        """Treat the rest of the transaction as a migration, which is not retried after a conflict."""
         self.migration = self.migration or Migration(self.log)
 
     def lock_for_migration(self, plan: Plan) -> Flow[None]:
-        """Make other writers wait if this is a migration, and its next statement needs that."""
+        """In a migration, acquire the database lock if the statement requires it."""
         before = self.log.schema.base
         if self.migration is None or before is None or self.lock.has_database:
             return
         if self.migration.needs_lock(plan, before):
             yield from self.lock.acquire(WHOLE_DATABASE)
-            if self.workspace is not None:  # it lacks what others have written until now
+            if self.workspace is not None:  # its rows may predate the lock
                 yield from self.validate(self.workspace.predicates.leave_follower())
 
     def add(self, write: Write) -> None:
@@ -514,7 +527,7 @@ class Transaction:
             self.pending_schema = self.pending_schema.after(write.definition, write.schema_after)
 
     def workspace_for(self, schema: Schema | None) -> Workspace:
-        """Return the workspace for a statement that was planned with this schema. Raises NeedsServer."""
+        """Return the workspace for a statement planned against `schema`, or raise NeedsServer."""
         if not self.takes_statements:
             self.check_usable()
         if self.log.changes_schema:
@@ -534,9 +547,9 @@ class Transaction:
     def run_after_writes(
         self, wire_statements: Sequence[WireStatement], writes: Sequence[Write] | None = None
     ) -> Flow[DryRun]:
-        """Return the results of `wire_statements` in a dry run after the writes so far, or after these.
+        """Run `wire_statements` in a dry run after `writes` (by default, all buffered writes).
 
-        If one of those fails now, or has another result than it had, this aborts and raises.
+        If a write now fails or returns a different result, abort the transaction and raise.
         """
         session, log = self._session, self.log
         earlier = log.writes if writes is None else writes
@@ -559,7 +572,7 @@ class Transaction:
         return DryRun(clock, results[asked])
 
     def abort_on_conflict(self, flow: Flow[T]) -> Flow[T]:
-        """Run a flow that may validate, outside of a statement."""
+        """Run `flow`, and abort the transaction if it raises SerializationError."""
         try:
             return (yield from flow)
         except SerializationError as error:

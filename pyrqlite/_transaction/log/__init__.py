@@ -1,12 +1,13 @@
-"""The record of what a transaction has read and written so far.
+"""The record of a transaction's reads and writes.
 
-- `statement_log`: the `StatementLog`, which owns all of the following. Start there.
-- `log_entries`: one statement, with its result and the means to run it again.
-- `read_set`: the regions that the results depend on, and which steps other clients may have invalidated.
-- `version_probe`: updates the read set and the schema from the answers of nodes. Only this module sends requests.
-- `schema_snapshot`: the definitions that the statements were planned with.
-- `row_cache`: rows of earlier queries, which save the workspace a fetch.
-- `known_keys`: the largest primary keys, for choosing the next ones.
+- `statement_log`: `StatementLog`, which owns the other parts. Start here.
+- `log_entries`: logged statements, with their results and the SQL to rerun them.
+- `read_set`: the conflict ranges that results depend on, and the possibly stale entries.
+- `version_probe`: updates the read set and schema from server responses. This is the only module
+  here that sends requests.
+- `schema_snapshot`: the definitions that statements were planned against.
+- `row_cache`: rows from earlier queries, which the workspace can reuse.
+- `known_keys`: maximum primary keys, used to choose new keys.
 - `digest`: checksums that replace large results.
-- `deferred_copies`: the bulk copies of a migration, which only the commit runs.
+- `deferred_copies`: a migration's bulk copies, which run only at commit.
 """

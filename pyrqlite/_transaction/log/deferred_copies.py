@@ -1,9 +1,9 @@
-"""The bulk copies of a migration, which only its commit runs.
+"""Defer a migration's bulk copies until commit.
 
-To rebuild a table, a migration copies all rows with INSERT ... SELECT. The program has not seen the copied rows.
-While no other statement looks at them, dry runs leave the copy out, and the transaction does not depend on what it
-reads. Otherwise each later dry run would copy the table again, and each write of another client to the old table
-would be a conflict.
+A migration rebuilds a table by copying its rows with INSERT ... SELECT. As long as no statement
+reads the copied rows, dry runs skip the copy and its source stays out of the read set. Otherwise,
+every dry run would copy the table again, and any concurrent write to the old table would cause a
+conflict.
 """
 
 from __future__ import annotations
@@ -17,11 +17,11 @@ from pyrqlite._transaction.log.log_entries import Write
 
 
 class DeferredCopies:
-    """The deferred writes of a transaction. It is true if there are any."""
+    """A transaction's deferred writes. The object is falsy when there are none."""
 
     def __init__(self) -> None:
         self._writes: list[Write] = []
-        # The tables that lack rows in a dry run, under all names that they have had.
+        # Current and former names of the tables whose rows are missing in dry runs.
         self._tables: set[str] = set()
 
     def __bool__(self) -> bool:

@@ -1,7 +1,7 @@
-"""Digests: checksums that stand for results of any size.
+"""Checksums of statement results.
 
-Validation compares a result with the one that the program has observed. Keeping all rows for that would make a
-transaction's memory grow with everything it reads.
+Validation compares a fresh result with the result that the application saw. Storing a digest
+instead of the rows keeps memory use independent of the result size.
 """
 
 from __future__ import annotations
@@ -15,24 +15,26 @@ from typing import Any, NamedTuple
 
 from pyrqlite._sql.schema import INTERNAL_PREFIX
 
-# Like repr, marshal tells 1 from 1.0, but it is much faster. Later formats depend on the identity of objects.
+# Like repr, marshal distinguishes 1 from 1.0, but it is much faster. The output of later formats
+# depends on object identity.
 _MARSHAL_FORMAT = 2
 # Data of up to this size is its own digest. Hashes are padded to a greater length, so the two never collide.
 _KEPT_BYTES = 63
 
-# The rows of a result; or its counts, or its error, in the form of rows.
+# Result rows. Row counts and errors are also represented as rows.
 ResultRows = Sequence[tuple[Any, ...]]
 
 
 class Digest(NamedTuple):
-    """The checksum of a result, and how it was made."""
+    """A result's checksum and the options used to compute it."""
 
     value: bytes
-    # The same rows in another order are another result.
+    # Row order is significant.
     is_ordered: bool
-    # The rows list the schema. Those about the driver's tables do not count: it creates them at any time.
+    # The result lists schema objects. The driver's tables are ignored because they can be created
+    # at any time.
     lists_schema: bool
-    # A copy of the rows may not fit into memory. So they are hashed one by one, which is slower.
+    # Hash row by row, which is slower, because a copy of the result might not fit in memory.
     is_large: bool
 
     @classmethod
@@ -48,17 +50,17 @@ class Digest(NamedTuple):
         return tuple.__new__(cls, (value, is_ordered, lists_schema, is_large))
 
     def matches(self, rows: ResultRows) -> bool:
-        """Return whether these rows are the same result."""
+        """Return whether `rows` have the same digest."""
         return self.value == _hash(rows, self.is_ordered, self.lists_schema, self.is_large)
 
 
 def encode(rows: object) -> bytes:
-    """Return bytes that are equal only for equal values of the same types."""
+    """Serialize rows to bytes that compare equal only if both values and types match."""
     return marshal.dumps(rows, _MARSHAL_FORMAT)  # type: ignore[arg-type]
 
 
 def size_of(rows: Iterable[Iterable[Any]]) -> int:
-    """Return about how many bytes the texts and blobs in these rows have."""
+    """Return the approximate size in bytes of the strings and blobs in `rows`."""
     return sum(map(length_hint, chain.from_iterable(rows)))
 
 

@@ -1,7 +1,8 @@
-"""What a transaction knows about the integer primary keys of its tables.
+"""Track the integer primary keys that a transaction has used.
 
-The driver chooses the key of a new row before the commit, so that `lastrowid` needs no dry run. The server has not
-seen the transaction's earlier writes. Without this record, a new key could repeat or precede one of theirs.
+The driver chooses keys for new rows before the commit, so `lastrowid` needs no dry run. The server
+has not seen the buffered writes, so the client must ensure that each new key is larger than the
+keys those writes used.
 """
 
 from __future__ import annotations
@@ -27,32 +28,32 @@ class GivenKeys(NamedTuple):
 
 
 class OwnKeys:
-    """The keys that the next new row of each table has to follow. Names of tables are folded."""
+    """Lower bounds for each table's next key, by case-folded table name."""
 
     def __init__(self) -> None:
-        # The largest key that the writes have given.
+        # The maximum key that the transaction has written.
         self.largest: dict[str, int] = {}
-        # The last reserved key that the transaction has taken. It was larger than all committed ones.
+        # The last reserved key used. At the time, it exceeded all committed keys.
         self.taken: dict[str, int] = {}
-        # Without reservations: the key before SQLite's next one, as long as that is known.
+        # When keys are not reserved: SQLite's next key minus one, if known.
         self.last: dict[str, int] = {}
-        # The tables in `last` with AUTOINCREMENT: the keys of deleted or skipped rows are not used again.
+        # The AUTOINCREMENT tables in `last`. They never reuse keys of deleted or skipped rows.
         self.sequences: set[str] = set()
-        # The program has seen sqlite_sequence, which a reservation would change.
+        # The application has read sqlite_sequence, which a reservation would change.
         self.has_read_sequences = False
-        # The tables in which a write has let the server find the key after all reserved ones.
+        # Tables for which the server was asked to choose a key above all reserved keys.
         self.after_reserved: set[str] = set()
-        # When the driver first chose a key for each table, by the clock of the version table.
+        # The logical time at which the driver first chose a key for each table.
         self._times: dict[str, int] = {}
         self._unknown: set[str] = set()
-        self._ever_unknown: set[str] = set()  # also by undone writes
+        self._ever_unknown: set[str] = set()  # includes rolled-back writes
 
     def are_known(self, table: str) -> bool:
-        """Return whether no write may have given the table a key above `largest`."""
+        """Return whether `largest` covers every key that the transaction wrote to `table`."""
         return self._unknown.isdisjoint((table, WRITES_ALL))
 
     def were_known(self, table: str) -> bool:
-        """Return whether no write, not even an undone one, may have given the table an unknown key."""
+        """Return whether all keys written to `table` are known, including rolled-back writes."""
         return self._ever_unknown.isdisjoint((table, WRITES_ALL))
 
     def first_read_time(self, table: str, now: int) -> int:
@@ -60,11 +61,11 @@ class OwnKeys:
         return self._times.setdefault(table, now)
 
     def add_after_reserved(self, table: str) -> None:
-        """Record a write whose key the server finds after all reserved ones."""
+        """Record that the server chooses a key for `table` above all reserved keys."""
         self.after_reserved.add(table)
 
     def add(self, changes: KeyChanges, write_set: frozenset[ConflictRange]) -> None:
-        """Record the keys of a write, and forget SQLite's next key where the write may have changed it."""
+        """Record a write's keys, and discard next-key predictions that it may have invalidated."""
         self._unknown |= changes.unknown
         self._ever_unknown |= changes.unknown
         if (table := changes.table) is not None:
@@ -85,7 +86,7 @@ class OwnKeys:
         }
 
     def forget_last(self) -> None:
-        """Forget SQLite's next keys, since a writer without the lock has taken one."""
+        """Discard the predicted next keys after a writer that bypassed the lock has used one."""
         self.last = {}
 
     def given(self) -> GivenKeys:
@@ -93,7 +94,7 @@ class OwnKeys:
         return GivenKeys({**self.largest}, frozenset(self._unknown), {**self.last})
 
     def rollback_to(self, given: GivenKeys) -> None:
-        """Restore the state of a savepoint. SQLite also restores its next keys."""
+        """Restore the state saved at a savepoint, as SQLite does for its own key counters."""
         self.largest, self.last, self._unknown = {**given.largest}, {**given.last}, {*given.unknown}
 
 

@@ -1,36 +1,38 @@
-"""Steps: the statements that a transaction has run, each with its observed result and a way to run it again.
+"""Log entries: the statements that a transaction has run, with their observed results.
 
-A newer version of a region only says that a result *may* have changed. To decide, validation runs the step again
-and compares. Without steps, every write to a nearby row would be a conflict.
+A newer version of a conflict range means only that a result *may* have changed. Validation reruns
+the entry and compares the results, so an unrelated write to the same range is not a conflict.
 
-- `LoggedStatement`: a query, or a statement that has failed.
-- `Write`: a successful write, which the commit applies.
-- `LoggedPredicate`: rows fetched for the sandbox. It is in the read set, but not in `StatementLog.entries`.
+- `LoggedStatement`: a query or a failed statement.
+- `Write`: a successful write, to be applied at commit.
+- `LoggedPredicate`: rows fetched for the sandbox. It is in the read set, but not in
+  `StatementLog.entries`.
 - `LoggedSavepoint`: SAVEPOINT, RELEASE or ROLLBACK TO.
 
-Who owns what: the code in `statements/` creates a step and fills in its result. Afterwards the log marks it as
-undone or void, and the read set advances `time` and `seen_at`. The workspace sets `observed` for a local step (one
-that the sandbox has answered), and owns the rows of a `LoggedPredicate`.
+Ownership: the code in `statements/` creates an entry and fills in its result. Later, the log may
+mark it as undone or void, and the read set advances `time` and `seen_at`. The workspace sets
+`observed` for entries that ran in the sandbox, and owns the rows of a `LoggedPredicate`.
 
-rule                                                      without it
+rule                                                without it
 
-`observed` is the result that the program got. Later it   Validation would compare with a result that the program
-is only replaced by its digest.                           has never seen.
+`observed` is always the result returned to the     Validation would compare against a result that
+application, or its digest.                         the application never saw.
 
-A step runs again where it first ran: in the sandbox if   It would miss the transaction's own writes, and report a
-`is_local`, else in a dry run if `follows_writes`.        false conflict.
+An entry is rerun where it first ran: in the        It would miss the transaction's own writes and
+sandbox if `is_local`, otherwise in a dry run if    report a false conflict.
+`follows_writes`.
 
-A step that is not `is_repeatable` is compared only if    A query with a clock or a random value would always
-one of its regions is newer.                              conflict.
+A non-repeatable entry is compared only if one of   Queries that use the clock or random values
+its ranges has changed.                             would always conflict.
 
-Steps compare and hash by identity.                       Two runs of one statement would be a single entry of the
-                                                          read set.
+Entries compare and hash by identity.               Two executions of a statement would share one
+                                                    read set entry.
 
-A write that fails after the program saw it succeed is a  The program would get an IntegrityError at the commit, and
-SerializationError.                                       would not retry.
+A write that fails after it was reported as         The application would get an IntegrityError at
+successful raises SerializationError.               commit and would not retry.
 
-An error of the node, such as a full disk, is never a     The program would retry in vain, and never see the cause.
-conflict.
+A node failure, such as a full disk, is never       The application would keep retrying and never
+reported as a conflict.                             see the cause.
 """
 
 from __future__ import annotations
@@ -57,73 +59,77 @@ from pyrqlite._transaction.log.digest import Digest, ResultRows
 from pyrqlite.errors import DatabaseError, DataError, SerializationError
 from pyrqlite.types import Value
 
-# These errors say that the node is in trouble, not that another client has changed something.
+# These errors indicate a problem with the node rather than a concurrent change.
 NODE_ERRORS = ("SQLITE_FULL", "SQLITE_IOERR", "SQLITE_INTERRUPT", "SQLITE_BUSY", "SQLITE_CORRUPT")
-# A result of more bytes is never copied.
+# Results larger than this many bytes are never copied.
 LARGE_RESULT = 1 << 20
-# What a dry run has around statements that must leave nothing behind.
+# In a dry run, these enclose statements whose effects must be rolled back.
 BEGIN_UNDONE = "SAVEPOINT _pyrqlite_undone"
 END_UNDONE = ("ROLLBACK TO _pyrqlite_undone", "RELEASE _pyrqlite_undone")
 
 
 def repeated_rows(width: int, results: Sequence[WireResult]) -> ResultRows:
-    """Unpack the rows of a query that ran again as its `ReadPlan.repetition`, which is the last of `results`."""
+    """Unpack the rows of a rerun query (`ReadPlan.repetition`) from the last of `results`."""
     return unpack_spooled(results[-1].check().values[0], [("", "")] * width, "surrogateescape")
 
 
 @dataclass(slots=True, eq=False)
 class BoundPlan:
-    """What the sandbox needs to run a step: a plan and its values."""
+    """A sandbox plan together with its parameter values."""
 
     plan: SandboxPlan
     rows: Sequence[Row]
-    reserved: range = range(0)  # the keys that the driver has put among the values
-    # The scale of the fetch limits at which the sandbox could not run it; 0 if it could. A larger scale retries.
+    reserved: range = range(0)  # keys that the driver added to the parameters
+    # The fetch limit scale at which the sandbox refused the statement, or 0. It is retried at a
+    # larger scale.
     refused_at: int = 0
-    # The results of calls that read the clock, by function and arguments. Each run gets the same ones.
+    # Results of date and time calls, keyed by function and arguments. Replays reuse them.
     readings: dict[tuple[Value, ...], Value] = field(default_factory=dict)
-    # The tables that its last run has looked at.
+    # The tables read by the last run.
     tables: Set[str] = frozenset()
 
 
 @dataclass(slots=True, eq=False)
 class LoggedStatement:
-    """A statement that has run. It is a read or a failed statement, unless it is a `Write`."""
+    """An executed statement. Queries and failed statements use this class; see also `Write`."""
 
-    # The program's SQL, for error messages.
+    # The application's SQL, for error messages.
     statement: str
     rw_sets: ReadWriteSets
-    # The statements that run it on the server, and the function that turns their results into rows to compare.
+    # The statements that rerun this entry on the server, and a function that converts their results
+    # to comparable rows.
     wire_statements: Sequence[WireStatement] = ()
     read: Callable[[Sequence[WireResult]], ResultRows] | None = None
-    # The result that the program got; None if there is nothing to compare. `seal` replaces rows by their digest.
+    # The result returned to the application, or None if there is nothing to compare. `seal`
+    # replaces the rows with their digest.
     observed: ResultRows | Digest | None = None
-    # When the server last gave this result, by the clock of the version table.
+    # The logical time at which the server last returned this result.
     time: int = 0
-    # It has seen the writes before it. On the server, only a dry run can run it again.
+    # The result reflects earlier buffered writes, so rerunning it on the server takes a dry run.
     follows_writes: bool = False
-    # There were writes before it, but none to its regions.
+    # There were earlier writes, but they did not touch this entry's conflict ranges.
     skips_writes: bool = False
     bound_plan: BoundPlan | None = None
-    # The sandbox has given its result, and runs it again.
+    # The statement ran in the sandbox, and is rerun there.
     is_local: bool = False
     is_ordered: bool = False
-    # About how many bytes its result has.
+    # The approximate result size in bytes.
     size: int = 0
-    # The same data gives the same result. If not, as with a clock, it runs again only when a region is newer.
+    # The result is deterministic. If not, the entry is rerun only when a conflict range changes.
     is_repeatable: bool = True
-    # Its regions include all that its result depends on. Otherwise the commit replays the transaction.
+    # The conflict ranges cover everything the result depends on. If not, the commit replays the
+    # transaction.
     has_complete_read_set: bool = True
     is_error: bool = False
-    # ROLLBACK TO has undone it. The commit does not apply it, but the program may have acted on its result.
+    # Undone by ROLLBACK TO. It is not committed, but the application may have acted on its result.
     is_undone: bool = False
-    # Nothing rests on it, so it never runs again.
+    # Nothing depends on this entry, so it is never rerun.
     is_void: bool = False
-    # When its result was last compared, by `_monotonic.now`.
+    # The monotonic time at which the result was last compared.
     seen_at: float = 0.0
 
     def seal(self) -> Digest:
-        """Replace the observed rows by their digest, to free memory, and return it."""
+        """Replace the observed rows with their digest to free memory, and return the digest."""
         assert self.observed is not None
         if not isinstance(self.observed, Digest):
             lists_schema = "sqlite_master" in self.rw_sets.tables
@@ -133,7 +139,7 @@ class LoggedStatement:
         return self.observed
 
     def compare(self, results: Sequence[WireResult]) -> None:
-        """Raise SerializationError unless these results of `wire_statements` equal the observed result."""
+        """Raise SerializationError if the results of a rerun differ from the observed result."""
         if self.read is None:
             return
         try:
@@ -142,14 +148,14 @@ class LoggedStatement:
             )
         except DatabaseError as error:
             if error.sqlite_errorname in (*NODE_ERRORS, "SQLITE_TOOBIG"):
-                raise  # it says nothing about the rows, and another attempt would meet it too
+                raise  # not a conflict: a retry would fail in the same way
             is_same = False
         if not is_same:
             raise self.conflict()
         self.seen_at = _monotonic.now()
 
     def conflict(self) -> SerializationError:
-        """Return the error to raise if its result has changed."""
+        """Build the SerializationError that reports a changed result."""
         return SerializationError(
             "another client has changed what this transaction has read: run the transaction again. "
             f"The statement: {self.statement}",
@@ -164,7 +170,7 @@ class LoggedPredicate(LoggedStatement):
 
     is_local: bool = True
     predicate: Predicate = Predicate("")
-    rows: Sequence[Row] = ()  # on the server, without the writes of the transaction
+    rows: Sequence[Row] = ()  # committed rows, without the transaction's writes
     conflict_ranges: Set[ConflictRange] = frozenset()
     is_observed: bool = False
 
@@ -173,56 +179,56 @@ class LoggedPredicate(LoggedStatement):
 class Write(LoggedStatement):
     """A successful write, for one row or many. The commit applies its `wire_statements`."""
 
-    # The program knows its result. In a pipeline it does not.
+    # The result was returned to the application. False for pipelined writes.
     has_result: bool = True
     is_analyze: bool = False
     # The statement, if it is DDL.
     definition: Statement | None = None
     # It is an INSERT, REPLACE, UPDATE or DELETE.
     is_dml: bool = False
-    # Returns the tables and columns that the sandbox does not know any more if only the server runs it.
+    # Returns the tables and columns that become stale if the write runs only on the server.
     changed: Callable[[], Mapping[str, frozenset[str] | None]] = dict
-    # The column, as table.column, that the driver has given values to.
+    # The key column whose values the driver chose, as "table.column".
     own_key: str = ""
     key_changes: KeyChanges = ANY_KEYS
-    # The schema that it was planned with, and the one after DDL, if that is known.
+    # The schema used for planning and, for DDL, the resulting schema if known.
     schema: Schema | None = None
     schema_after: Schema | None = None
-    # The rowcount that the program got; -1 if there is none.
+    # The rowcount returned to the application, or -1.
     rowcount: int = -1
-    # The last rowid that SQLite has made for it in the sandbox. On the server it has to make the same.
+    # The last rowid generated in the sandbox. The server must generate the same value.
     local_key: int | None = None
-    # The rowid that SQLite makes for it, if its outcome had none; and the step that has found that.
+    # The rowid, if it was unknown when the write ran, and the entry that later resolved it.
     rowid: PendingRowid | None = None
     rowid_entry: LoggedStatement | None = None
-    # It may store a clock or a random number that is no constant.
+    # The write may store a time or random value that was not replaced by a constant.
     is_volatile: bool = False
-    # Its target table, if clocks and random numbers cannot end up there.
+    # The target table, if no such value can be stored in it.
     steady_table: str | None = None
-    # Only the commit runs it: see `_transaction/log/deferred_copies.py`.
+    # The write runs only at commit. See `deferred_copies`.
     is_deferred: bool = False
-    # It is DDL after a deferred copy, so only the commit finds the rows that violate it.
+    # DDL that follows a deferred copy. Rows that violate it are detected only at commit.
     has_missed_rows: bool = False
 
     @property
     def dry_run_statements(self) -> Sequence[WireStatement]:
-        """The statements for a dry run: `wire_statements`, or as many no-ops if the write is deferred."""
+        """The statements for a dry run. If the write is deferred, each is replaced by a no-op."""
         return (
             ["SELECT 1"] * len(self.wire_statements) if self.is_deferred else self.wire_statements
         )
 
     @property
     def changes_schema(self) -> bool:
-        """Whether it is DDL."""
+        """Whether the write is a DDL statement."""
         return self.definition is not None
 
     @property
     def has_known_tables(self) -> bool:
-        """Whether the tables that it writes are known."""
+        """Whether the driver knows which tables the write changes."""
         return WRITES_ALL not in self.rw_sets.written
 
     def check(self, results: Sequence[WireResult], *, is_possibly_stale: bool = False) -> None:
-        """Raise an error if the write has failed in a dry run, or its result differs from the observed one."""
+        """Raise an error if the write failed or returned a different result in a dry run."""
         for result in results:
             if result.error is not None:
                 raise self.failure(result.error)
@@ -235,13 +241,13 @@ class Write(LoggedStatement):
             raise self.conflict()
 
     def failure(self, text: str) -> DatabaseError:
-        """Return the error to raise if it fails on the server with this text."""
+        """Convert the server's error message for this write to an exception."""
         error = statement_error(text)
         if error.sqlite_errorname in NODE_ERRORS:
             return error
         if not self.has_result or self.has_missed_rows:
             if isinstance(error, DataError) and not error.sqlite_errorname:
-                return error  # a failed conversion names its column, and its SQL is very long
+                return error  # the message names the column, and the SQL would be very long
             if raised_resolutions(text, trigger_definitions(self.schema)):
                 error = trigger_error(text)
             error.args = (f"{error} (in a pipeline: {self.statement})",)
@@ -258,13 +264,13 @@ class Write(LoggedStatement):
 
 
 class LoggedSavepoint(NamedTuple):
-    """A savepoint statement. It has no result, but decides which writes later steps see."""
+    """A savepoint statement, which determines the writes that later statements see."""
 
     verb: Literal["SAVEPOINT", "RELEASE", "ROLLBACK TO"]
     name: str
-    depth: int  # from 0
+    depth: int  # zero-based
 
     @property
     def sql(self) -> str:
-        """The statement that repeats it."""
+        """The SQL that replays this entry."""
         return f"{self.verb} {quote_name(self.name)}"

@@ -1,25 +1,26 @@
-"""The read set of a transaction: the regions that its steps depend on, and the time at which all of them hold.
+"""A transaction's read set: the conflict ranges that its results depend on.
 
-A region names some rows, such as a bucket of keys or a whole table. Each write through the driver advances the
-clock of the version table, and stores that time as the version of the regions it changes. A step *holds* at a time
-if it would give the same result then. It is *in doubt* if one of its regions has a version newer than the step: it
-may or may not hold.
+A conflict range is a set of rows, such as a bucket of keys or a whole table. Every write through
+the driver advances a logical clock and stores the new time as the version of each range it changes.
+A log entry is *valid* at a given time if it would return the same result then. It is *possibly
+stale* if one of its ranges has a version newer than the entry.
 
-rule                                                      without it
+rule                                                without it
 
-Every step that is not in doubt holds at `time`.          The commit asserts versions against `time`, and would miss
-                                                          a change before it.
+Every entry is either valid at `time` or marked     The commit compares versions with `time`, and
+as possibly stale.                                  would miss an earlier change.
 
-A probe advances `time` only if no region was added       A region that another task has added would count as
-while it was under way.                                   checked.
+A probe advances `time` only if no range was        A range added by another task would count as
+added while it was in flight.                       checked.
 
-A doubt ends only when its step has run again.            The change would be forgotten, since later probes ask only
-                                                          for newer ones.
+An entry remains possibly stale until it is         The change would be lost, because later probes
+rerun.                                              look only for newer changes.
 
-A clock that has gone back puts all steps in doubt.       A restore from a backup would go unnoticed.
+If the clock moves backwards, all entries become    A restore from a backup would go unnoticed.
+possibly stale.
 
-A large set is only ever replaced by coarser regions.     Requests would grow without bound, or a conflict would be
-                                                          missed.
+A large read set is shortened only by using         Requests would grow without bound, or conflicts
+coarser ranges.                                     would be missed.
 """
 
 from __future__ import annotations
@@ -41,22 +42,26 @@ from pyrqlite._plan.conflicts.conflict_ranges import (
 from pyrqlite._protocol.messages import WireResult, WireStatement
 from pyrqlite._transaction.log.log_entries import LoggedPredicate, LoggedStatement
 
-# A larger read set is asked for by its partitions, so that requests do not grow with the transaction.
-# The server then scans all buckets of each.
+# Larger read sets are probed by partition to keep requests small. The server then scans every
+# bucket in each partition.
 _MAX_LISTED = 64
-# With more regions a commit would take longer than an occasional refusal.
+# Asserting more ranges than this costs more than an occasional rejected commit.
 _MAX_ASSERTED = 5_000
 
 
 class Dependency(enum.IntEnum):
-    """How much depends on the regions of a step, and so by when a doubt about it has to be settled."""
+    """How strongly the transaction depends on a log entry.
 
-    # Rows were fetched, but no result depends on them yet. Settle before a result shows them.
+    This determines when a possibly stale entry must be revalidated.
+    """
+
+    # Rows were fetched, but no result depends on them yet. Revalidate before using them.
     PREFETCHED = 0
-    # The success of an INSERT: a key is free, or a parent exists. The commit would fail by itself. But until
-    # then the program would see its new user with the orders of another one of that name.
+    # An INSERT succeeded because a key was free or a parent existed. The commit would detect a
+    # violation, but until then the application could see inconsistent data, such as its new user
+    # joined to the orders of another user with the same name.
     CONSTRAINT = 1
-    # A result that the program has seen. Settle before the commit, which asserts these regions.
+    # The application has seen the result. Revalidate before the commit, which asserts the ranges.
     OBSERVED = 2
 
 
@@ -65,7 +70,7 @@ PREFETCHED, CONSTRAINT, OBSERVED = Dependency
 
 @dataclass(slots=True)
 class VersionProbe:
-    """The query for the regions that are newer, and the state of the read set when it was made."""
+    """A query for changed conflict ranges, with the read set's state when the query was built."""
 
     wire_statement: WireStatement
     additions: int
@@ -73,39 +78,41 @@ class VersionProbe:
 
 
 class ReadSet:
-    """The regions of all steps, and the steps in doubt.
+    """Tracks the conflict ranges of all log entries, and which entries are possibly stale.
 
-    A request includes `probe()` in its snapshot, and passes the result to `advance`. That puts the steps of newer
-    regions in doubt, and moves `time` forward. After running a step again, call `mark_revalidated`.
+    Include `probe()` in a request and pass its result to `advance`, which marks entries with
+    changed ranges as possibly stale and moves `time` forward. After rerunning an entry, call
+    `mark_revalidated`.
     """
 
     def __init__(self) -> None:
         self.time: int | None = None
-        # The time of the latest result. If it is later than `time`, the results may show a state that never was.
+        # The time of the newest result. If it is later than `time`, the results may be inconsistent
+        # with each other.
         self.latest = 0
-        # When the first result was shown, by `_monotonic.now`.
+        # The monotonic time at which the first result was returned.
         self.began: float | None = None
         self._conflict_ranges: set[ConflictRange] = set()
-        # The steps of each region. Few transactions need that, so it is made when one does.
+        # The entries for each range. Built lazily, because few transactions need it.
         self._indexed: dict[ConflictRange, dict[LoggedStatement, Dependency]] = {}
         self._unindexed: list[tuple[LoggedStatement, Collection[ConflictRange], Dependency]] = []
         self._observed: set[ConflictRange] = set()
-        # The steps in doubt, by their reliance; empty if there is none.
+        # The possibly stale entries, indexed by `Dependency`. An empty tuple if there are none.
         self.to_revalidate: tuple[dict[LoggedStatement, None], ...] = ()
         self._additions = 0
-        self._partitions: dict[str, str] = {}  # the first name of each, and its last
-        self._new_ranges: list[ConflictRange] = []  # whose partitions are not among these yet
-        # the oldest time of what no probe has asked for yet
+        self._partitions: dict[str, str] = {}  # maps each partition's first range name to its last
+        self._new_ranges: list[ConflictRange] = []  # not yet reflected in `_partitions`
+        # The time of the oldest CONSTRAINT entry that has not been probed yet.
         self._constraints_since: int | None = None
 
     @property
     def is_empty(self) -> bool:
-        """Whether a probe would ask for nothing."""
+        """Whether the read set has no conflict ranges."""
         return not self._conflict_ranges
 
     @property
     def has_consistent_snapshot(self) -> bool:
-        """Whether no result is later than `time`."""
+        """Whether all results belong to one snapshot, meaning that none is newer than `time`."""
         return self.time is None or self.time >= self.latest
 
     def holds_at(self, time: int) -> bool:
@@ -117,11 +124,11 @@ class ReadSet:
         )
 
     def move_to(self, time: int) -> None:
-        """Record that all steps have the same results at this later time."""
+        """Record that all entries are still valid at the later `time`."""
         self.time = self.latest = time
 
     def _index(self) -> dict[ConflictRange, dict[LoggedStatement, Dependency]]:
-        """Return the steps of each region."""
+        """Update and return the mapping from conflict ranges to log entries."""
         for entry, conflict_ranges, dependency in self._unindexed:
             for conflict_range in (WRITES_ALL, *conflict_ranges):
                 if (readers := self._indexed.get(conflict_range)) is None:
@@ -133,20 +140,20 @@ class ReadSet:
         return self._indexed
 
     def observed_among(self, conflict_ranges: frozenset[ConflictRange]) -> frozenset[ConflictRange]:
-        """Return those of these regions on which a result rests."""
+        """Return the subset of `conflict_ranges` that observed results depend on."""
         return conflict_ranges & self._observed
 
     def has_observed(self, conflict_range: ConflictRange) -> bool:
-        """Return whether a result rests on a region."""
+        """Return whether an observed result depends on `conflict_range`."""
         return conflict_range in self._observed
 
     def entries(self, dependency: Dependency) -> list[LoggedStatement]:
-        """Return the steps with at least this reliance."""
+        """Return the entries whose dependency level is at least `dependency`."""
         return [
             entry for entry, each in self._index().get(WRITES_ALL, {}).items() if each >= dependency
         ]
 
-    # Regions
+    # Conflict ranges
 
     def add(
         self,
@@ -154,7 +161,7 @@ class ReadSet:
         conflict_ranges: Collection[ConflictRange],
         dependency: Dependency,
     ) -> None:
-        """Add the regions of a step that holds at its own time."""
+        """Add conflict ranges for an entry that is valid at `entry.time`."""
         if dependency is not CONSTRAINT:
             if self.time is None or entry.time < self.time:
                 self.time = entry.time
@@ -170,7 +177,7 @@ class ReadSet:
         conflict_ranges: Collection[ConflictRange],
         dependency: Dependency,
     ) -> None:
-        """Add regions of a step that holds at the time of the read set, or is in doubt."""
+        """Add conflict ranges for an entry that is valid at `self.time` or marked possibly stale."""
         self._additions += 1
         self._unindexed.append((entry, conflict_ranges, dependency))
         self._conflict_ranges.update(conflict_ranges)
@@ -186,7 +193,7 @@ class ReadSet:
     def lacking(
         self, entry: LoggedStatement, conflict_ranges: Iterable[ConflictRange]
     ) -> list[ConflictRange]:
-        """Return those of these regions that a step does not have yet."""
+        """Return the ranges in `conflict_ranges` that are not yet recorded for `entry`."""
         readers = self._index()
         return [
             conflict_range
@@ -195,15 +202,15 @@ class ReadSet:
         ]
 
     def merge(self, entry: LoggedStatement) -> None:
-        """Replace all steps by this one, which inherits their regions and any doubt."""
+        """Replace all entries with `entry`, which inherits their ranges and staleness."""
         entry.time, alone = self.time or 0, {entry: OBSERVED}
         self.to_revalidate = ({}, {}, {entry: None}) if self.to_revalidate else ()
         self._indexed = {conflict_range: {**alone} for conflict_range in self._index()}
 
     def asserted(self, *, is_exact: bool = False) -> dict[ConflictRange, int]:
-        """Return the regions that the commit asserts, each with the latest version allowed.
+        """Return the conflict ranges for the commit to assert, with their maximum versions.
 
-        Very many regions are replaced by coarser ones, unless `is_exact`.
+        Unless `is_exact` is set, a large read set is reduced to fewer, coarser ranges.
         """
         conflict_ranges = self._observed
         if len(conflict_ranges) > MAX_BUCKETS and not is_exact:
@@ -213,7 +220,7 @@ class ReadSet:
         return dict.fromkeys(conflict_ranges, self.time or 0)
 
     def _with_whole_tables(self, conflict_ranges: set[ConflictRange]) -> set[ConflictRange]:
-        """Replace the regions of a table's predicates by the whole table, where they are too many."""
+        """Substitute a whole-table range for each table that has too many predicate ranges."""
         of_tables: dict[str, set[ConflictRange]] = {}
         for entry in self.entries(Dependency.OBSERVED):
             if type(entry) is LoggedPredicate:
@@ -223,18 +230,21 @@ class ReadSet:
                 conflict_ranges = conflict_ranges - found | {ConflictRange.whole_table(table)}
         return conflict_ranges
 
-    # Doubts
+    # Possibly stale entries
 
     def possibly_stale(self, dependency: Dependency) -> list[LoggedStatement]:
-        """Return the steps in doubt with at least this reliance. A step may occur more than once."""
+        """Return the possibly stale entries at level `dependency` or above.
+
+        The list may contain duplicates.
+        """
         return [entry for each in self.to_revalidate[dependency:] for entry in each]
 
     def has_possibly_stale(self, dependency: Dependency) -> bool:
-        """Return whether any step with at least this reliance is in doubt."""
+        """Return whether any entry at level `dependency` or above is possibly stale."""
         return any(self.to_revalidate[dependency:])
 
     def is_possibly_stale(self, entry: LoggedStatement) -> bool:
-        """Return whether a step may have another result now."""
+        """Return whether the entry's result may have changed."""
         return bool(self.to_revalidate) and any(entry in each for each in self.to_revalidate)
 
     def _mark_possibly_stale(self, entry: LoggedStatement, dependency: Dependency) -> None:
@@ -242,13 +252,13 @@ class ReadSet:
         self.to_revalidate[dependency][entry] = None
 
     def mark_all_possibly_stale(self, *, only_repeatable: bool = False) -> None:
-        """Put all steps in doubt."""
+        """Mark all entries, or only the repeatable entries, as possibly stale."""
         for entry, dependency in self._index().get(WRITES_ALL, {}).items():
             if entry.is_repeatable or not only_repeatable:
                 self._mark_possibly_stale(entry, dependency)
 
     def mark_revalidated(self, entries: Iterable[LoggedStatement], time: int) -> None:
-        """Record that these steps have run again at the time of the last `advance`."""
+        """Record that `entries` were rerun at `time`, the time of the last `advance`."""
         now = _monotonic.now()
         for entry in entries:
             entry.time, entry.seen_at = time, now
@@ -264,7 +274,7 @@ class ReadSet:
         self.mark_revalidated([entry for entry in entries if entry not in observed], time)
 
     def probe(self) -> VersionProbe:
-        """Return the query for the regions that are newer than the time."""
+        """Build the query for conflict ranges that have changed since the last probe."""
         since = self._constraints_since
         if since is None or (self.time is not None and self.time < since):
             since = self.time or 0
@@ -278,8 +288,8 @@ class ReadSet:
         return VersionProbe(query, self._additions, self.latest)
 
     def advance(self, probe: VersionProbe, result: WireResult, time: int) -> None:
-        """Take the result of a probe from a snapshot of this time. Without a version table the time is 0."""
-        if time < probe.latest:  # a restore has put the clock back
+        """Apply the result of a probe that ran at `time` (0 if there is no version table)."""
+        if time < probe.latest:  # a restore moved the clock backwards
             self.mark_all_possibly_stale()
             self.latest = time
         elif time:
@@ -290,5 +300,5 @@ class ReadSet:
         self.latest = max(self.latest, time)
         if probe.additions == self._additions:
             self.time, self._constraints_since = time, None
-        elif self.time is not None:  # another task has added what the probe did not ask for
+        elif self.time is not None:  # another task added ranges while the probe was in flight
             self.time = min(self.time, time)

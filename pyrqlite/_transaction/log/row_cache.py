@@ -1,10 +1,10 @@
 """A cache of the rows that a transaction has already read.
 
-A write runs in the sandbox, which first needs the rows that it touches. An ORM has usually just selected them, so
-keeping that result saves a round trip.
+Before a write can run in the sandbox, the affected rows must be loaded. An ORM has usually just
+selected them, so caching that result saves a round trip.
 
-An entry is valid only while its read holds at the time when it was made. The cache is bounded, because a connection
-that only reads may never commit. A miss costs a prefetch, never a wrong result.
+Cached rows are valid until their query is marked possibly stale or is rerun at a later time. The
+cache is bounded because a read-only connection may never commit. A miss only costs a fetch.
 """
 
 from __future__ import annotations
@@ -18,21 +18,20 @@ from pyrqlite._plan.sandboxing.sandbox_plan import CachedRead
 from pyrqlite._transaction.log.log_entries import LoggedStatement
 from pyrqlite._transaction.log.read_set import ReadSet
 
-# A connection that only reads may never commit.
 _MAX_ROWS, _MAX_BYTES = 2000, 4 << 20
 
 
 @dataclass(slots=True)
 class CachedRows:
-    """The rows that match a predicate, as the step `read` has found them at this `time`."""
+    """The rows matching a predicate, as returned by the query `read` at logical time `time`."""
 
     rows: Sequence[Row]
     read: LoggedStatement
     time: int
 
     def is_valid(self, read_set: ReadSet) -> bool:
-        """Return whether no probe has found a change that may concern these rows."""
-        # A read that has run again may show the same, although other columns have changed.
+        """Return whether the rows are still current as of the last version probe."""
+        # A rerun may return the same result even though other columns have changed.
         return self.read.time == self.time and not read_set.is_possibly_stale(self.read)
 
 
@@ -41,14 +40,18 @@ _UnindexedRead = tuple[CachedRead, Row, CachedRows, int]
 
 
 class RowCache:
-    """The latest reads of a transaction. They are indexed by predicate only when the sandbox first misses rows."""
+    """A transaction's most recent query results.
+
+    They are indexed by predicate lazily, when the sandbox first needs rows.
+    """
 
     def __init__(self) -> None:
         self._reads: deque[_UnindexedRead] = deque()
-        self._rows = self._bytes = 0  # of these reads
+        self._rows = self._bytes = 0  # totals for `_reads`
         self._known: dict[Predicate, CachedRows] = {}
         self._known_bytes = 0
-        # For the key of a row that was read in part: the keys of all rows of that read.
+        # For queries that selected only some columns: maps each row's key to all keys in the
+        # result.
         self._siblings: dict[Predicate, list[Predicate]] = {}
 
     def add(
@@ -59,7 +62,7 @@ class RowCache:
         read: LoggedStatement,
         size: int,
     ) -> None:
-        """Keep the rows of a query, and evict the oldest. `size` is their approximate size in bytes."""
+        """Cache a query's rows, evicting old results if needed. `size` is in bytes."""
         if size > _MAX_BYTES:
             return
         found = CachedRows(rows[:_MAX_ROWS], read, read.time)
@@ -82,9 +85,10 @@ class RowCache:
         return self._known.get(predicate)
 
     def with_siblings(self, predicates: Sequence[Predicate]) -> Sequence[Predicate]:
-        """Return these predicates plus, once, those of the rows that the same queries have returned.
+        """Extend `predicates` with the keys of other rows from the same query results.
 
-        A program that changes one row of a result often changes all, so one request fetches them together.
+        An application that updates one row of a result often updates them all, so they are fetched
+        together. Each group of keys is added only once.
         """
         if not self._siblings:
             return predicates

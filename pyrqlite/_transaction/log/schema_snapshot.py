@@ -1,8 +1,8 @@
-"""Track the definitions that a transaction uses. If another client changes one, that is a conflict.
+"""Detect concurrent changes to the schema objects that a transaction uses.
 
-Statements are planned with a cached schema: their regions, their keys and the sandbox all follow from it. A new
-trigger or index would make those plans wrong. Definitions are compared by name, so that DDL on other tables does
-not fail the transaction.
+Conflict ranges, keys and the sandbox are all derived from a cached schema, so a new trigger or
+index invalidates the plans and counts as a conflict. Definitions are compared per object, so DDL on
+unrelated tables does not abort the transaction.
 """
 
 from __future__ import annotations
@@ -17,24 +17,25 @@ from pyrqlite.errors import SerializationError
 
 
 class UsedSchema:
-    """The definitions that the plans of a transaction rest on."""
+    """The schema definitions that a transaction's plans depend on."""
 
     def __init__(self) -> None:
-        # Statements are planned with it, or with what the transaction's own DDL makes of it.
+        # The schema used for planning, before the transaction's own DDL.
         self.base: Schema | None = None
-        # The commit asserts it, and that no DDL is newer than its time, by the clock of the version table.
+        # The newest known schema and its logical time. The commit asserts that no DDL has run
+        # since.
         self.latest: Schema | None = None
         self.time = 0
-        # The tables and views that are used, and whether `latest` defines one of them in another way.
+        # The tables and views in use, and whether any of them has changed in `latest`.
         self.names: set[str] = set()
         self.has_changed = False
-        # An answer of the server has shown whether the cached schema is old.
+        # The cached schema has been checked against a server response.
         self.is_confirmed = False
-        # The values of SQLite's `schema_version` in answers.
+        # The `schema_version` values seen in responses.
         self.versions: set[int] = set()
 
     def use(self, names: Set[str], base: Schema | None) -> None:
-        """Add the names that a statement uses. `base` is the schema that was current when it was planned."""
+        """Record the objects used by a statement that was planned against `base`."""
         self.names |= names
         if base is not self.latest:
             self._compare(names, base)
@@ -71,17 +72,17 @@ class UsedSchema:
             )
 
     def add_version(self, version: int) -> bool:
-        """Take a new `schema_version` from an answer. Return whether earlier answers had other ones."""
+        """Record a response's `schema_version`, and return whether several versions were seen."""
         self.versions.add(version)
         self.is_confirmed = True
         return len(self.versions) > 1
 
     def confirm(self) -> None:
-        """Record that the cached schema was compared with that of a node, or loaded, during the transaction."""
+        """Record that the schema was loaded or checked against a node during this transaction."""
         self.is_confirmed = True
 
     def check(self) -> None:
-        """Raise SerializationError if a used definition has changed."""
+        """Raise SerializationError if a schema object used by the transaction has changed."""
         if self.has_changed:
             raise SerializationError(
                 "another client has changed the schema of what this transaction uses: run the transaction again"

@@ -1,40 +1,35 @@
-"""The log of a transaction: its steps in order, and the read set and write set that follow from them.
+"""A transaction's statement log, with the read set and write set derived from it.
 
-rqlite keeps no transaction open between requests. So the client records each statement as a `LoggedStatement`, and
-sends the
-writes at the commit. The transaction is serializable if its steps, run in order at that moment, give the results
-that the program has observed.
+The client logs each statement and sends the writes at commit. The transaction is serializable if
+running its statements in order at that moment would produce the results that the application saw.
 
-Who owns what: the `Transaction` owns one `StatementLog`, and replaces it only to restart its first statement. The
-log owns
-the steps, the writes, the savepoints and the write set; only its own methods assign its fields. Its parts
-(`read_set`, `schema`, `keys`, `row_cache`, `deferred`) are updated directly by the code that runs and validates
-statements. The workspace's sandbox is derived from the log, and can be rebuilt at any time. The log sends nothing.
+Ownership: a `Transaction` has one `StatementLog`, which it replaces only to restart its first
+statement. Only the log's own methods assign its fields, but other code updates `read_set`,
+`schema`, `keys`, `row_cache` and `deferred` directly. The sandbox can be rebuilt from the log at
+any time. The log sends no requests.
 
-rule                                                      without it
+rule                                                without it
 
-At SERIALIZABLE, each result that shows data is a step;   The program could act on a value, or on a missing row,
-so is a statement's error.                                that the commit never checks.
+At SERIALIZABLE, every result or error that         The application could act on a value or a
+reveals data is logged.                             missing row that the commit never checks.
 
-Once there is a workspace, `entries` only grows. ROLLBACK   The workspace, which remembers its position as an index,
-TO marks steps, and appends itself.                       would skip or repeat statements.
+Once a workspace exists, `entries` is               The workspace tracks its position by index, and
+append-only, even for ROLLBACK TO.                  would skip or repeat statements.
 
-`writes` holds exactly the successful writes that were    The commit would apply a write that has failed or was
-not undone, in order.                                     rolled back.
+`writes` lists, in order, the successful writes     The commit would apply a failed or rolled-back
+that were not rolled back.                          write.
 
-The write set includes every region that `writes` may     A later query would go to a node and miss the
-change.                                                   transaction's own write. Other clients would miss the
-                                                          conflict.
+The write set covers every conflict range that      A later query would miss the transaction's own
+`writes` may change.                                write, and other clients would miss a conflict.
 
-At SERIALIZABLE, ROLLBACK TO shrinks the write set, but   What the program has learned inside the savepoint, such as
-never the read set.                                       that a key was free, would go unchecked.
+At SERIALIZABLE, ROLLBACK TO shrinks the write      Facts learned inside the savepoint, such as a
+set but never the read set.                         key being free, would go unchecked.
 
-A result from a dry run also depends on what the earlier  After `UPDATE t SET n = (SELECT ...)`, a query of `t`
-writes have read.                                         could show a value whose source has changed.
+A dry run's result also depends on the rows that    After `UPDATE t SET n = (SELECT ...)`, a query
+earlier writes read.                                could return a value whose source has changed.
 
-Steps are merged into their regions only while there has  Dry runs and the sandbox would lack steps. With no merging
-been no write and no workspace.                           at all, a reader that never commits would grow without
-                                                          bound.
+A long log is compacted to its conflict ranges,     An endless reader would exhaust memory, or dry
+but only if it has no writes or workspace.          runs and the sandbox would lose entries.
 """
 
 from __future__ import annotations
@@ -72,9 +67,9 @@ from pyrqlite._transaction.log.schema_snapshot import UsedSchema
 from pyrqlite._transport.sans_io import Flow
 from pyrqlite.errors import DatabaseError, InvalidStatementError, ProgrammingError
 
-# A connection that only reads may never commit. After so many statements only their regions are kept.
+# A read-only connection may never commit. Beyond this length, only conflict ranges are kept.
 _MAX_READ_ONLY_ENTRIES = 20_000
-# A larger result is replaced by its digest at once, unless it is still packed.
+# Larger results are replaced by their digest immediately, unless they are still packed.
 _MAX_KEPT_ROWS, _MAX_KEPT_BYTES = 20_000, 4 << 20
 # A packed result up to this size is kept in preference to smaller results that follow it.
 _MAX_PACKED_BYTES = 64 << 20
@@ -84,9 +79,9 @@ _SERIALIZABLE = Isolation.SERIALIZABLE
 
 
 class _SavepointState(NamedTuple):
-    """A savepoint, with the state that ROLLBACK TO restores. The integers are lengths of the log's collections."""
+    """The state that ROLLBACK TO restores. The integers are lengths of the log's collections."""
 
-    name: str  # folded
+    name: str  # case-folded
     entries: int
     writes: int
     write_set: int
@@ -97,7 +92,7 @@ class _SavepointState(NamedTuple):
 
 
 class ReplicaReads(Protocol):
-    """The reads of one transaction from a local replica. A method that returns None leaves the read to a node."""
+    """A transaction's access to the replica. If a read returns None, use the server instead."""
 
     def read(
         self,
@@ -111,16 +106,16 @@ class ReplicaReads(Protocol):
         needs_consistent_snapshot: bool,
         keeps_snapshot: bool,
     ) -> Flow[CursorResult | None]:
-        """Answer a query from the replica, and add it to the log.
+        """Run a query on the replica and log it.
 
-        With `keeps_snapshot`, later queries see the same state of the replica, until `end_snapshot`.
+        With `keeps_snapshot`, later queries use the same snapshot until `end_snapshot` is called.
         """
 
     def release_snapshot(self) -> None:
-        """Give up the snapshot. A later read may keep another one."""
+        """Release the current snapshot. A later read may take a new snapshot."""
 
     def end_snapshot(self) -> None:
-        """Let all further reads see the latest state of the replica."""
+        """Stop using snapshots, so that all further reads see the replica's latest state."""
 
     def fetch(
         self,
@@ -129,50 +124,50 @@ class ReplicaReads(Protocol):
         fetches: Sequence[WireStatement],
         options: CallOptions,
     ) -> Flow[tuple[int, list[WireResult]] | None]:
-        """Run queries for the rows that the sandbox needs. Return the replica's time, and their results."""
+        """Fetch rows for the sandbox. Return the replica's logical time and the results."""
 
     def flush(self, session: Session, log: StatementLog) -> None:
-        """Add the reads to the log that the replica's fast path has answered and not logged yet."""
+        """Log the pending reads that were served by the replica's fast path."""
 
     def find_consistent_snapshot(self, session: Session, log: StatementLog) -> None:
-        """Try to show, without the leader, that all reads of a read-only transaction hold in one snapshot."""
+        """Try to prove locally that a read-only transaction's reads are valid in one snapshot."""
 
     def stop_revalidating(self) -> None:
-        """Leave validation to the leader from now on, since a node has answered one of the reads."""
+        """Leave further validation to the leader, because a read has gone to the server."""
 
 
 class TransactionReplica(Replica, Protocol):
-    """A replica that also answers the reads of transactions. Each replica is one."""
+    """The transactional part of the replica interface. Every replica implements it."""
 
     def begin(self) -> ReplicaReads:
-        """Return the object that reads for one new transaction, and remembers what it has read."""
+        """Return a reader for a new transaction."""
 
 
 class StatementLog:
-    """The steps of one transaction, and summaries that let the commit validate them without running them again."""
+    """A transaction's statements, plus the summaries used to validate them without a rerun."""
 
     def __init__(self, isolation: Isolation, replica_reads: ReplicaReads | None = None) -> None:
         self.is_serializable = isolation is _SERIALIZABLE
         # There is something to apply or to validate.
         self.has_used_data = False
-        # The statements of the program, also those that failed or were undone. At READ COMMITTED, plain reads
-        # promise nothing, and are left out.
+        # All statements, including failed and undone statements. At READ COMMITTED, plain reads are
+        # not logged.
         self.entries: list[LoggedStatement | LoggedSavepoint] = []
-        # What the commit applies: the writes among the steps that were not undone.
+        # The writes to apply at commit.
         self.writes: list[Write] = []
         self.read_set = ReadSet()
         self.schema = UsedSchema()
-        # The savepoints that are set, the innermost last.
+        # The active savepoints, innermost last.
         self.savepoints: list[_SavepointState] = []
-        # The last of `writes` that is DDL, and whether there is one.
+        # The last DDL statement in `writes`, if any.
         self.last_ddl: Write | None = None
         self.changes_schema = False
-        # Every step so far had a complete read set, void ones included. If so, `needs_replay` need not scan them.
+        # All entries, even void entries, have complete read sets. A shortcut for `needs_replay`.
         self.has_complete_read_set = True
-        # A follower or a replica, which may lag behind the leader, has answered a read.
+        # A read was served by a follower or the replica, which may lag behind the leader.
         self.has_read_follower = False
         self.replica_reads = replica_reads
-        # One of `writes` is neither DDL nor a write of rows.
+        # `writes` contains a statement that is neither DDL nor DML.
         self.has_pragma = False
         # The PRAGMAs apply to all writes. `checks_keys` makes the commit run a foreign key check, for a transaction
         # that has turned enforcement off.
@@ -180,21 +175,21 @@ class StatementLog:
         self.row_cache = RowCache()
         self.deferred = DeferredCopies()
         self.keys = OwnKeys()
-        # The columns into which triggers have stored values that the commit replaces.
+        # Columns in which triggers stored values that will be different at commit.
         self.provisional: frozenset[ColumnName] = frozenset()
-        # The placeholder for the reads that were merged into their regions. It cannot run again.
+        # Stands in for the reads that were compacted to conflict ranges. It cannot be rerun.
         self.compacted: LoggedStatement | None = None
-        # What `writes` change. The regions keep their order, so that a savepoint is a length.
+        # Kept in insertion order, so that a savepoint only has to record the length.
         self._write_set: dict[ConflictRange, None] = {}
         self._written_tables: frozenset[str] = frozenset()
-        self._undone_set: set[ConflictRange] = set()  # what undone writes have changed
-        # The tables that writes use, also undone ones.
+        self._undone_set: set[ConflictRange] = set()  # ranges changed by undone writes
+        # The tables used by any write, including undone writes.
         self._tables_of_writes: set[str] = set()
-        # The tables into which each run of the writes may store other values.
+        # Tables that may receive different values each time the writes run.
         self._volatile_tables: set[str] = set()
-        # The length of the prefix of `writes` that has been part of a dry run.
+        # How many of the leading `writes` have been included in a dry run.
         self._followed_writes = 0
-        # The one result of more than one small row that is kept. The others have been replaced by their digests.
+        # The only larger result still stored as rows instead of a digest. See `_keep_rows`.
         self._unsealed: LoggedStatement | None = None
         self._has_results = self._keeps_all = False
 
@@ -209,7 +204,7 @@ class StatementLog:
         return not (self.writes or self._tables_of_writes or self._keeps_all or self.savepoints)
 
     def without_statements(self, replica_reads: ReplicaReads | None) -> StatementLog:
-        """Return a log with only the savepoints and settings of this one."""
+        """Return a new, empty log with the same savepoints and settings."""
         isolation = _SERIALIZABLE if self.is_serializable else Isolation.READ_COMMITTED
         log = StatementLog(isolation, replica_reads)
         if self.checks_keys:
@@ -219,27 +214,27 @@ class StatementLog:
         return log
 
     def add_pragma(self, pragma: str) -> None:
-        """Let all writes run with this PRAGMA, also the earlier ones."""
+        """Apply a PRAGMA to all of the transaction's writes, including earlier writes."""
         self.pragmas |= {pragma}
 
     def check_keys_at_commit(self) -> None:
-        """Let the commit fail if any row violates a foreign key."""
+        """Make the commit fail if any row violates a foreign key."""
         self.checks_keys = True
 
     def mark_follower_read(self) -> None:
-        """Record that another node than the leader may have answered a read."""
+        """Record that a read may have been served by a follower or the replica."""
         self.has_read_follower = True
 
     def keep_all(self) -> None:
-        """Stop merging steps: from now on a workspace holds an index into them."""
+        """Disable compaction, because a workspace now holds an index into `entries`."""
         self._keeps_all = True
 
-    # Steps
+    # Entries
 
     def add_read(
         self, entry: LoggedStatement, keys: Sequence[Row] = (), *, is_partial: bool = False
     ) -> None:
-        """Append a read that the server has answered. `add_result` describes the arguments."""
+        """Log a read that ran on the server. See `add_result` for the arguments."""
         if self.changes_schema or not entry.has_complete_read_set:
             entry.has_complete_read_set, self.has_complete_read_set = False, False
         self.entries.append(entry)
@@ -248,11 +243,11 @@ class StatementLog:
             self._compact()
 
     def mark_deferred_read(self) -> None:
-        """Record that a replica has answered a query whose step `ReplicaReads.flush` will add later."""
+        """Record that the replica served a query that `ReplicaReads.flush` will log later."""
         self._has_results = self.has_used_data = self.has_read_follower = True
 
     def merge_reads(self, conflict_ranges: frozenset[ConflictRange], times: Iterable[int]) -> None:
-        """Add reads of these regions at these times, and replace all steps by their regions."""
+        """Record reads of `conflict_ranges` at each of `times`, then compact the log."""
         for time in times:
             self.read_set.add(
                 LoggedStatement("", EMPTY_RW_SETS, time=time), conflict_ranges, OBSERVED
@@ -260,26 +255,27 @@ class StatementLog:
         self._merge()
 
     def label_entries(self, start: int, sql: str) -> None:
-        """Set the SQL that error messages show for the steps from index `start` on."""
+        """Set the SQL shown in error messages for `entries[start:]`."""
         for entry in self.entries[start:]:
             if isinstance(entry, LoggedStatement):
                 entry.statement = sql
 
     def add_error(self, entry: LoggedStatement, error: DatabaseError) -> None:
-        """Append a statement that has failed on the server, unless the error is the node's own.
+        """Log a statement that failed on the server, unless the node itself was at fault.
 
-        An error does not say which row has caused it, so the step depends on its whole tables.
+        The error does not identify a row, so the entry depends on all rows of its tables.
         """
         if error.sqlite_errorname in NODE_ERRORS:
             return
         entry.is_error = True
-        # If the local SQLite understands the statement, a trigger may have raised an error of this class.
+        # If the statement compiles locally, the ProgrammingError may come from a trigger and depend
+        # on data. Otherwise, it depends only on the schema.
         if isinstance(error, ProgrammingError) and WRITES_ALL in entry.rw_sets.tables:
             entry.rw_sets = ONLY_SCHEMA
         self.add_read(entry)
 
     def add_entry(self, entry: LoggedStatement) -> None:
-        """Append a step whose regions the caller adds, such as a read or an error of the sandbox."""
+        """Append an entry, such as a sandbox read. The caller adds its conflict ranges."""
         self.entries.append(entry)
         self._has_results = self.has_used_data = True
 
@@ -310,13 +306,13 @@ class StatementLog:
             self._write_set[ConflictRange.unspecified_rows(rw_sets.inserted)] = None
 
     def forget_reads(self, start: int) -> None:
-        """Make the reads from index `start` on void. The program must not have seen their results."""
+        """Void the reads in `entries[start:]`. The application must not have seen them."""
         for entry in self.entries[start:]:
             assert type(entry) is LoggedStatement
             entry.is_void = True
 
     def assume(self, entry: LoggedStatement, conflict_ranges: Collection[ConflictRange]) -> None:
-        """Record that a write succeeds at `entry.time`, and for as long as these regions do not change."""
+        """Record that a write's success at `entry.time` depends on `conflict_ranges`."""
         self.read_set.add(entry, conflict_ranges, CONSTRAINT)
 
     def cache_read(
@@ -327,11 +323,11 @@ class StatementLog:
         read: LoggedStatement,
         size: int,
     ) -> None:
-        """Keep the rows of a query for the workspace. `size` is their approximate size in bytes."""
+        """Cache a query's rows for the workspace. `size` is their approximate size in bytes."""
         self.row_cache.add(cached_read, values, rows, read, size)
 
     def clear_row_cache(self) -> None:
-        """Drop the rows that were kept for the workspace."""
+        """Discard the rows cached for the workspace."""
         self.row_cache = RowCache()
 
     def defer(self, write: Write) -> None:
@@ -339,27 +335,27 @@ class StatementLog:
         self.deferred.add(write)
 
     def add_provisional(self, plan: Plan) -> None:
-        """Record where the last write, which had this plan, has stored provisional values."""
+        """Record the columns in which the last write (`plan`) stored provisional values."""
         write = self.writes[-1]
         has_read_no_clock = write.is_local and write.bound_plan and not write.bound_plan.readings
         if self.provisional or (write.is_volatile and not has_read_no_clock):
             self.provisional = provisional_columns(plan, self.provisional)
 
     def shows_volatile(self, rw_sets: ReadWriteSets) -> bool:
-        """Return whether a statement after the writes may see values that differ in each run."""
+        """Return whether a statement may read nondeterministic values from earlier writes."""
         if WRITES_ALL in self._volatile_tables or not rw_sets.has_known_tables:
             return bool(self._volatile_tables)
         return not self._volatile_tables.isdisjoint(rw_sets.tables)
 
     def returns_volatile(self, write: Write) -> bool:
-        """Return whether the RETURNING of the next write may differ in each run."""
+        """Return whether a new write's RETURNING rows may differ between runs."""
         if write.steady_table is not None:
             return not self._volatile_tables.isdisjoint((WRITES_ALL, write.steady_table))
         return write.is_volatile or self.shows_volatile(write.rw_sets)
 
     @property
     def statements(self) -> list[LoggedStatement]:
-        """The steps that have used data so far: all but savepoints, void steps and deferred copies."""
+        """The logged statements, excluding savepoints, void entries and deferred copies."""
         entries = (
             entry
             for entry in self.entries
@@ -370,7 +366,7 @@ class StatementLog:
     def in_order(
         self, wanted: Container[LoggedStatement]
     ) -> Iterator[LoggedStatement | LoggedSavepoint]:
-        """Yield the `wanted` steps, all writes and the savepoints, in order, for a dry run."""
+        """Yield the `wanted` entries, all writes and all savepoints in order, for a dry run."""
         for entry in self.entries:
             if isinstance(entry, LoggedSavepoint):
                 yield entry
@@ -382,7 +378,10 @@ class StatementLog:
                 yield entry
 
     def _compact(self) -> None:
-        """Replace very many reads by their regions. A change in those is then a conflict, without a comparison."""
+        """Reduce a very long read-only log to its conflict ranges.
+
+        The reads can no longer be rerun, so any change to those ranges becomes a conflict.
+        """
         if len(self.entries) <= _MAX_READ_ONLY_ENTRIES or self._tables_of_writes or self._keeps_all:
             return
         self._merge()
@@ -406,11 +405,11 @@ class StatementLog:
 
     @property
     def write_set(self) -> frozenset[ConflictRange]:
-        """The regions that the writes change."""
+        """The conflict ranges that the buffered writes change."""
         return frozenset(self._write_set)
 
     def has_changed(self, conflict_ranges: frozenset[ConflictRange]) -> bool:
-        """Return whether the writes may change anything in these regions."""
+        """Return whether the buffered writes may affect any of `conflict_ranges`."""
         if READS_ALL in conflict_ranges or WRITES_ALL in self._write_set:
             return bool(self.writes)
         return not self._write_set.keys().isdisjoint(conflict_ranges)
@@ -425,23 +424,23 @@ class StatementLog:
         is_wide: bool = False,
         is_partial: bool = False,
     ) -> None:
-        """Add the regions of a result from the server to the read set, so that the commit validates it.
+        """Add a server result's conflict ranges to the read set, for validation at commit.
 
-        `keys` are the rows of the query `entry.rw_sets.keys`, which finds the keys that the statement has met. With
-        `is_wide`, the result may depend on any row of its tables, as an error does. With `is_partial` (READ
-        COMMITTED), only what the transaction's earlier writes have read must stay unchanged.
+        `keys` holds the keys that the statement matched, from the query `entry.rw_sets.keys`.
+        `is_wide` means that the result may depend on any row of its tables, as an error does. With
+        `is_partial` (READ COMMITTED), only the rows read by earlier writes are validated.
         """
         self._keep_rows(entry)
         rw_sets, before = entry.rw_sets, _NO_RANGES
         if entry.follows_writes:
             self._followed_writes = len(self.writes)
             if not all(map(is_catalog, rw_sets.tables)):
-                # It may show what the writes have read, in what they have written.
+                # The result may include values derived from rows that earlier writes read.
                 before = before.union(
                     *(each.rw_sets.read_set for each in self.writes if not each.is_deferred)
                 )
             is_partial &= not rw_sets.wide <= before
-            is_wide |= self.changes_schema  # other writers know no new index or column
+            is_wide |= self.changes_schema  # other writers are unaware of new indexes and columns
         entry.skips_writes = bool(self.writes) and not entry.follows_writes
         if is_partial:
             conflict_ranges, entry.is_repeatable = before, False
@@ -459,9 +458,10 @@ class StatementLog:
         self.read_set.add(entry, conflict_ranges, OBSERVED)
 
     def _keep_rows(self, entry: LoggedStatement) -> None:
-        """Bound the memory of results: keep single small rows and one other result, and digest the rest.
+        """Limit memory use by replacing results with digests.
 
-        A digest takes as long as the read and is seldom compared, so it is computed as late as possible.
+        Small single-row results and one other result are kept as rows. A digest costs about as much
+        as the read and is rarely compared, so it is computed as late as possible.
         """
         if (
             type(entry.observed) is list
@@ -483,9 +483,9 @@ class StatementLog:
     def _sequences_in(
         self, conflict_ranges: frozenset[ConflictRange], rw_sets: ReadWriteSets
     ) -> Iterator[ConflictRange]:
-        """Yield the key sequences that a result from a dry run depends on.
+        """Yield the key sequences that a dry run's result depends on.
 
-        If it reads a whole table that the transaction writes, it may show keys that SQLite has generated.
+        A full scan of a table that the transaction has written may reveal generated keys.
         """
         if (schema := self.schema.base) is None:
             return
@@ -496,10 +496,10 @@ class StatementLog:
                 yield ConflictRange.sequence(name)
 
     def add_keys(self, entry: LoggedStatement, keys: Sequence[Row]) -> None:
-        """Add to the read set the keys that a read has met when it ran again.
+        """Add the keys matched by a rerun query to the read set.
 
-        Raise SerializationError if the read ran without the transaction's writes, and now meets rows that they
-        change.
+        Raises SerializationError if the query bypassed the buffered writes but now matches rows
+        that they change.
         """
         new = self.read_set.lacking(entry, entry.rw_sets.with_keys(keys))
         if entry.skips_writes and not (
@@ -510,8 +510,8 @@ class StatementLog:
             self.read_set.add(entry, new, OBSERVED)
 
     def asserted(self) -> dict[ConflictRange, int]:
-        """Return the regions that the commit asserts, the schema included, each with the latest version allowed."""
-        # Reads that are not kept could not be compared after a needless refusal.
+        """Return the ranges for the commit to assert, including the schema, with maximum versions."""
+        # Coarse ranges can cause false conflicts, which compacted reads cannot be rerun to resolve.
         conflict_ranges = self.read_set.asserted(is_exact=self.compacted is not None)
         if self.schema.latest is None:
             return conflict_ranges
@@ -539,18 +539,18 @@ class StatementLog:
         )
 
     def has_savepoint(self, name: str) -> bool:
-        """Return whether there is a savepoint of this name."""
+        """Return whether a savepoint named `name` is active."""
         return any(savepoint.name == fold(name) for savepoint in self.savepoints)
 
     def release(self, name: str) -> None:
-        """Remove a savepoint and those after it."""
+        """Release a savepoint and all later savepoints."""
         depth = self._depth_of(name)
         del self.savepoints[depth:]
         self.entries.append(LoggedSavepoint("RELEASE", name, depth))
         self._compact()
 
     def rollback_to(self, name: str) -> list[LoggedStatement]:
-        """Undo the steps after a savepoint, which stays, and return them. The cost depends only on their number."""
+        """Roll back to a savepoint and return the undone entries, in time linear in their number."""
         depth = self._depth_of(name)
         del self.savepoints[depth + 1 :]
         savepoint = self.savepoints[depth]
@@ -561,7 +561,7 @@ class StatementLog:
         ]
         self._undo(undone, savepoint)
         self.entries.append(LoggedSavepoint("ROLLBACK TO", name, depth))
-        # The next ROLLBACK TO need not look at these steps again.
+        # Let the next ROLLBACK TO skip the entries that are already undone.
         self.savepoints[depth] = savepoint._replace(entries=len(self.entries))
         self._followed_writes = min(self._followed_writes, savepoint.writes)
         if len(self.writes) > savepoint.writes:
@@ -576,15 +576,16 @@ class StatementLog:
         return undone
 
     def _undo(self, entries: Sequence[LoggedStatement], savepoint: _SavepointState) -> None:
-        """Mark steps as undone. What the program has learned from them is still validated."""
+        """Mark entries as undone. The results that the application saw are still validated."""
         kept = savepoint.written_tables
-        # At READ COMMITTED that holds only if a query may have shown rows that were written before the savepoint.
+        # At READ COMMITTED, validate only if a query may have returned rows written before the
+        # savepoint.
         are_validated = self.is_serializable or any(
             entry.follows_writes and not entry.rw_sets.write_set and kept & entry.rw_sets.tables
             for entry in entries
             if not entry.is_void
         )
-        # Nothing rests on these writes of a pipeline. They have never run, and might fail in a dry run.
+        # Nothing depends on pipelined writes that never ran, and they might fail in a dry run.
         for write in self.writes[max(savepoint.writes, self._followed_writes) :]:
             write.is_void = not write.has_result
         for entry in entries:
@@ -593,8 +594,8 @@ class StatementLog:
                 if isinstance(entry, Write) and entry.rowid_entry is not None:
                     entry.rowid_entry.is_void = True
             elif isinstance(entry, Write) and entry.read is not None and not entry.is_undone:
-                # The program has learned, say, that a key was free. The commit does not run this write, and so
-                # would not fail if any row of its tables is now in the way.
+                # The write's success revealed information, such as a key being free. The commit
+                # will not run the write, so the read set must detect conflicting rows instead.
                 self.add_result(entry, is_wide=True)
             entry.is_undone = True
 

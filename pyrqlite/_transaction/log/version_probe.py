@@ -1,7 +1,7 @@
-"""Update a transaction from the clock, the changed regions and the schema version that come with an answer.
+"""Update a transaction from the clock, changed ranges and schema version in a response.
 
-The requests of a transaction ask for these in the same snapshot as their data. Otherwise each statement would need
-a second round trip to learn whether earlier results still hold, and whether the cached schema is stale.
+A transaction's requests read this metadata in the same snapshot as their data. This saves a second
+round trip to check whether earlier results and the cached schema are still valid.
 """
 
 from __future__ import annotations
@@ -19,9 +19,9 @@ from pyrqlite._transport.sans_io import Flow
 def take_clock(
     session: Session, log: StatementLog, clock: WireResult, *, is_of_leader: bool = True
 ) -> int:
-    """Record the result of `version_table.CLOCK`, and return its time; 0 if there is no version table."""
+    """Record the result of `version_table.CLOCK` and return the time (0 without a version table)."""
     if log.replica_reads is not None:
-        log.replica_reads.stop_revalidating()  # the next step rests on a node
+        log.replica_reads.stop_revalidating()  # the next entry depends on server data
         log.replica_reads.end_snapshot()
     if clock.error is not None:  # there is no version table yet
         return 0
@@ -32,9 +32,9 @@ def take_clock(
 def take_time(
     session: Session, log: StatementLog, time: int, version: int, *, is_of_leader: bool
 ) -> int:
-    """Record the clock and the schema version that a node or a replica has shown, and return `time`."""
+    """Record the clock and schema version reported by a node or the replica. Return `time`."""
     check_version(session, version, is_of_leader=is_of_leader)
-    # This is the only trace of DDL by a program without the driver.
+    # A new schema version is the only evidence of DDL by other drivers.
     if version not in log.schema.versions and log.schema.add_version(version):
         log.read_set.mark_all_possibly_stale(only_repeatable=True)
     session.database.clock.record(time)
@@ -52,20 +52,20 @@ def take_probe(
 ) -> int:
     """Record the clock and the result of a probe from the same snapshot, and return the time."""
     time = take_clock(session, log, clock, is_of_leader=is_of_leader)
-    # A follower that lags knows nothing new. A leader with an earlier clock was restored.
+    # Ignore a lagging follower. If the leader's clock is behind, the database was restored.
     if probe is not None and probed is not None and (is_of_leader or time >= probe.latest):
         log.read_set.advance(probe, probed, time)
     return time
 
 
 def ask_version(session: Session, log: StatementLog) -> Flow[None]:
-    """Ask the leader whether the cached schema is old."""
+    """Check the cached schema's version against the leader."""
     [clock] = (yield from send_query(session, [SCHEMA_VERSION])).results
     take_clock(session, log, clock)
 
 
 def follow_schema(session: Session, log: StatementLog) -> Flow[Schema | None]:
-    """Return the schema of the database, and let the transaction go on with it. It is loaded if it is old."""
+    """Switch the transaction to the current schema and return it, reloading it if stale."""
     cache = session.database.schema_cache
     if cache.is_fresh():
         schema = cache.schema

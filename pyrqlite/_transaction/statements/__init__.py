@@ -1,11 +1,12 @@
-"""The read phase of optimistic concurrency control: run a statement, and log it.
+"""The read phase of optimistic concurrency control: run statements and log them.
 
-- `dispatch`: the entry point, which locks, plans, and chooses among the following.
-- `transaction_read`, `transaction_write`: run a query or a write, and add its step to the log.
-- `speculative_execution`: runs either in the local sandbox.
-- `locking_read`, `claim`: run a query with FOR UPDATE, and with SKIP LOCKED or NOWAIT.
+- `dispatch`: the entry point; takes locks, plans the statement and calls the modules below.
+- `transaction_read`, `transaction_write`: run and log a query or a write.
+- `speculative_execution`: runs a query or a write in the sandbox.
+- `locking_read`: runs FOR UPDATE queries.
+- `claim`: runs FOR UPDATE queries with SKIP LOCKED or NOWAIT.
 - `split_write`: runs a write as a query followed by a write of constants.
-- `key_choice`: chooses the primary keys of new rows.
+- `key_choice`: chooses primary keys for new rows.
 - `pragma_choice`: decides on foreign key enforcement and recursive triggers.
-- `constraint_violations`: gives a failed write SQLite's error class and effect.
+- `constraint_violations`: reproduces SQLite's exception class and rollback for a failed write.
 """

@@ -1,8 +1,8 @@
-"""Give the error of a write the class that it has in `sqlite3`, and its effect on the transaction.
+"""Reproduce the exception class and rollback behaviour of `sqlite3` for a failed write.
 
-rqlite reports only the text of an error. Whether it came from RAISE in a trigger, and whether ON CONFLICT ROLLBACK
-or FAIL applies, has to be found in the schema. Otherwise a program would catch the wrong class, or commit writes
-that SQLite would have rolled back.
+rqlite reports only an error message. The driver consults the schema to find out whether a trigger
+raised the error, and whether ON CONFLICT ROLLBACK or FAIL applies. Otherwise, applications would
+get the wrong exception class, or commit writes that SQLite would have rolled back.
 """
 
 from __future__ import annotations
@@ -29,9 +29,9 @@ from pyrqlite.errors import DatabaseError, NotSupportedError, SerializationError
 def resolve_violation(
     session: Session, transaction: Transaction | None, statement: Statement, error: DatabaseError
 ) -> Flow[DatabaseError]:
-    """Undo what SQLite would undo after a write has failed, and return the error that `sqlite3` would raise.
+    """Roll back as SQLite would after a failed write, and return the exception to raise.
 
-    That is a NotSupportedError if SQLite may keep a part of the statement.
+    The exception is NotSupportedError if SQLite might keep part of the statement's changes.
     """
     has_failed = transaction is not None and transaction.status is Status.FAILED
     if has_failed or not statement.is_dml or not _is_from_sqlite(error):
@@ -41,7 +41,7 @@ def resolve_violation(
         schema = yield from _schema_for(session, transaction, text)
     except BaseException:
         if transaction is not None:
-            transaction.fail(error)  # SQLite may have rolled it back
+            transaction.fail(error)  # SQLite might have rolled back the transaction
         raise
     if RECURSION in session.state.settings:
         schema = with_recursion(schema)
@@ -69,7 +69,10 @@ def resolve_violation(
 def classify_script_error(
     session: Session, statements: Sequence[Statement], script: Flow[CursorResult]
 ) -> Flow[CursorResult]:
-    """Run a script, and raise IntegrityError if a trigger refuses it: one of the schema, or one that it creates."""
+    """Run a script, converting errors raised by triggers to IntegrityError.
+
+    This includes triggers that the script itself creates.
+    """
     try:
         return (yield from script)
     except DatabaseError as error:
@@ -82,7 +85,7 @@ def classify_script_error(
 
 
 def _is_from_sqlite(error: DatabaseError) -> bool:
-    """Return whether it is the error of a statement, not of a node or of the driver."""
+    """Return whether the error came from SQLite rather than from a node or the driver."""
     return (
         error.sqlite_errorname is not None
         and error.node is None
@@ -93,7 +96,10 @@ def _is_from_sqlite(error: DatabaseError) -> bool:
 def _schema_for(
     session: Session, transaction: Transaction | None, text: str
 ) -> Flow[Schema | None]:
-    """Return the schema that explains an error. An unknown text may be that of a trigger that is not cached yet."""
+    """Return the schema needed to classify an error message.
+
+    An unrecognized message may come from a new trigger, so it forces a schema reload.
+    """
     if transaction is not None and transaction.log.changes_schema:
         return (yield from transaction.own_schema())
     cached = session.database.schema_cache.schema

@@ -1,9 +1,10 @@
-"""Choose the keys of a transaction's new rows: reserved ones, SQLite's next ones, or none before the commit.
+"""Choose primary keys for the rows that a transaction inserts.
 
-A program needs `lastrowid` at once, but the server inserts the row only at the commit. If each transaction took the
-largest key plus one, any two that insert into a table would conflict. So keys are usually reserved on the server,
-which may leave gaps. Writers that hold the database lock take SQLite's next key. Where neither is safe, the
-statement stays as it is, and SQLite makes the key.
+The application needs `lastrowid` immediately, but the server inserts the row only at commit. If
+every transaction used the maximum key plus one, all concurrent inserts into a table would conflict.
+Keys are therefore usually reserved on the server, which can leave gaps. A writer that holds the
+database lock uses SQLite's next key instead. If neither is safe, the statement is left unchanged
+and SQLite generates the key.
 """
 
 from __future__ import annotations
@@ -45,7 +46,7 @@ from pyrqlite.errors import NotSupportedError
 def choose_keys(
     session: Session, transaction: Transaction, plan: WritePlan, rows: Rows
 ) -> Flow[KeyedRows]:
-    """Give keys to the new rows of an INSERT that has none, unless SQLite has to make them."""
+    """Add keys to an INSERT that omits them, unless SQLite must generate them."""
     assert plan.keys is not None
     assert plan.schema is not None
     insert, count = plan.keys, len(plan.keys.numbers) * len(rows)
@@ -54,7 +55,7 @@ def choose_keys(
         session.is_pipelined or not (table.autoincrement and _is_intact(transaction, table))
     ):
         return KeyedRows(plan, rows)
-    if session.is_pipelined:  # the program does not see the keys
+    if session.is_pipelined:  # the application does not see the keys
         keyed = with_next_key(plan, rows)
         if keyed.unkeyed is not None:
             transaction.log.keys.add_after_reserved(fold(table.name))
@@ -64,7 +65,7 @@ def choose_keys(
             return KeyedRows(plan, rows)
         first = yield from _reserved_key(session, transaction, insert.table, count)
     elif insert.may_skip_rows and not consumes_every_key(table):
-        first = None  # SQLite gives the key of a skipped row to the next one
+        first = None  # SQLite reuses a skipped row's key for the next row
     else:
         first = yield from _key_of_sqlite(session, transaction, plan.schema, insert.table, count)
     return KeyedRows(plan, rows) if first is None else with_keys(plan, rows, first)
@@ -73,11 +74,14 @@ def choose_keys(
 def assume_free(
     session: Session, transaction: Transaction, plan: WritePlan, keys: range, sql: str
 ) -> None:
-    """Let an INSERT rest on the keys that the driver has chosen. A writer without the lock may take them."""
+    """Record that an INSERT depends on its driver-chosen keys staying free.
+
+    A writer that bypasses the lock could take them.
+    """
     assert plan.keys is not None
     log = transaction.log
     predicate, conflict_ranges = predicate_of_keys(plan.keys.table, keys)
-    # Later keys are counted up without a new request.
+    # Later keys are derived from the first without another request.
     time = log.keys.first_read_time(predicate.table, session.database.clock.latest)
     entry = LoggedStatement(sql, EMPTY_RW_SETS, time=time)
     if predicate.table in log.keys.taken:
@@ -85,7 +89,7 @@ def assume_free(
             wire_statement(f"SELECT 1 FROM {predicate.source} LIMIT 1", predicate.values)
         ]
         entry.read, entry.observed = _rows_in, ()
-    else:  # SQLite's own next key may be that of a row which the transaction has deleted
+    else:  # SQLite's next key may belong to a row that this transaction deleted
         entry.follows_writes = True
         log.add_entry(entry)
     log.assume(entry, conflict_ranges)
@@ -101,17 +105,20 @@ def _is_intact(transaction: Transaction, table: Table) -> bool:
 
 
 def takes_keys_of_sqlite(session: Session) -> bool:
-    """Return whether keys need no reservation: the writer holds the database lock, or expects no other writer."""
+    """Return whether to use SQLite's next keys instead of reserving keys.
+
+    This applies when the writer holds the database lock or expects no concurrent writers.
+    """
     return session.mode.locking_policy.gapless_keys or session.gapless_keys
 
 
 def _reads_sequences(plan: Plan) -> bool:
-    """Return whether a statement may show or store a number of sqlite_sequence, and does not just set it."""
+    """Return whether a statement reads sqlite_sequence without writing to it."""
     return SEQUENCES in plan.rw_sets.wide.tables and SEQUENCES not in plan.rw_sets.wide.written
 
 
 def refuse_sequence_read(log: StatementLog, read: Plan) -> None:
-    """Raise NotSupportedError if a statement would read the last reserved key in place of that of the new row."""
+    """Raise NotSupportedError if a statement would see a key reservation in sqlite_sequence."""
     taken, schema = log.keys.taken, read.schema
     if not taken or schema is None or not _reads_sequences(read):
         return
@@ -125,14 +132,14 @@ def refuse_sequence_read(log: StatementLog, read: Plan) -> None:
 def _reserved_key(
     session: Session, transaction: Transaction, table: Table, count: int
 ) -> Flow[int | None]:
-    """Return the first of `count` reserved keys; None if SQLite has to make them."""
+    """Reserve `count` keys and return the first, or None if SQLite must generate the keys."""
     own, name = transaction.log.keys, fold(table.name)
     if not own.are_known(name) or (table.autoincrement and own.has_read_sequences):
         return None
     if not own.were_known(name) and transaction.log.read_set.has_observed(
         ConflictRange.sequence(name)
     ):
-        return None  # a reservation would change the key that an undone INSERT has shown
+        return None  # a reservation would change the key that an undone INSERT returned
     after = max(own.largest.get(name, 0), own.taken.get(name, 0))
     first = yield from reserve_keys(
         session,
@@ -148,10 +155,11 @@ def _reserved_key(
 
 
 def _piggyback(session: Session, transaction: Transaction) -> Piggyback:
-    """Return the checks to add to a request for keys: the schema version and, if needed, a probe of the read set.
+    """Return the checks to add to a key request: the schema version and an optional probe.
 
-    The new key may be that of a row which the transaction has read, and which is gone now. And the workspace shows
-    the new row without another request that could reveal a stale schema.
+    The read set probe is needed because the new key may belong to a row that the transaction read
+    and another client then deleted. The schema check is needed because the INSERT may run in the
+    sandbox without any further request.
     """
     log = transaction.log
     probe = (
@@ -167,10 +175,10 @@ def _piggyback(session: Session, transaction: Transaction) -> Piggyback:
 
 
 def _may_have_moved_key(log: StatementLog, table: str) -> bool:
-    """Return whether the writes may have changed the next key of a table that DDL has left intact."""
+    """Return whether buffered writes may have changed the next key of an unaltered table."""
     if not log.changes_schema:
         return log.has_changed(frozenset(map(ConflictRange.whole_table, (table, SEQUENCES))))
-    # The write set of DDL is everything. But only the cascades of DROP TABLE reach rows of other tables.
+    # A DDL write set covers everything, but only DROP TABLE cascades change other tables' rows.
     return any(
         not write.rw_sets.written.isdisjoint((table, SEQUENCES, WRITES_ALL))
         if write.definition is None
@@ -186,7 +194,10 @@ def _may_drop_table(ddl: Statement) -> bool:
 def _key_of_sqlite(
     session: Session, transaction: Transaction, schema: Schema, table: Table, count: int
 ) -> Flow[int | None]:
-    """Return the key that SQLite would make next; a reserved one if clients without the lock reserve keys."""
+    """Return SQLite's next key, or a reserved key if other clients use reservations.
+
+    Returns None if the choice must be left to SQLite.
+    """
     log, name = transaction.log, fold(table.name)
     own = log.keys
     if name not in own.last and name not in own.taken:
@@ -205,7 +216,7 @@ def _key_of_sqlite(
             carried = request.extend(piggyback.wire_statements)
             results = (yield from send_query(session, request.wire_statements)).results
             piggyback.take(results[carried])
-        if results[last].error is not None:  # the schema is old, and the INSERT itself will tell
+        if results[last].error is not None:  # stale schema; the INSERT will report the error
             return None
         [[largest, reserved]] = results[last].values
         if table.autoincrement:

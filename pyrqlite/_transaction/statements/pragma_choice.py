@@ -1,11 +1,11 @@
-"""Decide whether writes run with foreign keys off, or with recursive triggers on.
+"""Decide whether writes run with foreign keys off or with recursive triggers on.
 
-The commit is one request, so either setting holds for all writes of a transaction. If turning it on or off would
-change what an earlier write does, the statement is refused.
+The commit is a single request, so each setting applies to all of a transaction's writes. A
+statement is rejected if changing the setting would alter the effect of an earlier write.
 
-With foreign keys on, DROP TABLE first deletes the rows, and ON DELETE then changes those of other tables. So a
-table can only be rebuilt with them off. A request that turns them off is larger, so even on a connection that has
-them off, only writes that they may affect do so.
+With foreign keys on, DROP TABLE first deletes the rows, which runs ON DELETE actions in other
+tables. Rebuilding a table therefore requires foreign keys to be off. Turning them off makes the
+request larger, so the driver does it only for writes that foreign keys could affect.
 """
 
 from __future__ import annotations
@@ -41,9 +41,9 @@ from pyrqlite.errors import NotSupportedError
 def follow_recursion(
     session: Session, log: StatementLog, planned: ReadPlan | WritePlan
 ) -> ReadPlan | WritePlan:
-    """Return the plan of the next statement, and turn recursive triggers on if it needs them.
+    """Enable recursive triggers if the statement needs them, and return the plan to use.
 
-    Raises NotSupportedError if one write of the transaction needs them on, and another one off.
+    Raises NotSupportedError if the transaction's writes need different settings.
     """
     statement, is_on = planned.statement, RECURSION in session.state.settings
     if not (
@@ -63,9 +63,10 @@ def follow_recursion(
 def needs_keys_off(
     session: Session, transaction: Transaction | None, statements: Sequence[Statement]
 ) -> Flow[bool]:
-    """Return whether the server has to turn foreign keys off for these writes.
+    """Return whether the server must turn foreign keys off for these writes.
 
-    Programs that came from `sqlite3` drop and rebuild tables without a PRAGMA. Its dumps have none either.
+    `sqlite3` has foreign keys off by default, so its dumps and the applications written for it do
+    not issue a PRAGMA first.
     """
     wanted = session.state.foreign_keys
     if wanted is False:
@@ -85,7 +86,7 @@ def needs_keys_off(
 
 
 def _replaced_table(statement: Statement) -> str | None:
-    """Return the table that a rebuild drops, or renames without its references."""
+    """Return the table that a statement drops, or renames without updating references to it."""
     match statement.tree:
         case tree.AlterTable(name, "RENAME TO") if statement.is_legacy_alter:
             return name.folded
@@ -105,7 +106,7 @@ def _would_meet_keys(
         session.database.expire_schema()  # another client may have added a table
     schema = yield from current_schema(session)
     if schema is None:
-        return True  # without -fk it changes nothing
+        return True  # harmless on a server without -fk
     if is_dump or not schema.enforces_foreign_keys:
         return schema.enforces_foreign_keys
     if transaction is not None and transaction.log.changes_schema:
@@ -132,9 +133,9 @@ def _may_change_rows(statement: Statement) -> bool:
 def turn_keys_off(
     session: Session, transaction: Transaction, statement: Statement, schema: Schema | None
 ) -> Flow[None]:
-    """Turn foreign keys off for the whole transaction, if its next write, which meets this schema, needs that.
+    """Turn foreign keys off for the whole transaction if `statement` requires it.
 
-    Raises NotSupportedError if an earlier write might then do something else.
+    Raises NotSupportedError if that could change the effect of an earlier write.
     """
     log = transaction.log
     if FOREIGN_KEYS_OFF in log.pragmas:
@@ -155,7 +156,7 @@ def turn_keys_off(
     if log.changes_schema:
         schemas.append((yield from transaction.own_schema()))
     for write in log.writes:
-        # Other schemas may lack its columns.
+        # Prefer the write's own schema: other versions may lack its columns.
         known = [write.schema] if write.is_dml and write.schema is not None else schemas
         if any(_may_have_actions(write, each) for each in known):
             raise NotSupportedError(

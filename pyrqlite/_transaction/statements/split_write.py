@@ -1,8 +1,8 @@
-"""Run a write as two statements: a query that computes its rows, and a write of those rows as constants.
+"""Split a write into a query that computes its rows and a write of those rows as constants.
 
-The query is logged like any read, so the commit validates it. Random values are thus drawn once; otherwise the
-commit would store other values than the program has seen. A split also lets the sandbox run some writes that would
-need a dry run.
+The query is logged and validated like any other read. Random values are generated only once, so the
+commit stores the values that the application saw. Splitting also lets the sandbox run some writes
+that would otherwise need a dry run. The SQL is rewritten in `_plan/write_splitting.py`.
 """
 
 from __future__ import annotations
@@ -29,18 +29,19 @@ from pyrqlite._transaction.transaction import Transaction
 from pyrqlite._transport.sans_io import Flow
 from pyrqlite.errors import DatabaseError, OperationalError
 
-# Runs a statement in the transaction, once for each row of values.
+# Runs a statement in the transaction, once per parameter set.
 Run = Callable[[Statement, Rows], Flow[CursorResult]]
-# For more, a dry run is faster than to fetch the rows and to send them back.
+# Above these limits, a dry run is faster than fetching the rows and sending them back.
 _MAX_ROWS, _MAX_BYTES = 1000, 1 << 20
 
 
 def run_split(
     session: Session, transaction: Transaction | None, split: SplitWrite, rows: Rows, run: Run
 ) -> Flow[CursorResult]:
-    """Run a write for each row of values, all or nothing. Raises NeedsServer; then nothing is written.
+    """Run a split write atomically, once for each parameter set in `rows`.
 
-    Only an INSERT of values that reads no table needs no transaction.
+    `transaction` may be None only for an INSERT ... VALUES that reads no table. If NeedsServer is
+    raised, nothing has been written.
     """
     original = WritePlan.of(split.statement, split.schema)
     if split.statement.calls_state and (
@@ -67,7 +68,7 @@ def run_split(
 def _constants(
     session: Session, transaction: Transaction | None, split: SplitWrite, values: Row, run: Run
 ) -> Flow[tuple[Statement, Row]]:
-    """Run the query, and return the write of its rows with the values for that."""
+    """Run the query half of a split write, and return the write half with its parameters."""
     with transaction.validating_reads() if transaction else nullcontext():
         found = yield from run(split.query, [split.query_values(values)])
     rows: Sequence[Row] = list(found.rows)  # a large result is still packed
@@ -80,7 +81,7 @@ def _constants(
         return (yield from _constants(session, transaction, split.by_rowid, values, run))
 
 
-# Writes that the server could run, or refuse, as they are
+# Optional splits, which can fall back to the original statement
 
 
 def try_split(
@@ -91,7 +92,10 @@ def try_split(
     options: CallOptions,
     run: Run,
 ) -> Flow[CursorResult | None]:
-    """Split a write for its random values, or to save dry runs. Return None if it has to stay as it is."""
+    """Run a write in split form if it uses random values or splitting avoids dry runs.
+
+    Returns None if the caller must run the original statement instead.
+    """
 
     def run_exactly(statement: Statement, values: Rows) -> Flow[CursorResult]:
         if statement.is_dml:
@@ -102,7 +106,7 @@ def try_split(
             found = yield from run(statement, values)
             check_strings(found.rows)
         except OperationalError as error:
-            if "UTF-8" in str(error):  # the server can copy such a text, but it cannot travel
+            if "UTF-8" in str(error):  # the server can copy invalid UTF-8 but cannot send it
                 raise NeedsServer(str(error)) from None
             raise
         if split.uses_rowid and len(found.rows) <= 1:
@@ -124,7 +128,7 @@ def try_split(
 def _saves_dry_runs(
     session: Session, transaction: Transaction, split: SplitWrite, rows: Rows, options: CallOptions
 ) -> Flow[bool]:
-    """Return whether the sandbox can probably run the write of constants. Raises NeedsServer."""
+    """Return whether the sandbox is likely to handle the split write. May raise NeedsServer."""
     write, schema, log = split.statement.tree, split.schema, transaction.log
     assert isinstance(write, tree.Write)
     if len(rows) != 1 or session.is_pipelined or transaction.migration or log.changes_schema:
@@ -137,7 +141,7 @@ def _saves_dry_runs(
         return False
     if is_found_by_key(write, schema) and not (isinstance(write, tree.Update) and write.from_):
         return True
-    # This is only an estimate, so it need not see the transaction's writes, and nothing rests on it.
+    # This is only an estimate, so it ignores buffered writes and is not validated.
     maximum = 1 if split.allows_one_row or sandbox.allows_one_row else _MAX_ROWS
     size = plan(split.statement.variant(split.size_query(width, maximum)), schema)
     prepared = prepare(session, size, [split.query_values(rows[0])], options)
@@ -149,12 +153,12 @@ def _saves_dry_runs(
     except DatabaseError as error:
         if error.sqlite_errorname is None:
             raise
-        return False  # the write itself tells whether it has this error
+        return False  # let the write itself report any error
     return bool(count <= maximum and length <= _MAX_BYTES)
 
 
 def add_cursor_result(total: CursorResult, cursor_result: CursorResult) -> None:
-    """Add the counts and the last rowid of one run of a write to `total`."""
+    """Accumulate one execution's row counts and last rowid into `total`."""
     total.rowcount = -1 if cursor_result.rowcount < 0 else total.rowcount + cursor_result.rowcount
     total.changes = cursor_result.changes
     if total.total_changes is None or cursor_result.total_changes is None:

@@ -1,8 +1,8 @@
-"""Add a write to a transaction. Nothing is applied before the commit.
+"""Buffer a write in a transaction until commit.
 
-The program still expects its rowcount, its new key, its RETURNING rows and its constraint errors at once. These
-come from the workspace or, if that cannot run the statement, from a dry run on the server. In a pipeline the
-program gets no result, and the write is only logged.
+The application expects the rowcount, new key, RETURNING rows and constraint errors immediately.
+They come from the workspace or, if it cannot run the statement, from a dry run on the server. A
+pipelined write returns no result and is only logged.
 """
 
 from __future__ import annotations
@@ -48,10 +48,11 @@ def write_in(
     rows: Rows,
     options: CallOptions,
 ) -> Flow[CursorResult]:
-    """Add a write to the transaction, and return its result. It is run once for each of the `rows`.
+    """Buffer a write, executed once for each parameter set in `rows`, and return its result.
 
-    If the statement fails, or changes fewer rows than expected, perhaps another client has changed what the
-    transaction has read. Then this conflict is the error that the application has to know of.
+    A constraint violation or an unexpectedly low rowcount may be caused by a concurrent change. In
+    both cases earlier reads are checked first, so that a conflict is reported as
+    SerializationError.
     """
     log = transaction.log
     if plan.resolution or log.keys.taken or log.provisional:
@@ -94,7 +95,7 @@ def write_in(
 
 
 def _check_possible(log: StatementLog, plan: WritePlan, rows: Rows) -> None:
-    """Raise NotSupportedError if the commit could not do what a write does now."""
+    """Raise NotSupportedError if the commit could not reproduce the write's effect."""
     refuse_sequence_read(log, plan)
     if plan.resolution == "FAIL":
         raise NotSupportedError(
@@ -108,7 +109,7 @@ def _check_possible(log: StatementLog, plan: WritePlan, rows: Rows) -> None:
 def _record(
     log: StatementLog, write: Write, plan: WritePlan, runs: int, cursor_result: CursorResult
 ) -> None:
-    """Complete the outcome of the last write, and record it. Its rowid can be found when the program asks."""
+    """Complete the last write's cursor result, and log its rowcount and pending rowid."""
     if write.is_volatile or log.provisional:
         log.add_provisional(plan)
     if write.is_dml and not cursor_result.is_complete:
@@ -138,7 +139,7 @@ def _new_write(
     keyed: KeyedRows,
     prepared: Prepared,
 ) -> Write:
-    """Return the step of a write that has not run yet."""
+    """Create the log entry for a write that has not run yet."""
     plan, completed = keyed.plan, prepared.completed
     write = Write(original.statement.text, completed.rw_sets_for(prepared.given))
     write.has_result, write.has_complete_read_set = (
@@ -169,12 +170,13 @@ def _run_write(
     options: CallOptions,
     keyed: KeyedRows,
 ) -> Flow[CursorResult]:
-    """Add a write with the result of a dry run."""
+    """Run a write in a dry run, log it and return its result."""
     statement, schema = prepared.statement, prepared.schema
     try:
         batch = yield from make_batch(session, prepared, options, keyed.unkeyed)
     except ProgrammingError:
-        # The table of its RETURNING is missing. The server has to say so: then the commit validates that.
+        # The table for RETURNING does not exist. Let the server report the error, so that it is
+        # logged and validated.
         write.wire_statements = [wire_statement(statement.without_returning, prepared.values)]
         yield from _run(
             session, transaction, write, Batch([*write.wire_statements]).cursor_result, keyed, False
@@ -187,14 +189,14 @@ def _run_write(
     def read_result(results: Sequence[WireResult]) -> CursorResult:
         cursor_result = batch.cursor_result(results)
         is_copied = is_copy and cursor_result.rowcount > 1
-        # If SQLite makes the key at the commit, it may be another one than in the dry run.
+        # A key generated at commit may differ from the key generated in the dry run.
         return (
             cursor_result
             if has_primary_key and not is_copied
             else replace(cursor_result, lastrowid=None)
         )
 
-    # `executemany` shows no key, so it does not matter who makes them.
+    # `executemany` returns no keys, so it does not matter how they are generated.
     shows_keys = prepared.is_single or bool(options.multi_row_sql)
     is_certain = keyed.plan.is_certain(has_own_keys=bool(keyed.keys) or not shows_keys)
     cursor_result = yield from _run(session, transaction, write, read_result, keyed, is_certain)
@@ -210,10 +212,10 @@ def _run(
     keyed: KeyedRows,
     is_certain: bool,
 ) -> Flow[CursorResult]:
-    """Run a write after the earlier ones, store its result in the step, and return its outcome.
+    """Dry-run a write after the buffered writes, store its result in `write` and return it.
 
-    If it `is_certain`, each successful run has the same result. In a pipeline it is not run. After DDL the same
-    request also asks for the new schema.
+    `is_certain` means that every successful run has the same result. Pipelined writes are not run.
+    For DDL, the request also fetches the new schema.
     """
     if not write.has_result:
         return CursorResult()
@@ -228,7 +230,7 @@ def _run(
         cursor_result = read_results(results)
     except DatabaseError as error:
         check_key_taken(keyed, error)
-        # a dry run ends with the statement that fails
+        # A dry run stops at the first failing statement.
         wire_statements = write.wire_statements[: len(results)]
         failed = LoggedStatement(
             write.statement, write.rw_sets, wire_statements, read, read(results), found.time, True
@@ -299,7 +301,7 @@ def _last_row(results: Sequence[WireResult]) -> ResultRows:
 def _rows_of(
     read_results: Callable[[Sequence[WireResult]], CursorResult], results: Sequence[WireResult]
 ) -> ResultRows:
-    """Return the result of a write, or its error, in the form of rows."""
+    """Represent a write's result or error as rows, for comparison during validation."""
     try:
         cursor_result = read_results(results)
     except DatabaseError as error:

@@ -1,6 +1,6 @@
 """The validation and write phases of optimistic concurrency control.
 
-- `commit`: sends the writes, guarded by an assertion that nothing in the read set is newer.
-- `validate`: runs steps again and compares their results, to tell a real conflict from a false one.
-- `deferred_rowids`: finds the rowids that SQLite generates only at the commit.
+- `commit`: sends the writes, guarded by an assertion that the read set is unchanged.
+- `validate`: reruns statements and compares their results to rule out false conflicts.
+- `deferred_rowids`: resolves rowids that SQLite generates only at commit.
 """

@@ -1,34 +1,34 @@
-"""Commit a transaction: apply its writes if nothing that it has read has changed.
+"""Commit a transaction: apply its writes if nothing that it read has changed.
 
-One request asserts that no region of the read set has a newer version, and applies the writes. If the assertion
-fails, nothing is applied. That need not be a conflict, since a region holds many rows: `validate` runs the affected
-steps again, and if their results are the same, the request is sent again. A transaction without writes validates
-only if it has doubts, or results from different times.
+A single request asserts that no conflict range in the read set has a newer version, and applies the
+writes. If the assertion fails, nothing is applied. A range covers many rows, so the conflict may be
+false: `validate` reruns the affected statements, and the request is retried if their results are
+unchanged. A read-only transaction is validated only if its results are possibly stale or come from
+different snapshots.
 
-Who owns what: a `Committer` lives for one commit, and owns only its count of `conflicts`. It borrows the log, the
-workspace and the lock from the `Transaction`, which sets the status and cleans up whatever the outcome.
-`send_write` owns delivery: it applies a request at most once, even if an answer is lost.
+Ownership: a `Committer` handles one commit. It borrows the log, workspace and lock from the
+`Transaction`, which sets the status and cleans up. `send_write` ensures that a request is applied
+at most once, even if its response is lost.
 
-rule                                                      without it
+rule                                                without it
 
-The assertion and the writes are one transaction on the   Another client could write between the check and the
-server.                                                   writes.
+The assertion and the writes run in one server      Another client could write between them.
+transaction.
 
-Doubts about observed results are settled before each     The assertion, which looks only for versions after the
-attempt.                                                  read set's time, would miss a change that is known
-                                                          already.
+Possibly stale results are revalidated before       The assertion checks only versions after the
+each attempt.                                       read set's time, and would miss earlier changes.
 
-Reads that are not recent, or came from a follower, run   An update by a program without the driver, which sets no
-again before the first attempt.                           versions, would be lost. A short window remains.
+Old reads and follower reads are rerun before the   Updates by other drivers, which set no versions,
+first attempt.                                      would be lost. A short window remains.
 
-With an incomplete read set, the transaction is replayed  A result could depend on rows that no assertion checks.
-in a dry run, and whole tables are asserted.
+If the read set is incomplete, replay the           A result could depend on rows that no assertion
+transaction and assert whole tables.                checks.
 
-Attempts are bounded, and the later ones take the         A transaction that reads a busy table might never end.
-database lock.
+Attempts are limited, and later attempts take the   A transaction that reads a busy table might
+database lock.                                      never finish.
 
-A rowcount that differs after the writes were applied is  The program would repeat a transaction that has committed.
-a warning.
+A rowcount mismatch after the commit is a           The application would retry a committed
+warning, not an error.                              transaction.
 """
 
 from __future__ import annotations
@@ -74,30 +74,30 @@ from pyrqlite.errors import (
     warn,
 )
 
-# Other clients may keep changing the same regions without changing a result.
+# Other clients may keep writing to the same conflict ranges without changing any result.
 _MAX_ATTEMPTS = 30
-# After more conflicts it is faster if the next transaction takes a lock first.
+# After more conflicts than this, it is faster for the next transaction to lock up front.
 _ATTEMPTS_BEFORE_LOCK = 2
-# After more attempts the others have to wait. Else a transaction that reads a whole table might never end.
+# After this many attempts, lock the database so that a full-table reader cannot starve.
 _ATTEMPTS_BEFORE_DATABASE_LOCK = 10
-# Programs without the driver set no versions. If the first read is older than this, the reads are repeated.
+# Other drivers set no versions, so reads are repeated if the first read is older than this.
 _MAX_UNCHECKED_SECONDS = 0.02
 
 
 class Committer:
-    """The requests that commit one transaction."""
+    """Sends the requests that commit one transaction."""
 
     def __init__(
         self, session: Session, log: StatementLog, workspace: Workspace | None, lock: Lock
     ) -> None:
         self._session, self._log, self._workspace, self._lock = session, log, workspace, lock
-        # How often the writes were refused because a region of the read set was newer.
+        # The number of attempts rejected by a version conflict.
         self.conflicts = 0
 
     def run(self) -> Flow[None]:
-        """Apply the writes and release the lock.
+        """Apply the writes and release the transaction's locks.
 
-        Raises SerializationError if the transaction would read something else now; then nothing is applied.
+        Raises SerializationError, with nothing applied, if an observed result has changed.
         """
         log = self._log
         if self._workspace is not None and log.has_read_follower:
@@ -113,7 +113,7 @@ class Committer:
         has_analyzed = self._log.has_pragma and any(write.is_analyze for write in self._log.writes)
         if self._log.changes_schema or has_analyzed:
             yield from expire_after_ddl(self._session, has_analyzed=has_analyzed)
-        # Last, since a filter may make its warning an error.
+        # Do this last, because a warnings filter may turn the warning into an exception.
         _compare_counts(self._log, results)
 
     @property
@@ -126,7 +126,10 @@ class Committer:
         return validate(self._session, self._log, self._workspace, entries, replays=replays)
 
     def _entries_to_recheck(self) -> list[LoggedStatement]:
-        """Return the steps to run again although no version is newer: a change to them would be a lost update."""
+        """Return the entries to rerun even though their versions are unchanged.
+
+        This detects writes by other drivers, which would otherwise be lost updates.
+        """
         log, read_set = self._log, self._log.read_set
         recently = _monotonic.now() - _MAX_UNCHECKED_SECONDS
         is_old = read_set.began is not None and read_set.began < recently
@@ -136,7 +139,8 @@ class Committer:
         may_lag = log.has_read_follower or has_copied_rows
         if not (is_old or may_lag):
             return []
-        # Tracked tables too: a restore fires no trigger, and a new process may have raised the watermark since.
+        # Include tracked tables: a restore fires no triggers, and a new process may have raised the
+        # watermark since.
         entries = [
             entry
             for entry in read_set.entries(OBSERVED)
@@ -152,7 +156,7 @@ class Committer:
         return entries
 
     def _asserted(self, has_waited: bool) -> Flow[dict[ConflictRange, int]]:
-        """Validate what is in doubt, and return the versions that the commit has to assert."""
+        """Revalidate possibly stale entries, and return the versions that the commit must assert."""
         log = self._log
         needs_recheck = has_waited or not self.conflicts
         entries, replays = self._entries_to_recheck() if needs_recheck else [], needs_replay(log)
@@ -164,14 +168,14 @@ class Committer:
         conflict_ranges = {WRITES_ALL}
         for entry in log.statements:
             if log.deferred and SCHEMA in entry.rw_sets.write_set:
-                continue  # DDL shows no rows, and each conflict would cost a copy
+                continue  # DDL returns no rows, and each conflict would repeat the copy
             conflict_ranges |= (
                 entry.rw_sets.wide if entry.rw_sets.has_known_tables else entry.rw_sets.read_set
             )
         return log.asserted() | dict.fromkeys(conflict_ranges - {SCHEMA}, time)
 
     def _apply_and_unlock(self) -> Flow[Sequence[WireResult]]:
-        """Apply the writes. The same request deletes the tickets of the lock, and asks whether others wait."""
+        """Apply the writes, release the lock tickets and check for waiters, in one request."""
         session, log, locks = self._session, self._log, self._session.database.locks
         wire_statements = [
             wire_statement for write in log.writes for wire_statement in write.wire_statements
@@ -182,8 +186,8 @@ class Committer:
             granted_ticket = self._lock.granted_ticket
             if others := [each.id for each in tickets if each is not granted_ticket]:
                 wire_statements.append(lock_tickets.release(others))
-        # Other transactions that read these regions conflict with this one.
-        # In the queue, the name of WRITES_ALL is the lock of the database, which may be this one's own.
+        # Ranges that are both read and written are contended. Exclude WRITES_ALL: in the lock queue
+        # it names the database lock, which this transaction may hold itself.
         shared = log.read_set.observed_among(log.write_set) - {WRITES_ALL}
         schema = session.database.schema_cache.schema
         asks_queue = bool(shared) and schema is not None and QUEUE in schema.tables
@@ -199,12 +203,12 @@ class Committer:
             or (locks.has_tickets() and locks.count(_competing_locks(shared)))
             or others_wait
         ):
-            # Else a client that never conflicts takes no lock, and starves those that wait for one.
+            # Otherwise, a client that never conflicts would never lock, and would starve waiters.
             session.retry_hints.contended_names = shared
         return results
 
     def _apply_writes(self, wire_statements: Sequence[WireStatement]) -> Flow[Sequence[WireResult]]:
-        """Send the writes and the statements for the queue, and return their results."""
+        """Send the writes and the lock queue statements, and return their results."""
         log = self._log
         batch_result = yield from self._send_writes(wire_statements)
         if (error := first_error(batch_result.results)) is None:
@@ -212,21 +216,27 @@ class Committer:
             return batch_result.results
         if (failure := _failure_in(log.writes, batch_result.results)) is not None:
             if isinstance(failure, ProgrammingError) or not isinstance(failure, OperationalError):
-                # A write of a pipeline has failed, perhaps since something that was read has changed.
+                # A pipelined write failed. Check whether a conflict was the real cause.
                 yield from self._validate()
             raise failure
         raise_violation(batch_result.results[-1].error or "")
         raise error
 
     def _expected_definitions(self) -> Fingerprint | None:
-        """Return the definitions that the commit asserts. They also reveal if others now reserve keys."""
+        """Return the schema fingerprint that the commit asserts.
+
+        It also detects that another client has created the key reservation table.
+        """
         names = frozenset(self._log.schema.names)
         if not self._session.database.has_table(ROW_KEYS):
             names |= {ROW_KEYS}
         return expected_definitions(self._log.schema.latest, names)
 
     def _form(self) -> WriteForm:
-        """Describe the request around the writes. With a lock it joins no group commit: others may be waiting."""
+        """Describe how to build the commit request.
+
+        A lock holder skips group commit, because other transactions may be waiting.
+        """
         log, schema = self._log, self._session.database.schema_cache.schema
         joins = not (self._lock.tickets or log.checks_keys) and may_join(schema, log.write_set)
         return WriteForm(
@@ -239,9 +249,9 @@ class Committer:
         )
 
     def _send_writes(self, wire_statements: Sequence[WireStatement]) -> Flow[BatchResult]:
-        """Send the writes; if something that was read is newer, validate it and send them again.
+        """Send the writes, revalidating and retrying after each version conflict.
 
-        After `_ATTEMPTS_BEFORE_DATABASE_LOCK` the other clients have to wait meanwhile.
+        After `_ATTEMPTS_BEFORE_DATABASE_LOCK` conflicts, the database is locked first.
         """
         session, log = self._session, self._log
         timeout = session.options.timeout
@@ -281,8 +291,9 @@ class Committer:
 
 
 def _competing_locks(conflict_ranges: frozenset[ConflictRange]) -> frozenset[str]:
-    """Return the names of the locks that other writers of these regions take."""
-    # The lock of a row shares its bucket. Claims share a whole table, but are no reason to lock that.
+    """Return the lock names that other writers to `conflict_ranges` would acquire."""
+    # A row lock holds a shared lock on its bucket. Shared table locks from claims are ignored, as
+    # they do not justify locking the whole table.
     return conflict_ranges | lock_tickets.shared(filter(is_bucket, conflict_ranges))
 
 
@@ -295,7 +306,7 @@ def _may_meet_new_keys(log: StatementLog) -> bool:
 
 
 def _failure_in(writes: Sequence[Write], results: Sequence[WireResult]) -> DatabaseError | None:
-    """Return the error of the first write that has failed; None if none has."""
+    """Return the exception for the first failed write, or None if all writes succeeded."""
     owners = (write for write in writes for _ in write.wire_statements)
     for write, result in zip(owners, results, strict=False):
         if result.error is not None:
@@ -304,9 +315,12 @@ def _failure_in(writes: Sequence[Write], results: Sequence[WireResult]) -> Datab
 
 
 def _compare_counts(log: StatementLog, results: Sequence[WireResult]) -> None:
-    """Warn if a rowcount from the sandbox differs from the commit's. An error would make programs repeat it."""
+    """Warn if a committed write's rowcount differs from its rowcount in the sandbox.
+
+    An exception would make the application retry a committed transaction.
+    """
     if results[0].rows_affected < 0:
-        return  # the answer was lost
+        return  # the response was lost
     end = 0
     for write in log.writes:
         start, end = end, end + len(write.wire_statements)
@@ -322,7 +336,7 @@ def _compare_counts(log: StatementLog, results: Sequence[WireResult]) -> None:
 
 
 def needs_replay(log: StatementLog) -> bool:
-    """Return whether the commit has to run the transaction again, since a step has an incomplete read set."""
+    """Return whether an incomplete read set forces the commit to replay the transaction."""
     return not (
         log.has_complete_read_set or all(entry.has_complete_read_set for entry in log.statements)
     )

@@ -1,7 +1,8 @@
-"""The rowids that SQLite makes at the commit: those of upserts, and of tables without an INTEGER PRIMARY KEY.
+"""Resolve rowids generated at commit, for upserts and tables without an INTEGER PRIMARY KEY.
 
-Finding one earlier takes a dry run, and then any other INSERT into the table is a conflict. So a write gets a
-`PendingRowid`, which is resolved from the results of the commit, unless the program asks for it before.
+Finding such a rowid earlier takes a dry run, and makes any concurrent INSERT into the table a
+conflict. The write therefore gets a `PendingRowid`, which is resolved from the commit's results
+unless the application asks for it sooner.
 """
 
 from __future__ import annotations
@@ -16,16 +17,17 @@ from pyrqlite._transaction.log.log_entries import Write
 
 
 def count_up_rowid(writes: Sequence[Write], table: str | None, count: int) -> None:
-    """Resolve the rowid of the last write, which appends `count` rows to a table, from that of the one before.
+    """Derive the last write's rowid by adding `count` to the previous append's rowid.
 
-    The commit validates the first of such a series. So a program that asks after each INSERT needs one dry run.
+    The commit validates the first rowid in such a series, so an application that reads `lastrowid`
+    after every INSERT needs only one dry run.
     """
     pending = writes[-1].rowid
     if pending is None or table is None or count < 1:
         return
     pending.appended_table = table
     for write in islice(reversed(writes), 1, None):
-        if table in (written := write.rw_sets.written) or WRITES_ALL in written:  # also DDL
+        if table in (written := write.rw_sets.written) or WRITES_ALL in written:  # includes DDL
             earlier = write.rowid
             if earlier and earlier.appended_table == table and earlier.value is not None:
                 pending.resolve(earlier.value + count)
@@ -33,7 +35,7 @@ def count_up_rowid(writes: Sequence[Write], table: str | None, count: int) -> No
 
 
 def needs_reset(writes: Sequence[Write]) -> bool:
-    """Return whether a commit has to begin with `set_rowid`, for `resolve_rowids`."""
+    """Return whether `resolve_rowids` needs the commit to start with `set_rowid`."""
     for write in writes:  # noqa: SIM110
         if write.rowid is not None and write.rowid.is_ambiguous:
             return True
@@ -41,9 +43,9 @@ def needs_reset(writes: Sequence[Write]) -> bool:
 
 
 def resolve_rowids(writes: Sequence[Write], results: Sequence[WireResult]) -> None:
-    """Resolve the rowids that the results of a commit show."""
+    """Resolve pending rowids from the commit's results."""
     if results[0].rows_affected < 0:
-        return  # the answer was lost
+        return  # the response was lost
     before: int | None = NO_ROWID
     end = 0
     for write in writes:

@@ -1,11 +1,12 @@
-"""Validate a transaction: run the steps in doubt again, and compare their results with the observed ones.
+"""Validate a transaction by rerunning possibly stale log entries and comparing their results.
 
-A step is in doubt if another client has written to one of its regions. A region holds many rows, so the result is
-often the same; without this comparison each such write would abort the transaction.
+An entry is possibly stale if another client has written to one of its conflict ranges. A range
+covers many rows, so the result is often unchanged and the transaction can continue.
 
-Queries run again on the leader, in a dry run if they followed the transaction's writes. For steps of the sandbox,
-the rows are fetched again, and the sandbox repeats the steps if those differ. Each request also probes the read
-set, and may find new doubts. So validation goes in rounds, until all results hold at one time.
+Queries are rerun on the leader, in a dry run if they depend on buffered writes. For sandbox
+statements, the rows are refetched and the statements are replayed if the rows differ. Each request
+also probes the read set and may find more changes, so validation proceeds in rounds until all
+results are valid in one snapshot.
 """
 
 from __future__ import annotations
@@ -35,20 +36,21 @@ from pyrqlite._transaction.workspace.workspace import Workspace
 from pyrqlite._transport.sans_io import Flow
 from pyrqlite.errors import SerializationError
 
-# From this round on all steps run again. On a busy database, each round would else put others in doubt.
+# From this round on, rerun all entries. Otherwise, on a busy database, every round would make other
+# entries stale.
 _ROUND_OF_ALL = 2
 _MAX_ROUNDS = 30
-# The reads in one request of the first round have results of about so many bytes. Each counts with its text.
+# The target result size per request in the first round, and an allowance for each query's SQL.
 _BYTES_PER_REQUEST, _BYTES_OF_TEXT = 2 << 20, 500
-# The answer for a predicate is not spooled, and to parse it takes many times its size.
+# Predicate results are not spooled, and parsing them takes several times their size in memory.
 _PREDICATE_WEIGHT = 4
 
-# The steps of a request, each with the place of its results.
+# The log entries in a request, each with the slice that selects its results.
 _Places = Sequence[tuple[LoggedStatement | LoggedSavepoint, slice]]
 
 
 def contention_error() -> SerializationError:
-    """Return the error for a transaction that never finds a moment at which all its results hold."""
+    """Build the error raised when validation cannot keep up with concurrent writes."""
     return SerializationError(
         "other clients change what this transaction has read faster than it can be validated: run the transaction "
         "again, or lock what it reads"
@@ -75,21 +77,21 @@ def validate(
     dependency: Dependency = Dependency.OBSERVED,
     replays: bool = False,
 ) -> Flow[int]:
-    """Run these steps again, and all in doubt, until the transaction has one time without doubts.
+    """Rerun `entries` and all possibly stale entries until they form a consistent snapshot.
 
-    If it `replays`, all steps run in one dry run, each in its place. Returns the time at which they last ran.
-    Raises SerializationError if a result or a used definition has changed.
+    With `replays`, the whole log is replayed in order in one dry run. Returns the logical time of
+    the last rerun. Raises SerializationError if a result or a schema object in use has changed.
     """
     read_set = log.read_set
     due = [*entries, *read_set.possibly_stale(dependency)]
-    predicates: FetchedPredicates | None = None  # once the sandbox takes part
+    predicates: FetchedPredicates | None = None  # set once a sandbox entry is involved
     for number in range(_MAX_ROUNDS):
         log.schema.check()
         if number >= _ROUND_OF_ALL:
             due += _repeatable(log, Dependency.PREFETCHED if predicates else dependency)
         elif replays:
             due += (entry for entry in _repeatable(log, dependency) if not entry.is_local)
-        # The sandbox must not run on rows of different times, even if no result has shown them yet.
+        # All sandbox rows must come from one snapshot, even rows that no result depends on yet.
         if workspace is not None and any(entry.is_local for entry in due):
             predicates = workspace.predicates
         due += predicates.possibly_stale() if predicates else ()
@@ -113,7 +115,7 @@ def _run_round(
     *,
     may_divide: bool,
 ) -> Flow[int]:
-    """Run steps again, check the schema, and return the time of the last request."""
+    """Rerun the `due` entries, check the schema, and return the time of the last request."""
     *parts, last = _parts(due, replays) if may_divide else [due]
     for part in parts:
         yield from _rerun(session, log, workspace, dict.fromkeys(part), False)
@@ -129,19 +131,25 @@ def _remaining_possibly_stale(
     predicates: FetchedPredicates | None,
     dependency: Dependency,
 ) -> Flow[list[LoggedStatement]]:
-    """Return the steps in doubt after a round. If there are none, let the sandbox compare its results first."""
+    """Return the entries that are still possibly stale after a round.
+
+    If there are none, first replay the sandbox's statements on any changed rows.
+    """
     due = [
         *log.read_set.possibly_stale(dependency),
         *(predicates.possibly_stale() if predicates else ()),
     ]
     if due or workspace is None:
         return due
-    yield from workspace.compare()  # it may fetch, and so find more doubts
+    yield from workspace.compare()  # may fetch rows and find more changes
     return log.read_set.possibly_stale(dependency)
 
 
 def _parts(entries: Iterable[LoggedStatement], replays: bool) -> Iterator[list[LoggedStatement]]:
-    """Divide queries and predicates among requests, to bound memory. Steps that follow writes go in the last."""
+    """Split entries across requests to limit memory use.
+
+    Entries that depend on buffered writes go in the last request.
+    """
     part, others, size = list[LoggedStatement](), list[LoggedStatement](), 0
     for entry in dict.fromkeys(entries):
         if type(entry) is not LoggedPredicate and (
@@ -165,7 +173,7 @@ def _rerun(
     due: Collection[LoggedStatement],
     replays: bool,
 ) -> Flow[int]:
-    """Run steps in one request, compare their results, and return its time."""
+    """Rerun entries in one request, compare their results, and return the logical time."""
     if log.compacted in due:
         raise SerializationError(
             "other clients have changed tables that this transaction has read, and it has read too much to "
@@ -186,7 +194,8 @@ def _rerun(
             session, request.wire_statements, pragmas=log.pragmas, ends_at_error=not has_errors
         )
     else:
-        # A new leader may not have applied its log. If it only said that nothing is newer, no error would tell.
+        # A new leader may not have applied its Raft log yet. A probe on its own would then silently
+        # miss changes.
         level = "weak" if due else "linearizable"
         clock, *results = (
             yield from send_query(session, [version_table.CLOCK, *request.wire_statements], level)
@@ -208,7 +217,7 @@ def _rerun(
 def _fetches_and_statements(
     due: Collection[LoggedStatement],
 ) -> tuple[list[LoggedPredicate], dict[LoggedStatement, None]]:
-    """Return the predicates to fetch again, and the steps that the server has to run again."""
+    """Split `due` into predicates to refetch and statements to rerun on the server."""
     predicates = [entry for entry in due if type(entry) is LoggedPredicate and not entry.is_void]
     return predicates, {entry: None for entry in due if not (entry.is_local or entry.is_void)}
 
@@ -216,7 +225,7 @@ def _fetches_and_statements(
 def _compare(
     places: _Places, results: Sequence[WireResult], asked: Collection[LoggedStatement]
 ) -> None:
-    """Raise an error if a step has failed, or its result differs from the observed one."""
+    """Raise an error if a rerun entry failed or returned a different result."""
     for entry, place in places:
         if isinstance(entry, Write):
             entry.check(results[place], is_possibly_stale=entry in asked)
@@ -227,7 +236,7 @@ def _compare(
 
 
 def _add_met_keys(log: StatementLog, places: _Places, results: Sequence[WireResult]) -> None:
-    """Add the keys that queries meet now to the read set: the same result may come from other rows."""
+    """Add newly matched keys to the read set, since different rows can yield the same result."""
     for entry, place in places:
         if (
             isinstance(entry, LoggedStatement)
@@ -240,7 +249,7 @@ def _add_met_keys(log: StatementLog, places: _Places, results: Sequence[WireResu
 def _arrange(
     log: StatementLog, entries: Collection[LoggedStatement], replays: bool
 ) -> tuple[list[LoggedStatement], list[LoggedStatement | LoggedSavepoint]]:
-    """Return the reads that run before all writes, and what has to follow them in a dry run."""
+    """Return the reads to run before all writes, and the entries to replay after them."""
     placed = entries if replays else {entry for entry in entries if entry.follows_writes}
     ordered = [*log.in_order(placed)] if placed or replays else []
     while ordered and not replays and ordered[-1] not in placed:
@@ -250,7 +259,7 @@ def _arrange(
 
 
 def _add(request: SqlRequest, entry: LoggedStatement | LoggedSavepoint, spools: bool) -> slice:
-    """Add the statements of a step to a request. If it `spools`, many rows go to a file."""
+    """Add an entry's statements to a request. With `spools`, large results go to a file."""
     if isinstance(entry, LoggedSavepoint):
         return request.extend([entry.sql])
     if isinstance(entry, Write):

@@ -1,8 +1,8 @@
-"""The private copy of rows on which a transaction sees its own writes.
+"""The local copy of rows in which a transaction sees its own writes.
 
-- `workspace`: keeps a sandbox, a local SQLite, in step with the log. Start there.
-- `prefetch`: fetches and keeps the server's rows for each predicate that the sandbox needs.
-- `table_cache`: copies of small tables, which save the fetches of a loop of writes.
-- `predicate_queries`: the SQL of those fetches, their size limits, and the decoding of their results.
-- `read_dependencies`: adds fetched rows to the read set when a result depends on them.
+- `workspace`: keeps the sandbox, a local SQLite database, in sync with the log. Start here.
+- `prefetch`: fetches and stores the rows for each predicate that the sandbox needs.
+- `table_cache`: caches small tables, so that a loop of writes avoids a fetch per statement.
+- `predicate_queries`: the fetch queries, their size limits, and result decoding.
+- `read_dependencies`: adds fetched rows to the read set once a result depends on them.
 """

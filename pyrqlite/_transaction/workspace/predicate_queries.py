@@ -1,8 +1,8 @@
-"""Build the queries that fetch the rows of predicates, send them, and decode their results.
+"""Build, send and decode the queries that fetch rows for the sandbox.
 
-A predicate is a condition on one table whose rows the sandbox needs. Its rows arrive packed into one JSON text.
-Predicates that differ only in their values share a statement, or `executemany` would send one for each row. Every
-fetch has limits, or one broad condition would download a whole table.
+Rows are fetched by predicate, a condition on one table, and arrive packed into a JSON string.
+Predicates that differ only in their values share a statement, so `executemany` does not need a
+statement per row. Size limits keep a broad condition from downloading a large table.
 """
 
 from __future__ import annotations
@@ -40,12 +40,12 @@ from pyrqlite._transaction.log.digest import encode
 from pyrqlite._transport.sans_io import Flow, Sleep
 from pyrqlite.types import Value
 
-# Beyond these limits a dry run is cheaper. The predicates of one request share the second.
+# Above these limits, a dry run is cheaper. All predicates in a request share `_REQUEST_LIMITS`.
 _PREDICATE_LIMITS = FetchLimits(rows=2000, bytes=1 << 20)
 _REQUEST_LIMITS = FetchLimits(rows=20_000, bytes=16 << 20)
 _MAX_SCALE = 64
 MAX_LIMITS = FetchLimits(*(limit * _MAX_SCALE for limit in _PREDICATE_LIMITS))
-# For predicates that results depend on already. The row cache may have supplied their rows, of any size.
+# Limits for refetching. The original rows may have come from the row cache and be of any size.
 FOR_VALIDATION = MAX_LIMITS._replace(bytes=1 << 40)
 _CHARACTERS_PER_CHUNK = 1 << 18
 # For a row that is fetched along with a query, in case a write follows.
@@ -54,7 +54,7 @@ FOR_ROW_CACHE = FetchLimits(rows=1, bytes=8192)
 _VALUES_PER_STATEMENT, _MAX_COLUMNS = 10_000, 100
 _KEYS = f"{INTERNAL_PREFIX}keys"
 
-# The predicates that one statement fetches, in the order of the values in its result.
+# The predicates fetched by one statement, in result order.
 PredicateBatch = Sequence[Predicate]
 
 
@@ -68,7 +68,7 @@ def scale_for(cost: int) -> int:
 
 @lru_cache(64)
 def limits_for(predicates: int, scale: int = 1) -> FetchLimits:
-    """Return the limits for each predicate of a request that fetches this many."""
+    """Return the per-predicate limits for a request with the given number of predicates."""
     shares = (total // predicates for total in _REQUEST_LIMITS)
     return FetchLimits(
         *(
@@ -112,10 +112,10 @@ def fetch_queries(
 
 
 def _by_statement(predicates: Iterable[Predicate]) -> list[list[Sequence[Predicate]]]:
-    """Divide predicates among statements, and within a statement by shape (table, columns and condition).
+    """Group predicates by statement, and within a statement by shape (table, columns, condition).
 
-    All shapes of a statement have the same values in the same order. So keys travel once, even if several tables
-    refer to them.
+    All shapes in a statement use the same values in the same order, so keys are sent only once even
+    if several tables refer to them.
     """
     shapes: dict[tuple[object, ...], dict[bytes, Predicate]] = {}
     for predicate in predicates:
@@ -138,7 +138,7 @@ def _by_statement(predicates: Iterable[Predicate]) -> list[list[Sequence[Predica
 
 
 def _for_each(queries: Iterable[str], predicates: Sequence[Predicate]) -> WireStatement:
-    """Return the statement with a row for the values of each predicate, and a column for each query."""
+    """Build a SELECT that returns one row per predicate and one column per query."""
     width = len(predicates[0].values)
     bound = bind_stored([value for predicate in predicates for value in predicate.values])
     marks = ["?"] * len(bound.values)
@@ -151,9 +151,12 @@ def _for_each(queries: Iterable[str], predicates: Sequence[Predicate]) -> WireSt
 
 @sized_cache
 def _correlated(query: str) -> str:
-    """Return a query that takes its values from a row of VALUES.
+    """Replace a query's placeholders with references to an outer VALUES row.
 
-    The result of a function compares as a parameter does: unlike a column, it has no affinity and no collation.
+    `ifnull` strips the column's affinity and collation, so it compares like a parameter.
+
+    >>> _correlated("SELECT name FROM user WHERE id = ?")
+    'SELECT name FROM user WHERE id = ifnull(_pyrqlite_keys.column1,NULL)'
     """
     edits = [
         Edit(each.start, each.stop, f"ifnull({_KEYS}.column{each.number},NULL)")
@@ -166,7 +169,7 @@ def _wire_statement(text: str, values: Sequence[Value]) -> WireStatement:
     for value in values:
         if type(value) is not int and (type(value) is not str or "'" in value):
             break
-    else:  # they travel as they are
+    else:  # no value needs encoding
         return [text, *values]
     bound = bind_stored(values)
     if bound.templates:
@@ -177,7 +180,10 @@ def _wire_statement(text: str, values: Sequence[Value]) -> WireStatement:
 def fetch_statement(
     predicates: Mapping[Predicate, TableLayout], capabilities: Capabilities
 ) -> Statement:
-    """Return a query of one row, with the packed rows of each predicate as a column. They share placeholders."""
+    """Build a single-row query with one column of packed rows per predicate.
+
+    The predicates share their placeholders.
+    """
     is_exact = capabilities.has_exact_json_reals
     queries = (
         layout.fetch_query(each.columns, each.condition, MAX_LIMITS, is_exact)
@@ -187,7 +193,10 @@ def fetch_statement(
 
 
 def rows_in_value(layout: TableLayout, value: str | int) -> Sequence[Row]:
-    """Return the rows in one value of `fetch_statement`. Raises NeedsServer if they are too large."""
+    """Unpack one column of a `fetch_statement` result.
+
+    Raises NeedsServer if the rows exceeded the fetch limits.
+    """
     if not isinstance(value, str):
         rows, size = MAX_LIMITS
         raise NeedsServer(
@@ -200,18 +209,18 @@ def send_as_one(
     send: Callable[[Sequence[WireStatement]], Flow[BatchResult]],
     wire_statements: Sequence[WireStatement],
 ) -> Flow[BatchResult]:
-    """Send CLOCK, the fetch of a predicate by columns, and perhaps a probe as one statement.
+    """Combine CLOCK, one predicate fetch and an optional probe into one statement, and send it.
 
-    The server then needs no transaction, and takes a fifth less time.
+    A single statement needs no transaction, which saves about 20% of the server's time.
     """
     _, fetch, *probes = wire_statements
-    # One row: each further one costs the server more than a column.
+    # Return a single row, because extra rows cost the server more than extra columns.
     newer = f"(SELECT json_group_object(name, n) FROM ({probes[0][0]}))" if probes else "NULL"
     columns = f"{version_table.TIME}, schema_version, ({fetch[0]}) AS r, {newer} AS p"
     values = [*fetch[1:], *probes[0][1:]] if probes else fetch[1:]
     batch_result = yield from send([[f"{columns} FROM pragma_schema_version", *values]])
     [result] = results = batch_result.results
-    if result.error is not None:  # it does not say which part has failed
+    if result.error is not None:  # resend separately to find out which part failed
         return (yield from send(wire_statements))
     [row] = result.values
     results.append(WireResult(None, [], [row[2:3]], None, 0, None))
@@ -224,10 +233,10 @@ def send_as_one(
 def ask_follower(
     session: Session, wire_statements: Sequence[WireStatement], options: CallOptions
 ) -> Flow[Sequence[WireResult] | None]:
-    """Return the results of the clock and of fetches from any node; None if the leader has to be asked.
+    """Run the clock query and the fetches on any node, or return None if the leader is needed.
 
-    The caller checks that the options allow that. The answer counts if its clock has reached every write that this
-    process knows of.
+    The caller must check that `options` allow follower reads. The response is accepted only if the
+    node has applied every write known to this process.
     """
     clock = session.database.clock
     # Without `last_sent`, a client would conflict with its own last commit.
@@ -242,14 +251,20 @@ def ask_follower(
 
 
 def fetched_rows(predicate: Predicate, result: WireResult) -> Sequence[Row]:
-    """Return the rows in the result of `fetch_query`. Raises NeedsServer if they are too large, or not exact."""
+    """Unpack a `fetch_query` result.
+
+    Raises NeedsServer if the rows exceeded the limits or could not be transferred exactly.
+    """
     return _rows(_text(predicate, result, result.values[0][0] if result.values else None))
 
 
 def unpack_predicates(
     batches: Iterable[PredicateBatch], results: Iterable[WireResult]
 ) -> Flow[dict[Predicate, list[Row] | str]]:
-    """Return the rows of each predicate, or why there are none. Other tasks get their turns meanwhile."""
+    """Map each predicate to its rows, or to a string explaining why the fetch failed.
+
+    Yields to other tasks periodically.
+    """
     found: dict[Predicate, list[Row] | str] = {}
     work = 0
     for predicates, result in zip(batches, results, strict=False):
@@ -275,7 +290,7 @@ def _rows(text: str) -> Sequence[Row]:
 
 
 def _parts(text: str) -> Iterator[str]:
-    """Cut a text between its rows. JSON has no line break inside a value."""
+    """Split packed rows into chunks at line breaks, which never occur inside a JSON value."""
     start = 0
     while (stop := text.find(",\n", start + _CHARACTERS_PER_CHUNK)) >= 0:
         yield text[start:stop]
@@ -284,7 +299,7 @@ def _parts(text: str) -> Iterator[str]:
 
 
 def _text(predicate: Predicate, result: WireResult, text: Value) -> str:
-    """Return the packed rows of a predicate, given its value in a result; that is None if it has no row."""
+    """Check and return a predicate's packed rows. `text` is None if no row matched."""
     if result.error is not None:
         raise NeedsServer(f"the rows of {predicate.table} cannot be fetched: {result.error}")
     if text is None:

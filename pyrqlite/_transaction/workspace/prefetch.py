@@ -1,20 +1,22 @@
-"""Fetch and keep the server's rows for the predicates that a transaction's sandbox needs.
+"""Fetch and store the committed rows that a transaction's sandbox needs.
 
-A predicate is a condition on one table, such as `id = 7`. With all rows that match it, the sandbox also knows which
-rows do not exist. The rows come from the row cache, the table cache, a replica, a follower or the leader.
+Rows are fetched by predicate: a condition on one table, such as `id = 7`. Because it has all
+matching rows, the sandbox also knows which rows do not exist. The rows come from the row cache, the
+table cache, the replica, a follower or the leader.
 
-rule                                                      without it
+rule                                                without it
 
-A predicate has all of its rows, or is refused with       The sandbox would take a truncated result for the whole.
-NeedsServer.
+A predicate is fetched completely or raises         The sandbox would treat a truncated result as
+NeedsServer.                                        complete.
 
-Each predicate joins the read set, with the time of its   A change by another client would go unnoticed.
-rows.
+Every predicate is added to the read set with its   Concurrent changes would go unnoticed.
+fetch time.
 
-A fetch from a node also probes the read set.             A result could combine rows of different times.
+Every fetch from a node also probes the read set.   A result could mix rows from different
+                                                    snapshots.
 
-Wide rows beyond a limit move to a temporary file, and    Memory would run out, or each later write would need a dry
-are not dropped.                                          run.
+Above a memory limit, wide rows spill to a          Memory would run out, or every later write would
+temporary file.                                     need a dry run.
 """
 
 from __future__ import annotations
@@ -56,7 +58,7 @@ from pyrqlite.errors import OperationalError
 # Wide rows beyond this total go to a temporary file.
 
 _MAX_BYTES = 2 << 20
-# For a smaller row, its place in the file and its regions take as much memory as it does.
+# Spilling a smaller row saves little: its file offset and conflict ranges are about as large.
 _WIDE_ROW = 512
 
 
@@ -75,14 +77,14 @@ class _RowsInFile(Sequence[Row]):
 
 
 class KeptRows:
-    """The storage for fetched rows: memory, and a temporary file for wide rows beyond `_MAX_BYTES`."""
+    """Stores fetched rows in memory, spilling wide rows to a file above `_MAX_BYTES`."""
 
     def __init__(self) -> None:
         self._wide_bytes = 0
-        self.file: ScratchFile | None = None  # if they are too many for memory
+        self.file: ScratchFile | None = None  # created at the first spill
 
     def keep(self, rows: Sequence[Row], size: int) -> Sequence[Row]:
-        """Return these rows, or a view of their copy in the file. `size` is their size in bytes."""
+        """Return `rows`, or a file-backed view if they were spilled. `size` is in bytes."""
         if size <= _WIDE_ROW * len(rows):
             return rows
         self._wide_bytes += size
@@ -91,22 +93,22 @@ class KeptRows:
         try:
             self.file = self.file or ScratchFile()
             return _RowsInFile(self.file, rows)
-        except OperationalError:  # a container may have no folder to write to
+        except OperationalError:  # a container may have no writable directory
             return rows
 
 
-# Rows whose keys begin with that of their parent, as the lines of an order do.
+# Child rows whose key starts with the parent's key, such as order lines
 
 
 class SiblingPrefetch(NamedTuple):
-    """A foreign key in the first columns of a unique key. So an index finds all children of a parent."""
+    """A foreign key that is a prefix of a unique key, so a parent's children are indexed."""
 
     key: tuple[str, ...]  # sorted
     parent: str
-    columns: Mapping[str, str]  # for each of the parent's, sorted, that of the child
+    columns: Mapping[str, str]  # parent column -> child column, sorted by parent column
 
     def parent_of(self, child: Predicate) -> Predicate:
-        """Return the predicate of the parent row, given one on the child's unique key."""
+        """Return the parent row's predicate, given a predicate on the child's unique key."""
         values = [child.values[self.key.index(name)] for name in self.columns.values()]
         return Predicate(self.parent, tuple(self.columns), tuple(values))
 
@@ -135,20 +137,20 @@ def _sibling_prefetches(layout: TableLayout, schema: Schema) -> Iterator[Sibling
                 yield SiblingPrefetch(key, reference.parent, columns)
 
 
-# After so many rows or statements, other tasks get their turn.
+# Yield to other tasks after this many units of work. One row is one unit.
 WORK_BEFORE_YIELD = 1000
 _MAX_PREDICATES = 5000  # in one request
 
 
 class NewRows(NamedTuple):
-    """What a second fetch has found for a predicate whose rows have changed."""
+    """The refetched rows of a predicate that has changed."""
 
-    rows: Sequence[Row] | str  # or why there are none
-    has_same_keys: bool  # only other values differ
+    rows: Sequence[Row] | str  # a string explains why the fetch failed
+    has_same_keys: bool  # only non-key values changed
 
 
 class FetchedPredicates:
-    """The server's rows for each predicate of a transaction, without the transaction's own writes."""
+    """The committed rows for each predicate that a transaction has fetched."""
 
     def __init__(
         self, session: Session, log: StatementLog, schema: Schema, dependencies: Dependencies
@@ -157,15 +159,16 @@ class FetchedPredicates:
         self._schema, self._layouts = schema, layouts_of(schema)
         self.entries: dict[Predicate, LoggedPredicate] = {}
         self.kept = KeptRows()
-        self._refused: dict[Predicate, str] = {}  # with the reason
-        self._narrow: dict[Predicate, Predicate] = {}  # what `widened` has replaced
-        self.scale = 1  # of the limits for fetches
-        # The options of the running statement, if a follower or a local file may answer its fetches.
+        self._refused: dict[Predicate, str] = {}  # failed fetches and their reasons
+        self._narrow: dict[Predicate, Predicate] = {}  # widened predicate -> original
+        self.scale = 1  # multiplier for the fetch limits
+        # The current statement's options, if it may fetch from a follower or the replica.
         self.read_options: CallOptions | None = None
         self._avoids_follower = False
         # Some rows came from the row cache, and no request has checked since whether they have changed.
         self.has_stale_cached_read = False
-        # READ COMMITTED must see the latest rows. After a conflict, a copy may have been the cause.
+        # READ COMMITTED must see the latest rows. After a conflict, avoid the table cache, which
+        # may have caused it.
         may_copy = log.is_serializable and not session.retry_hints.has_conflicted
         self.table_cache = TableCache(self._layouts, log.read_set, is_allowed=may_copy)
 
@@ -175,7 +178,7 @@ class FetchedPredicates:
         return self._log.has_read_follower and not self._avoids_follower
 
     def leave_follower(self) -> list[LoggedPredicate]:
-        """Ask only the leader from now on. Return the steps of all predicates, for the caller to validate."""
+        """Fetch only from the leader from now on, and return all predicates for revalidation."""
         self._avoids_follower = True
         self.table_cache.clear()
         if self._log.has_read_follower:
@@ -183,16 +186,19 @@ class FetchedPredicates:
         return [*self.entries.values()]
 
     def possibly_stale(self) -> list[LoggedPredicate]:
-        """Return the steps of the predicates whose rows other clients may have changed."""
+        """Return the fetched predicates whose rows other clients may have changed."""
         possibly_stale = self._log.read_set.possibly_stale(Dependency.PREFETCHED)
         return [entry for entry in possibly_stale if type(entry) is LoggedPredicate]
 
     def raise_limits(self, scale: int) -> None:
-        """Let later fetches bring more, and try those again that were too large."""
+        """Increase the fetch limits, and allow refused predicates to be fetched again."""
         self.scale, self._refused = scale, {}
 
     def widened(self, predicate: Predicate) -> Predicate:
-        """Return the predicate to fetch in place of this one. The children of a new parent share one fetch."""
+        """Return the predicate to fetch, which may be broader than `predicate`.
+
+        For example, all children of a newly inserted parent share one fetch.
+        """
         if type(predicate) is Prefix and predicate.whole and predicate.whole in self.entries:
             return predicate.whole
         if (
@@ -217,9 +223,9 @@ class FetchedPredicates:
         return predicate
 
     def is_available(self, predicate: Predicate) -> bool:
-        """Return whether the rows of a predicate need no fetch; take them from a cache if one has them.
+        """Return whether a predicate's rows are already fetched or can be taken from a cache.
 
-        Raise NeedsServer if an earlier fetch of the predicate was refused.
+        Raises NeedsServer if an earlier fetch of the predicate was refused.
         """
         if predicate in self._refused:
             raise NeedsServer(self._refused[predicate])
@@ -242,7 +248,7 @@ class FetchedPredicates:
         return True
 
     def take_if_empty(self, predicate: Predicate) -> bool:
-        """Return whether a unique key is known to have no row. If so, results may depend on it from now on."""
+        """Return whether a unique key is known to match no row, and if so, mark it as loaded."""
         if predicate in self._refused or not self.is_available(predicate):
             return False
         entry = self.entries[predicate]
@@ -271,14 +277,17 @@ class FetchedPredicates:
         for predicate, rows in found.items():
             if isinstance(rows, str):
                 self._refused[predicate] = rows
-            # another task may be faster
+            # Another task may have fetched the predicate in the meantime.
             elif (known := _known_from(predicate, rows)) not in entries:
                 self._fill(LoggedPredicate("", EMPTY_RW_SETS, predicate=known), rows, time)
 
     def _request(
         self, predicates: Sequence[Predicate], limits: FetchLimits
     ) -> Flow[tuple[int, dict[Predicate, list[Row] | str]]]:
-        """Return the time of one snapshot, and the rows of each predicate in it, or why there are none."""
+        """Fetch predicates in one snapshot.
+
+        Returns the snapshot's time, and each predicate's rows or the reason why its fetch failed.
+        """
         session, log, database = self._session, self._log, self._session.database
         batches, fetches = fetch_queries(self._layouts, predicates, limits, database.capabilities)
         was_exact = database.capabilities.has_exact_json_reals
@@ -302,7 +311,7 @@ class FetchedPredicates:
             is_of_leader = results is None
             if results is not None:
                 log.mark_follower_read()
-            # Without a version table, the clock would fail the fetch too.
+            # Without a version table, the clock query would fail the combined statement.
             elif len(predicates) == 1 and predicates[0].columns and database.clock.latest:
                 results = (
                     yield from send_as_one(partial(send_query, session), wire_statements)
@@ -318,7 +327,7 @@ class FetchedPredicates:
         return time, found
 
     def _predicates_to_fetch(self, missing: Sequence[Predicate]) -> Sequence[Predicate]:
-        """Return these predicates and their siblings, each once, without those that are fetched already."""
+        """Return `missing` plus siblings, without duplicates or already fetched predicates."""
         if len(missing) > _MAX_PREDICATES:
             raise NeedsServer("it uses too many rows")
         predicates, entries = self._log.row_cache.with_siblings(missing), self.entries
@@ -330,7 +339,7 @@ class FetchedPredicates:
     def _ask_replica(
         self, replica: ReplicaReads, fetches: Sequence[WireStatement], options: CallOptions | None
     ) -> Flow[tuple[int, list[WireResult]] | None]:
-        """Return the replica's time and its results for the fetches; None if a node has to answer."""
+        """Fetch from the replica. Return its time and results, or None if the server is needed."""
         if options is None or not options.allows_replica:
             return None
         return (yield from replica.fetch(self._session, self._log, fetches, options))
@@ -352,7 +361,7 @@ class FetchedPredicates:
         batches: Sequence[PredicateBatch],
         results: Sequence[WireResult],
     ) -> Flow[dict[LoggedPredicate, NewRows]]:
-        """Return the steps whose rows differ in the results of `refetch`. Other tasks run meanwhile."""
+        """Return the predicates whose refetched rows differ. Yields to other tasks periodically."""
         found = yield from unpack_predicates(batches, results)
         changes, work = dict[LoggedPredicate, NewRows](), 0
         for entry in entries:
@@ -374,7 +383,7 @@ class FetchedPredicates:
         return changes
 
     def replace(self, changes: Mapping[LoggedPredicate, NewRows], time: int) -> None:
-        """Store the rows that predicates have at this time. Drop a predicate that can no longer be fetched."""
+        """Store the rows refetched at `time`, and drop predicates that can no longer be fetched."""
         self.table_cache.invalidate({entry.predicate.table for entry in changes})
         for entry, (rows, _) in changes.items():
             if isinstance(rows, str):
@@ -385,14 +394,14 @@ class FetchedPredicates:
 
 
 def _known_from(predicate: Predicate, rows: Sequence[Row]) -> Predicate:
-    """Return the widest predicate that has just the rows which were fetched for this one."""
+    """Return the broadest predicate that the fetched `rows` fully cover."""
     if type(predicate) is Prefix and predicate.whole and len(rows) < predicate.length:
         return predicate.whole
     return predicate
 
 
 def _are_same(before: Sequence[Row], after: Sequence[Row]) -> bool:
-    """Compare rows by value and type: unlike `==`, this tells 1 from 1.0."""
+    """Compare rows by value and type. Unlike `==`, this distinguishes 1 from 1.0."""
     return encode(tuple(before)) == encode(tuple(after))
 
 

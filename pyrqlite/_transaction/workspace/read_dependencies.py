@@ -1,11 +1,11 @@
-"""Decide which fetched rows the results of the sandbox depend on, and add those to the read set.
+"""Determine which fetched rows a sandbox result depends on, and add them to the read set.
 
-Fetching a row does not yet make it a dependency. `UPDATE t SET n = n + 1 WHERE id = 7` shows the program only that
-the row exists, and the commit runs it again on the current value. If all fetched rows were validated, two such
-increments would conflict.
+Fetching a row does not make it a dependency. `UPDATE t SET n = n + 1 WHERE id = 7` reveals only
+that the row exists, and the commit reruns it on the current value. If all fetched rows were
+validated, two such increments would conflict.
 
-Values are tracked by table. A result that shows a table depends on all predicates loaded for it, and for every
-table from which a write may have copied values into it.
+Dependencies on values are tracked per table. A result that reads a table depends on all predicates
+loaded for that table, and for any table whose values a write may have copied into it.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ _EXISTENCE, _NOTHING = ResultScope.EXISTENCE, ResultScope.NOTHING
 
 
 class Dependencies:
-    """Adds to the read set the regions that each result of the sandbox depends on. It sends nothing."""
+    """Adds the conflict ranges of sandbox results to the read set. Sends no requests."""
 
     def __init__(self, log: StatementLog) -> None:
         self._log, self._read_set = log, log.read_set
@@ -38,14 +38,15 @@ class Dependencies:
         self._unshown: defaultdict[str, dict[LoggedPredicate, None]] = defaultdict(dict)
         self._sources: defaultdict[str, set[str]] = defaultdict(set)
         self._fetched: set[str] = set()  # the tables that have a fetched predicate
-        self._observed: set[str] = set()  # the tables on whose values a result has ever rested
-        # The tables in which a trigger, a cascade or REPLACE has kept or made rows because of what it has read.
+        self._observed: set[str] = set()  # tables whose values some result depends on
+        # Tables in which a row's existence may depend on data read by a trigger, cascade or
+        # REPLACE.
         self._with_uncertain_keys: set[str] = set()
 
     # Predicates
 
     def watch(self, layout: TableLayout, entry: LoggedPredicate) -> None:
-        """Have later requests ask whether the rows of a predicate have changed."""
+        """Add a predicate to the read set, so that later probes detect changes to its rows."""
         read_set, predicate = self._read_set, entry.predicate
         entry.conflict_ranges = ranges_of(layout, predicate, entry.rows)
         read_set.add(entry, entry.conflict_ranges, OBSERVED if entry.is_observed else PREFETCHED)
@@ -62,18 +63,18 @@ class Dependencies:
         return table in schema.references or self._log.changes_schema
 
     def add_loaded(self, entry: LoggedPredicate) -> None:
-        """Record that the next result from its table may show the rows of this predicate."""
+        """Record that a predicate is loaded, so the next result from its table may depend on it."""
         if not entry.is_observed:
             self._unshown[entry.predicate.table][entry] = None
 
     # Results
 
     def add_sources(self, table: str, sources: Iterable[str]) -> None:
-        """Record that rows of other tables may have gone into a table."""
+        """Record that `table` may contain values copied from the `sources` tables."""
         self._sources[table].update(sources)
 
     def record_result(self, entry: LoggedStatement, attempt: SandboxRun) -> None:
-        """Have the commit validate what a result rests on."""
+        """Record a result's dependencies for validation at commit."""
         assert entry.bound_plan is not None
         entry.bound_plan.tables = attempt.read | attempt.checked
         if attempt.plan.shows is _EXISTENCE and (existence := self._existence(entry, attempt)):
@@ -83,7 +84,7 @@ class Dependencies:
         self.add_effect(attempt)
 
     def add_effect(self, attempt: SandboxRun) -> None:
-        """Record where a write may have put what it has read."""
+        """Record the data flow from the tables that a write read to the tables that it changed."""
         plan = attempt.plan
         if not plan.is_direct or plan.may_replace or len(attempt.read) > 1:
             for layout in plan.written:
@@ -92,16 +93,16 @@ class Dependencies:
                     self._with_uncertain_keys.add(layout.name)
 
     def show_undone(self, entry: LoggedStatement) -> None:
-        """Validate all that could make an undone write fail: the commit does not run it."""
+        """Depend on every row that could make an undone write fail, since the commit skips it."""
         if entry.is_local and entry.bound_plan is not None and entry.bound_plan.plan.target:
             self._show(entry, self._with_sources(entry.bound_plan.tables))
 
     def has_observed(self, table: str) -> bool:
-        """Return whether a result has ever rested on the values of a table."""
+        """Return whether any result has depended on the values in `table`."""
         return table in self._observed
 
     def observed_tables(self, entry: LoggedStatement, attempt: SandboxRun) -> list[str]:
-        """Return the tables whose rows a result may show."""
+        """Return the tables whose rows may have influenced a result."""
         if attempt.error is not None or (entry.is_undone and attempt.plan.target):
             return self._with_sources(attempt.read | attempt.checked)
         is_blind = attempt.plan.shows is _NOTHING and not attempt.shows_next_key
@@ -113,7 +114,10 @@ class Dependencies:
         return reachable(tables, lambda table: self._sources.get(table, ()))
 
     def _existence(self, entry: LoggedStatement, attempt: SandboxRun) -> set[ConflictRange] | None:
-        """Return the regions of a write that shows only that its rows exist. So increments do not conflict."""
+        """Return the conflict ranges for a write that reveals only that its rows exist.
+
+        These ranges keep concurrent increments from conflicting. Returns None for other writes.
+        """
         if attempt.plan.shows is not _EXISTENCE or attempt.error or entry.is_undone:
             return None
         if self._log.changes_schema:  # other writers set no versions for a new unique index
@@ -154,7 +158,7 @@ class Dependencies:
         attempt: SandboxRun,
         predicates: Mapping[Predicate, LoggedPredicate],
     ) -> bool:
-        """Return whether others are known to have changed rows that a result may show."""
+        """Return whether a result depends on rows that are marked as possibly stale."""
         scan, rows = attempt.plan.changed, entry.bound_plan.rows if entry.bound_plan else ()
         if len(rows) == 1 and scan and self._existence(entry, attempt):
             predicate = scan.only_predicate(rows[0])

@@ -1,23 +1,25 @@
-"""Answer a loop's lookups by unique key from one fetch of the whole table.
+"""Serve repeated unique key lookups from a cached copy of the whole table.
 
-A write needs the rows that have its keys, so a loop of INSERTs or UPDATEs would wait for a request each time. Once
-those requests have cost more than the whole table would, the table is fetched. The copy is only a cache: the
-sandbox and the read set get the same narrow predicates as without it.
+Each write needs the rows that match its keys, so a loop of INSERTs or UPDATEs makes one request per
+statement. Once those requests have cost more than the whole table would, the table is fetched. The
+sandbox and the read set still get the same narrow predicates as without the cache.
 
-rule                                                      without it
+rule                                                without it
 
-The limits of a copy grow with the fetches before it.     A short loop would download a large table.
+The size limit for a copy grows with the number     A short loop would download a large table.
+of earlier fetches.
 
-After a copy that was refused or hardly used, the next    A loop that gains nothing would pay again and again.
-one takes twice as many fetches.
+After a refused or rarely used copy, the fetch      A loop that does not benefit would keep paying
+threshold doubles.                                  for copies.
 
-Probes watch the table, and a change drops the copy.      Its rows would pass for those of a later time.
+Probes cover the table, and any change discards     Outdated rows would be treated as current.
+the copy.
 
-A result that shows more than the success of a write      A change from before the statement would be a conflict, or
-waits until the copy's rows are fetched again.            cause an error that SQLite would not give.
+Cached rows are refetched before returning          A change committed before the statement would
+anything but a write's success.                     cause a conflict or a spurious error.
 
-A copy ends after five seconds, and with each new lock.   A write would miss what others have committed long ago,
-                                                          or under that lock.
+A copy expires after five seconds or when a lock    A write would miss old commits, or commits by
+is acquired.                                        the previous lock holder.
 """
 
 from __future__ import annotations
@@ -46,12 +48,12 @@ from pyrqlite.types import Value
 
 _PREDICATES_BEFORE_CACHE = 4
 _FETCHES_BEFORE_COPY = 20
-# So much of a table costs less than one fetch by key.
+# Copying this much data costs less than one fetch by key.
 _PER_FETCH = FetchLimits(rows=100, bytes=8192)
-# The last attempt may bring 32,000 rows and 2.5 MB.
+# Limits the largest copy to 32,000 rows and 2.5 MB.
 _MAX_FETCHES = 320
 _MAX_SECONDS = 5.0
-_DIGITS = re.compile("[0-9]{1,18}")  # more may not fit in 64 bits
+_DIGITS = re.compile("[0-9]{1,18}")  # more digits might overflow 64 bits
 _COLLATIONS: dict[str, Callable[[str], str]] = {
     "NOCASE": fold,
     "RTRIM": lambda text: text.rstrip(" "),
@@ -59,14 +61,14 @@ _COLLATIONS: dict[str, Callable[[str], str]] = {
 
 
 def _with_integer_affinity(column: Column, value: Value) -> Value:
-    """Convert a text of digits for an integer column, as SQLite does. Keys from a CSV file are such texts."""
+    """Apply INTEGER affinity to a string of digits, such as a key read from a CSV file."""
     if type(value) is str and column.affinity == "INTEGER" and _DIGITS.fullmatch(value):
         return int(value)
     return value
 
 
 class _CacheIndex:
-    """The rows of a copy by one unique key."""
+    """An index on one unique key of a cached table."""
 
     def __init__(self, layout: TableLayout, key: Sequence[str], rows: Sequence[Row]) -> None:
         table, pick = layout.table, layout.picker(key)
@@ -83,12 +85,12 @@ class _CacheIndex:
         )
 
     def find(self, values: Row) -> list[Row] | None:
-        """Return the rows that have these values; None if SQLite may compare them in another way."""
+        """Return the rows matching `values`, or None if SQLite might compare them differently."""
         values = tuple(map(_with_integer_affinity, self._columns, values))
         if not (self._is_comparable and all(map(is_unconverted, self._columns, values))):
             return None
         for value in values:
-            if type(value) is str and "\0" in value:  # NOCASE stops there
+            if type(value) is str and "\0" in value:  # NOCASE stops comparing at a NUL
                 return None
         row = self._rows.get(self._key(values))
         return [] if row is None else [row]
@@ -103,7 +105,7 @@ class _CachedTable:
 
 
 class TableCache:
-    """The copies of tables in one transaction, and the counts that decide when to fetch one. It sends nothing."""
+    """A transaction's cached tables, and the counters that decide when to cache a table."""
 
     def __init__(self, layouts: TableLayouts, read_set: ReadSet, *, is_allowed: bool) -> None:
         self._layouts, self._read_set = layouts, read_set
@@ -113,7 +115,7 @@ class TableCache:
         self._wasted: defaultdict[str, int] = defaultdict(int)
         self._is_allowed = is_allowed
         self._last_lock: object = None
-        self.is_active = False  # a short transaction does not even count its fetches
+        self.is_active = False  # stays false in short transactions, which skip the counting
         # The replica served the last fetch, so a copy would save no request.
         self.uses_replica = False
         # By table: the predicates whose rows came from a copy and have not been fetched since.
@@ -141,7 +143,7 @@ class TableCache:
         return due
 
     def add(self, table: str, rows: Sequence[Row] | str, time: int) -> None:
-        """Keep all rows that a table has at this time. A text in their place means that the fetch was refused."""
+        """Cache a table's rows as of `time`. If `rows` is a string, the fetch was refused."""
         self._fetches[table] = 0
         if isinstance(rows, str):
             self._wasted[table] += 1
@@ -153,7 +155,7 @@ class TableCache:
         )
 
     def get(self, predicate: Predicate) -> CachedRows | None:
-        """Return the rows of a predicate; None if it needs a fetch."""
+        """Return the cached rows that match a predicate, or None on a cache miss."""
         table, key, values, _, _ = predicate
         if (copy := self.copies.get(table)) is None:
             return None
@@ -171,7 +173,7 @@ class TableCache:
         return CachedRows(rows, whole.read, whole.time)
 
     def drop(self, tables: Iterable[str], *, is_wasted: bool = False) -> None:
-        """Forget the copies of these tables, and count their fetches from zero."""
+        """Discard the cached copies of `tables` and reset their fetch counters."""
         for table in tables:
             self._fetches.pop(table, None)
             copy = self.copies.pop(table, None)
@@ -206,5 +208,5 @@ class TableCache:
             self.unconfirmed.pop(table, None)
 
     def clear(self) -> None:
-        """Drop all tables."""
+        """Discard all cached tables."""
         self.drop([*self._fetches])

@@ -1,41 +1,40 @@
-"""The workspace of a transaction: a sandbox that follows its log, and the fetched rows that this needs.
+"""A transaction's workspace: a sandbox kept in sync with the statement log, plus fetched rows.
 
-A statement has to see the transaction's earlier writes, which the server does not have yet. A dry run can show
-them, but it sends all of them again, so a long transaction would take quadratic time. Instead the statement runs in
-the sandbox, a local SQLite. The sandbox reports the predicates (conditions on one table, such as `id = 7`) whose
-rows it lacks; these are fetched, and the statement runs again.
+A statement must see the transaction's buffered writes. A dry run can provide that, but it resends
+all writes, so a long transaction would take quadratic time. Instead, the statement runs in the
+sandbox, a local SQLite database. The sandbox reports missing predicates (conditions on one table,
+such as `id = 7`), and the workspace fetches their rows and retries.
 
-Who owns what: the `Transaction` creates and closes the workspace. The workspace borrows a sandbox from a pool of
-the schema, and owns the fetched rows (`predicates`) and its position in the log. It never appends to
-`StatementLog.entries`:
-the caller uses `run`, appends the step, and then calls `accept`.
+Ownership: the `Transaction` creates and closes the workspace. The workspace borrows a sandbox from
+a per-schema pool, and owns the fetched rows (`predicates`) and its position in the log. It never
+appends to the log: the caller calls `run`, appends the entry, and then calls `accept`.
 
-The sandbox's state follows from the log and the fetched rows alone. So one mechanism, `_catch_up`, runs writes that
-were put off, repairs the sandbox after an interruption, and validates the steps after fetched rows have changed.
+The log and the fetched rows fully determine the sandbox's state. One method, `_catch_up`, can
+therefore run postponed writes, repair the sandbox after an interruption, and revalidate entries
+after fetched rows have changed.
 
-rule                                                      without it
+rule                                                without it
 
-The sandbox holds the first `_applied` steps. If it may   A statement that was abandoned or interrupted would leave
-hold more, `_extra` says so, and it is reset before its   rows that later ones see.
-next use.
+The sandbox reflects the first `_applied`           Later statements would see rows left by an
+entries. If `_extra` is set, it is reset before     abandoned or interrupted statement.
+reuse.
 
-`_extra` is set to True before a statement runs in the    An exception from a signal handler would leave half a
-sandbox, and is cleared only afterwards.                  statement unnoticed.
+`_extra` is True while a statement runs in the      An exception from a signal handler could leave a
+sandbox.                                            partial statement undetected.
 
-Fetched rows are kept as the server has them, without     The sandbox could not be rebuilt, nor the rows compared
-the transaction's writes.                                 with a second fetch.
+Fetched rows are stored without the transaction's   The sandbox could not be rebuilt, and refetched
+writes.                                             rows could not be compared.
 
-A result counts only if its run has missed no rows.       A row that was not fetched would look like a row that does
-                                                          not exist.
+A result is used only if no rows were missing.      An unfetched row would appear not to exist.
 
-Whenever a local step runs again, its result is compared  The transaction would continue on rows that contradict
-with the observed one.                                    what the program has seen.
+Every replayed result is compared with the          The transaction would continue with rows that
+observed result.                                    contradict what the application saw.
 
-A write that only the server can run marks what it        The sandbox would answer from the rows before that write.
-changes as stale.
+A write that runs only on the server marks its      The sandbox would return rows from before that
+tables as stale.                                    write.
 
-A new statement that cannot run here raises NeedsServer,  The result could differ from that of the server.
-and gets a dry run.
+An unsupported statement raises NeedsServer and     Its result could differ from the server's.
+falls back to a dry run.
 """
 
 from __future__ import annotations
@@ -75,7 +74,7 @@ if TYPE_CHECKING:
     from pyrqlite._sandbox.transaction_sandbox import TransactionSandbox
 
 _MAX_IDLE = 16
-_MAX_IDLE_BYTES = 5_000_000  # for the compiled statements of a pool
+_MAX_IDLE_BYTES = 5_000_000  # total size of a pool's prepared statements
 
 
 def _new_pool(encoding: str) -> deque[TransactionSandbox]:
@@ -85,21 +84,24 @@ def _new_pool(encoding: str) -> deque[TransactionSandbox]:
 def take_sandbox(
     schema: Schema, encoding: str, statistics: Statistics | None, *, is_in_file: bool = False
 ) -> TransactionSandbox:
-    """Return a sandbox without rows. Do not give one back that `is_in_file`: forked processes would share it."""
+    """Return an empty sandbox, from the pool if possible.
+
+    Never return a file-backed sandbox to the pool, because forked processes would share the file.
+    """
     idle: deque[TransactionSandbox] = deque() if is_in_file else schema.keep(_new_pool, encoding)
     try:
         while (sandbox := idle.pop()).statistics is not statistics:
             continue  # it predates an ANALYZE
     except IndexError:
-        from pyrqlite._sandbox.transaction_sandbox import TransactionSandbox  # it imports apsw
+        from pyrqlite._sandbox.transaction_sandbox import TransactionSandbox  # imports apsw
 
         return TransactionSandbox(schema, encoding, statistics, is_in_file=is_in_file)
     return sandbox
 
 
 def release_sandbox(schema: Schema, encoding: str, sandbox: TransactionSandbox) -> None:
-    """Keep a sandbox for another transaction of any connection, as long as the schema holds."""
-    with fork_barrier():  # a rollback is not a flow
+    """Reset a sandbox and return it to the schema's pool, which all connections share."""
+    with fork_barrier():  # a rollback runs outside any flow, so it needs its own barrier
         sandbox.reset()
     idle, size = schema.keep(_new_pool, encoding), sandbox.cached_bytes
     if idle:
@@ -114,22 +116,22 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-# Each level of a join, of triggers or of a cascade is a request.
+# Each level of joins, triggers or cascades takes one round trip.
 _MAX_ROUNDS = 8
-# Loading several rows at once may make SQLite recompile its statements, which a few keys do not repay.
+# A batch load may force SQLite to recompile its statements, so it pays off only for many keys.
 _MIN_KEY_BATCH, _MAX_KEY_BATCH = 32, 250
-_WORK_PER_STATEMENT = 5  # a statement takes as long as so many rows
+_WORK_PER_STATEMENT = 5  # the cost of one statement, in rows
 
 
 class _Missing(Exception):
-    """The sandbox has to wait until these predicates are fetched; if there are none, until other tasks have run."""
+    """Suspends sandbox work to fetch `predicates` or, if there are none, to let other tasks run."""
 
     def __init__(self, predicates: Sequence[Predicate] = ()) -> None:
         self.predicates = predicates
 
 
 class Workspace:
-    """Runs statements locally, after the writes of a transaction."""
+    """Runs statements locally, on top of a transaction's buffered writes."""
 
     def __init__(self, session: Session, log: StatementLog, schema: Schema) -> None:
         self._session, self._log = session, log
@@ -140,17 +142,18 @@ class Workspace:
         self.statistics = session.database.schema_cache.statistics
         self._dependencies = Dependencies(log)
         self.predicates = FetchedPredicates(session, log, schema, self._dependencies)
-        # Fetched rows have changed, and the results of the steps have not been compared since.
+        # Fetched rows have changed, and the logged results have not been rechecked yet.
         self.has_new_rows = False
         self._sandbox: TransactionSandbox | None = None
-        # How many steps of the log the sandbox holds, and how many parameter rows of the next one.
+        # The number of log entries applied to the sandbox, and of parameter sets of the next entry.
         self._applied = self._applied_rows = 0
-        # What the sandbox holds beyond that: nothing (False), a step not yet accepted, or anything (True).
+        # Further changes in the sandbox: none (False), an entry awaiting `accept`, or unknown
+        # (True).
         self._extra: LoggedStatement | bool = False
         self._work = 0
-        # The predicates that a statement has missed, and that are not loaded yet; the next one last.
+        # A statement's missing predicates that still have to be loaded, in reverse order.
         self._loading: tuple[BoundPlan, list[Predicate]] | None = None
-        # The tables that the first `_examined` steps have dropped, altered or written without the sandbox.
+        # Tables dropped, altered, or written outside the sandbox by the first `_examined` entries.
         self._disturbed: set[str | None] = set()
         self._examined = 0
         self._is_closed = False
@@ -162,11 +165,11 @@ class Workspace:
         sandbox, self._sandbox, self._is_closed = self._sandbox, None, True
         if sandbox is None or self._extra is True or sandbox.is_in_file:
             return
-        if not self._log.changes_schema:  # else its schema is about to be old
+        if not self._log.changes_schema:  # after DDL, the pool's schema is about to be outdated
             release_sandbox(self.schema, self._encoding, sandbox)
 
     def check_schema(self, schema: Schema) -> None:
-        """Raise NeedsServer unless this schema is that of the workspace, except for the driver's own tables."""
+        """Raise NeedsServer if `schema` differs from the workspace's, ignoring driver tables."""
         if schema is not self._equal_schema:
             if not schema.has_same_objects(self.schema):
                 raise NeedsServer("the schema has changed")
@@ -174,25 +177,28 @@ class Workspace:
 
     @property
     def has_old_server(self) -> bool:
-        """Whether a node may have an SQLite before 3.53."""
+        """Whether any node may be running SQLite older than 3.53."""
         return not self._capabilities.has_exact_json_reals
 
     def raise_limits(self, cost: int) -> None:
-        """Raise the fetch limits to match the `cost` of the dry runs so far, in rows, and retry refused writes."""
+        """Scale up the fetch limits for the total dry run `cost`, in rows.
+
+        Writes that the sandbox refused are then retried.
+        """
         self.cost = cost
         if (scale := scale_for(cost)) != self.predicates.scale:
             self.predicates.raise_limits(scale)
             if any(each.bound_plan and each.bound_plan.refused_at for each in self._log.writes):
                 self._extra = True
 
-    # New steps. The caller adds each to the log, and then calls `accept`.
+    # New statements. The caller logs each statement and then calls `accept`.
 
     def run(self, entry: LoggedStatement) -> Flow[SandboxRun]:
-        """Run a statement after all steps. Raises NeedsServer, and SerializationError."""
+        """Run a new statement in the sandbox. May raise NeedsServer or SerializationError."""
         bound_plan = entry.bound_plan
         assert bound_plan is not None
         self._work += _WORK_PER_STATEMENT
-        # Else a loop that needs no server could not be cancelled.
+        # Yield periodically, so that a loop without requests can be cancelled.
         if self._work > WORK_BEFORE_YIELD:
             yield from self._wait_for((), 0)
         rounds = 0
@@ -205,41 +211,42 @@ class Workspace:
             except _Missing as missing:
                 predicates = missing.predicates
             else:
-                # A query and a write that fails leave nothing behind.
+                # Queries and failed writes leave the sandbox unchanged.
                 self._extra = entry if attempt.plan.target and not attempt.error else False
                 return attempt
             rounds += bool(predicates)
             yield from self._wait_for(predicates, rounds)
 
     def define(self, write: Write) -> Flow[None]:
-        """Run DDL after all steps. Raises NeedsServer, and SerializationError."""
+        """Run new DDL in the sandbox. May raise NeedsServer or SerializationError."""
         yield from self._with_sandbox(
             lambda sandbox: self._define(sandbox, write, is_accepted=False)
         )
         self._extra = write
 
     def observes_possibly_stale(self, entry: LoggedStatement, attempt: SandboxRun) -> bool:
-        """Return whether others are known to have changed rows that a result may show."""
+        """Return whether a result depends on rows that are marked as possibly stale."""
         return self._dependencies.observes_possibly_stale(entry, attempt, self.predicates.entries)
 
     def observed_tables(self, entry: LoggedStatement, attempt: SandboxRun) -> list[str]:
-        """Return the tables whose rows a result may show."""
+        """Return the tables whose rows may have influenced a result."""
         return self._dependencies.observed_tables(entry, attempt)
 
     def accept(self, entry: LoggedStatement, attempt: SandboxRun | None = None) -> None:
-        """Confirm that the step which has just run is now in the log, and record what its result depends on."""
+        """Confirm that the statement that just ran was logged, and record its dependencies."""
         if attempt is not None:
-            observed = attempt.visible_result()  # the program gets the rows, and they may be large
+            observed = attempt.visible_result()  # rows may be large, so keep only their digest
             entry.observed = Digest.of(observed, entry.is_ordered) if attempt.rows else observed
             self._dependencies.record_result(entry, attempt)
-        # If this fails, another task has used the transaction meanwhile, and `_catch_up` repairs the sandbox.
+        # If this condition is false, another task has used the transaction in the meantime, and
+        # `_catch_up` will repair the sandbox.
         extra = self._extra
         if (extra is entry or extra is False) and self._applied == len(self._log.entries) - 1:
             self._applied += extra is entry or type(entry) is not Write
             self._extra = False
 
     def show_undone(self, entries: Iterable[LoggedStatement]) -> None:
-        """Have the commit validate what the success of undone writes has shown."""
+        """Make the commit validate the rows on which the success of undone writes depended."""
         if self._log.is_serializable:
             for entry in entries:
                 self._dependencies.show_undone(entry)
@@ -247,15 +254,18 @@ class Workspace:
     # The schema after DDL
 
     def own_schema(self) -> Flow[Schema]:
-        """Return the schema after the DDL so far. Raises NeedsServer, and SerializationError."""
+        """Return the schema including uncommitted DDL.
+
+        May raise NeedsServer or SerializationError.
+        """
         return self._with_sandbox(lambda sandbox: sandbox.describe())
 
     def whole_tables(self) -> Flow[frozenset[str]]:
-        """Return the tables that the transaction has made, and all of whose rows are here."""
+        """Return the tables created by this transaction whose rows are all in the sandbox."""
         return self._with_sandbox(lambda sandbox: sandbox.whole_tables)
 
     def is_intact(self, table: str) -> bool:
-        """Return whether a table is one of the server, and the sandbox has run all writes to it."""
+        """Return whether a table exists on the server and all its writes ran in the sandbox."""
         for entry in self._log.entries[self._examined :]:
             if isinstance(entry, Write) and (entry.changes_schema or not entry.is_local):
                 ddl = entry.definition
@@ -264,7 +274,7 @@ class Workspace:
         return table in self.schema.tables and table not in self._disturbed
 
     def _with_sandbox(self, action: Callable[[TransactionSandbox], T]) -> Flow[T]:
-        """Call a function after all steps. If that is interrupted, the sandbox is filled anew."""
+        """Call `action` on an up-to-date sandbox. If it is interrupted, the sandbox is rebuilt."""
         sandbox = yield from self._catch_up()
         self._extra = True
         try:
@@ -284,11 +294,12 @@ class Workspace:
     # Validation
 
     def replace_rows(self, changes: Mapping[LoggedPredicate, NewRows], time: int) -> None:
-        """Store the rows that a second fetch has found at this time. The caller must then run `compare`."""
+        """Store the rows refetched at `time`. The caller must then run `compare`."""
         if not changes:
             return
         self._extra = True
-        # After increments no result rests on the values, unless ROLLBACK TO makes the success of one a result.
+        # Increments do not depend on the old values and need no replay, unless a ROLLBACK TO could
+        # turn their success into a result to validate.
         self.has_new_rows |= bool(self._log.savepoints) or any(
             self._dependencies.has_observed(entry.predicate.table) or not new.has_same_keys
             for entry, new in changes.items()
@@ -296,14 +307,14 @@ class Workspace:
         self.predicates.replace(changes, time)
 
     def compare(self) -> Flow[None]:
-        """Run the steps again if fetched rows have changed. Raise SerializationError if a result differs."""
+        """Replay the log if fetched rows changed. Raises SerializationError if a result differs."""
         if self.has_new_rows:
             yield from self._catch_up()
 
     # The log
 
     def _catch_up(self) -> Flow[TransactionSandbox]:
-        """Bring the sandbox to the end of the log. Raise SerializationError if a result differs now."""
+        """Apply all pending log entries. Raises SerializationError if a result has changed."""
         place, rounds = 0, 0
         while True:
             sandbox = self._clean_sandbox()
@@ -328,11 +339,11 @@ class Workspace:
                             f"this transaction cannot write to the client's temporary folder ({reason}): "
                             "free some space there, or set TMPDIR to another folder"
                         ) from reason.__cause__
-                    raise entry.conflict() from None  # it could run before others changed its rows
+                    raise entry.conflict() from None  # it ran here before its rows changed
                 entry.bound_plan.refused_at = self.predicates.scale
 
     def _clean_sandbox(self) -> TransactionSandbox:
-        """Return a sandbox that holds the first `_applied` steps and nothing else; reset it if necessary."""
+        """Return a sandbox that reflects exactly the first `_applied` entries, resetting if needed."""
         if self._is_closed:
             raise OperationalError(
                 "the transaction was rolled back, by another task, while this statement ran: it has no effect"
@@ -351,14 +362,14 @@ class Workspace:
         if FOREIGN_KEYS_OFF in self._log.pragmas:
             self._sandbox.enforce_foreign_keys(False)
         entries = self._log.entries
-        while self._applied < len(entries):  # it need not follow what the server has answered
+        while self._applied < len(entries):  # skip reads that ran on the server
             if type(entry := entries[self._applied]) is not LoggedStatement or entry.is_local:
                 break
             self._applied += 1
         return self._sandbox
 
     def _apply(self, sandbox: TransactionSandbox, entry: LoggedStatement | LoggedSavepoint) -> None:
-        """Run the next step of the log, or a part of it."""
+        """Apply the next log entry to the sandbox, or one batch of its parameter sets."""
         is_done = True
         if isinstance(entry, LoggedSavepoint):
             self._extra = True
@@ -376,12 +387,15 @@ class Workspace:
         self._extra = False
 
     def _is_needed(self, entry: LoggedStatement) -> bool:
-        # At READ COMMITTED undone statements promise nothing.
+        # At READ COMMITTED, undone statements are not validated.
         is_forgotten = entry.is_undone and not self._log.is_serializable
         return (entry.is_local or isinstance(entry, Write)) and not (entry.is_void or is_forgotten)
 
     def _apply_statement(self, sandbox: TransactionSandbox, entry: LoggedStatement) -> bool:
-        """Run a step of the log in the sandbox, or mark its tables stale. Return False if parameter rows remain."""
+        """Replay a logged statement in the sandbox, or mark its tables as stale.
+
+        Returns False if some parameter sets remain to be applied.
+        """
         bound_plan = entry.bound_plan
         if bound_plan is not None and entry.is_local and entry.observed is not None:
             attempt = self._attempt(sandbox, bound_plan, bound_plan.rows)
@@ -403,7 +417,7 @@ class Workspace:
         return True
 
     def _apply_rows(self, sandbox: TransactionSandbox, bound_plan: BoundPlan) -> bool:
-        """Run some rows of a write whose result was certain, or has come from a dry run."""
+        """Apply one batch of a write whose result was known in advance or came from a dry run."""
         rows = bound_plan.rows[self._applied_rows : self._applied_rows + WORK_BEFORE_YIELD]
         attempt = self._attempt(sandbox, bound_plan, rows)
         if attempt.error is not None:  # a PRAGMA may have deferred its foreign keys
@@ -417,9 +431,10 @@ class Workspace:
     def _attempt(
         self, sandbox: TransactionSandbox, bound_plan: BoundPlan, rows: Sequence[Row]
     ) -> SandboxRun:
-        """Run a statement, loading the available rows that it misses. Raise _Missing if some need a fetch.
+        """Run a statement, loading already fetched rows as needed.
 
-        On return `_extra` is True, and the caller has to set it.
+        Raises _Missing if more rows must be fetched. On return, `_extra` is True and the caller
+        must update it.
         """
         predicates = self.predicates
         self._extra = True
@@ -450,7 +465,7 @@ class Workspace:
         return attempt
 
     def _load(self, sandbox: TransactionSandbox, predicates: list[Predicate]) -> None:
-        """Load the rows of these predicates into the sandbox, last first. Stop at one whose fetch has failed."""
+        """Load `predicates` into the sandbox from the end of the list, stopping at a failed fetch."""
         entries = self.predicates.entries
         while predicates and (entry := entries.get(predicates[-1])) is not None:
             if self._work > WORK_BEFORE_YIELD:
@@ -466,7 +481,10 @@ class Workspace:
         self._loading = None
 
     def _load_keys(self, sandbox: TransactionSandbox, predicates: list[Predicate]) -> bool:
-        """Load and remove the last predicates together, if they are a list of keys. Return whether they are."""
+        """Load and remove a batch of similar key lookups from the end of `predicates`.
+
+        Returns False if there are too few to batch.
+        """
         last, batch = predicates[-1], list[LoggedPredicate]()
         for each in islice(reversed(predicates), _MAX_KEY_BATCH):
             entry = self.predicates.entries.get(each)
@@ -484,8 +502,9 @@ class Workspace:
         return True
 
     def _wait_for(self, predicates: Sequence[Predicate], rounds: int) -> Flow[None]:
-        """Fetch the rows of these predicates; if there are none, only let other tasks run."""
-        if rounds > _MAX_ROUNDS:  # with a clock in a key, each run asks for another row
+        """Fetch the rows for `predicates`, or just yield to other tasks if there are none."""
+        # A key derived from the clock would request a new row on every run.
+        if rounds > _MAX_ROUNDS:
             raise NeedsServer("its rows lead to ever more rows")
         self._work = 0
         if predicates:
