@@ -1,15 +1,15 @@
-"""pyrqlite: a PEP 249 driver for rqlite, the distributed database of SQLite nodes kept in step by Raft.
+"""A PEP 249 driver for rqlite, the distributed database built on SQLite and Raft.
 
-Begin with `connect`. This package also exports the errors, the row factories and the types of PEP 249.
-`pyrqlite.aio` is the driver for asyncio, and `pyrqlite.sqlite3` has the interface of the standard module.
-Modules whose names begin with an underscore are private.
+Start with `connect`. This package also exports the exceptions, row factories and PEP 249 types.
+`pyrqlite.aio` provides the asyncio interface, and `pyrqlite.sqlite3` replaces the standard
+`sqlite3` module. Modules whose names start with an underscore are private.
 """
 
 from typing import TYPE_CHECKING
 
 from pyrqlite._fork_safety import fork_barrier as _fork_barrier
 
-# Every run of pytest imports this package, for its plugin. So names are imported when they are first used.
+# Names are imported lazily, because every pytest run imports this package to load its plugin.
 if TYPE_CHECKING:
     from pyrqlite._cluster.retry_policies import conflict_retry
     from pyrqlite._database.delivery.retry_guard import Attempts
@@ -146,10 +146,10 @@ _MODULES = (
     "_database.delivery.retry_guard",
     "_sql.identifiers",
     "_sql.schema",
-    "feed",  # last, since looking for a name imports each module before it, and this one is a leaf
+    "feed",  # optional, so it comes last: a lookup imports these modules in order
 )
 
-if not TYPE_CHECKING:  # else type checkers would accept every name
+if not TYPE_CHECKING:  # type checkers would accept any name if they saw `__getattr__`
 
     def __getattr__(name: str) -> object:
         with _fork_barrier():

@@ -1,4 +1,4 @@
-"""`python -m pyrqlite` is the command `pyrqlite`."""
+"""Run the command-line tool as `python -m pyrqlite`."""
 
 import sys
 

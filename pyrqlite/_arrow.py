@@ -1,7 +1,8 @@
-"""Convert results to Arrow tables, with pyarrow or nanoarrow. Both are optional, and imported on first use.
+"""Convert results to Arrow tables, using the optional pyarrow or nanoarrow package.
 
-SQLite has a type for each value, Arrow one for each column. So the type of a column is taken from its values,
-and from its declaration only if all are NULL. Values that no Arrow type holds exactly raise DataError.
+SQLite types are per value, while Arrow types are per column. A column's type is inferred from its
+values, or from its declared type if they are all NULL. DataError is raised if no single Arrow type
+can represent the values exactly.
 """
 
 from __future__ import annotations
@@ -12,15 +13,16 @@ from typing import Any
 from pyrqlite._sql.schema import affinity_of
 from pyrqlite.errors import DataError, NotSupportedError
 
-# The names that both packages have for their types.
+# Type names common to pyarrow and nanoarrow.
 _TYPES = {int: "int64", float: "float64", str: "string", bytes: "binary"}
 _EMPTY_TYPES = {"INTEGER": "int64", "REAL": "float64", "TEXT": "string", "BLOB": "binary"}
 
 
 def arrow_stream(columns: Sequence[tuple[str, str | None]], rows: Sequence[tuple[Any, ...]]) -> Any:
-    """Return these rows as an object with `__arrow_c_stream__`. `columns` are names and declared types.
+    """Return the rows as an object that implements `__arrow_c_stream__`.
 
-    Raises DataError if a column has values of types that Arrow cannot mix, NotSupportedError without a package.
+    `columns` holds `(name, declared type)` pairs. Raises DataError if a column mixes incompatible
+    types, and NotSupportedError if neither Arrow package is installed.
     """
     names = [name for name, _ in columns]
     values = [*zip(*rows, strict=True)] if rows else [()] * len(columns)
@@ -36,7 +38,7 @@ def arrow_stream(columns: Sequence[tuple[str, str | None]], rows: Sequence[tuple
 
 
 class ColumnTypes:
-    """Finds the schema of a stream, which Arrow needs before the first batch."""
+    """Infers a stream's schema, which Arrow needs before the first batch."""
 
     def __init__(self, columns: Sequence[tuple[str, str | None]]) -> None:
         self._columns = columns
@@ -44,13 +46,16 @@ class ColumnTypes:
         self._samples: list[dict[type, Any]] = [{} for _ in columns]
 
     def add(self, rows: Sequence[tuple[Any, ...]]) -> None:
-        """Look at more rows."""
+        """Record the value types that occur in `rows`."""
         for sample, values in zip(self._samples, zip(*rows, strict=True), strict=False):
             sample.update(zip(map(type, values), values, strict=True))
 
     @property
     def is_settled(self) -> bool:
-        """Whether further rows should fit. In a DECIMAL or an expression, a REAL may follow integers."""
+        """Whether later rows are expected to match the types seen so far.
+
+        Integers in a DECIMAL column or an expression are inconclusive, because floats may follow.
+        """
         return all(
             sample.keys() - {int, type(None)}
             or (declared and affinity_of(declared) != "NUMERIC")
@@ -59,7 +64,7 @@ class ColumnTypes:
         )
 
     def schema(self) -> Any:
-        """Return the schema for the rows so far. Raises DataError and NotSupportedError."""
+        """Return the pyarrow schema for the rows seen so far."""
         return _pyarrow().schema(
             (name, _typed(name, declared, [*sample.values()])[0])
             for (name, declared), sample in zip(self._columns, self._samples, strict=True)
@@ -72,7 +77,7 @@ def record_batch(schema: Any, rows: Sequence[tuple[Any, ...]]) -> Any:
     examples = {pa.type_for_alias(name): kind() for kind, name in _TYPES.items()}
     arrays = []
     for field, column in zip(schema, zip(*rows, strict=True), strict=True):
-        # The example stands for the earlier batches.
+        # Prepend a sample value to check compatibility with the earlier batches.
         kind, values = _typed(field.name, None, (examples.get(field.type), *column))
         if field.type != kind:
             raise DataError(
@@ -84,7 +89,7 @@ def record_batch(schema: Any, rows: Sequence[tuple[Any, ...]]) -> Any:
 
 
 def batch_reader(schema: Any, batches: Iterator[Any]) -> Any:
-    """Return an object with `__arrow_c_stream__` that takes each batch when it is asked for."""
+    """Wrap the batches in a lazy reader that implements `__arrow_c_stream__`."""
     return _pyarrow().RecordBatchReader.from_batches(schema, batches)
 
 
@@ -97,7 +102,7 @@ def _pyarrow() -> Any:
 
 
 def _typed(name: str, declared: str | None, values: Sequence[Any]) -> tuple[str, Sequence[Any]]:
-    """Return the Arrow type of a column, and its values. SQLite has a type for each value, not for each column."""
+    """Infer a column's Arrow type, and return it with the values converted to that type."""
     found = {*map(type, values)} - {type(None)}
     if not found:
         return _EMPTY_TYPES.get(affinity_of(declared), "null") if declared else "null", values

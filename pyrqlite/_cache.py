@@ -1,13 +1,15 @@
-"""Function caches that share one memory budget for the whole process.
+"""Function caches that share one process-wide memory budget.
 
-A limit on entries does not bound memory, since a parsed statement takes from a kilobyte to megabytes. So every
-cache whose keys grow with the application's SQL uses `sized_cache`.
+Limiting the number of entries would not bound memory, because a parsed statement can take anywhere
+from a kilobyte to megabytes. Every cache keyed by application SQL therefore uses `sized_cache`.
 
-A hit costs only a `functools.lru_cache` lookup. Behind that front, each entry has an estimated size and a time of
-last use. After every `_SWEEP_BYTES` of new entries, a sweep evicts the least recently used entries of all caches.
-It also empties the fronts, so that the next hit on each surviving entry is recorded.
+Each cache has two levels. The front is a `functools.lru_cache`, which keeps hits cheap. Behind it,
+a dict records each entry's estimated size and last use. After every `_SWEEP_BYTES` of new entries,
+a sweep evicts the least recently used entries across all caches. The sweep also clears the fronts,
+so that the next hit on each surviving entry is recorded.
 
-There is no lock, so forks and signal handlers are safe. A race at worst computes a value twice or delays a sweep.
+There is no lock, so the caches are safe across forks and in signal handlers. At worst, a race
+computes a value twice or delays a sweep.
 """
 
 from __future__ import annotations
@@ -41,7 +43,7 @@ class _CacheEntry:
 
 
 _Entries = dict[tuple[Any, ...], _CacheEntry]
-# The references are weak, and only a front refers to its entries, so a schema's cache dies with the schema.
+# Weak references let a per-schema cache and its entries be freed together with the schema.
 _fronts: set[weakref.ref[Any]] = set()
 _clock = count()
 _new_bytes = 0
@@ -77,8 +79,7 @@ def _add(entries: _Entries, key: tuple[Any, ...], value: Any) -> Any:
 
 
 def _estimate(values: Any, shared: list[SharedObject]) -> int:
-    """Return the approximate bytes of nested values, and append the `SharedObject` objects among
-    them to `shared`."""
+    """Estimate the size of nested values in bytes, collecting each `SharedObject` in `shared`."""
     size = 64 * len(values)
     for value in values:
         if isinstance(value, str):
@@ -89,7 +90,7 @@ def _estimate(values: Any, shared: list[SharedObject]) -> int:
             shared.append(value)
             size += (
                 value.estimated_bytes // 8
-            )  # for what this entry derives from it, such as a plan
+            )  # an allowance for derived data, such as a plan
         elif isinstance(value, type) and issubclass(value, tuple):  # a namedtuple class
             size += 4000 + 300 * len(vars(value))
     return size

@@ -1,13 +1,13 @@
-"""What the blocking and the asyncio connection share: options, session, modes, and recovery from interruptions.
+"""The base class of synchronous and asyncio connections.
 
-Nothing here does I/O. Work for the server is a flow: a generator of requests, which `Connection` or
-`AsyncConnection` runs.
+It holds the options, session and transaction mode, and recovers from interrupted writes. It does no
+I/O: server operations are flows (generators of requests) that the subclasses run.
 
-| rule                                                  | without it                                      |
-|-------------------------------------------------------|-------------------------------------------------|
-| the call after an interrupted write finds its outcome | a program might repeat a write that was applied |
-| a forked child gives up the writes of its parent      | both processes could commit them                |
-| dropping uncommitted writes gives a warning           | a forgotten `commit()` would go unnoticed       |
+| rule                                        | without it                                    |
+|---------------------------------------------|-----------------------------------------------|
+| the next call resolves an interrupted write | the application might repeat an applied write |
+| a forked child discards its parent's writes | both processes could commit them              |
+| discarding uncommitted writes warns         | a forgotten `commit()` would go unnoticed     |
 """
 
 from __future__ import annotations
@@ -59,15 +59,15 @@ T = TypeVar("T")
 
 
 def _invalidate_orphans(session: EngineSession) -> Flow[None]:
-    """Keep the interrupted writes of tasks and threads that have ended from being applied after later calls."""
+    """Invalidate interrupted writes from finished tasks and threads, so they cannot apply late."""
     for caller, writes in session.interrupted_writes.copy().items():
         if caller.is_alive() if isinstance(caller, threading.Thread) else not caller.done():
             continue
-        session.interrupted_writes.pop(caller, None)  # else each concurrent call would do the same
+        session.interrupted_writes.pop(caller, None)  # so that concurrent calls skip this caller
         try:
             for key, timeout in writes:
                 if key is not None and key.is_applied is None:
-                    with suppress(OutcomeUnknownError):  # it is not the outcome of this call
+                    with suppress(OutcomeUnknownError):  # the error belongs to another caller
                         yield from IdempotentWrite(session, timeout, is_lost=True).invalidate(key)
         except BaseException:
             session.interrupted_writes[caller] = writes
@@ -76,10 +76,13 @@ def _invalidate_orphans(session: EngineSession) -> Flow[None]:
 
 
 def resolve_interrupted_writes(session: EngineSession, flow: Flow[T]) -> Flow[T]:
-    """Find out whether the interrupted writes of this task or thread were applied, then run `flow`.
+    """Determine whether this task's or thread's interrupted writes were applied, then run `flow`.
 
-    Raises OutcomeUnknownError instead of running `flow` if one was applied, or if that cannot be found out. It is
-    raised once: the next call runs. A write with an idempotency key that was not applied never will be.
+    Unapplied writes that have an idempotency key are invalidated, so they can never apply later.
+
+    Raises:
+        OutcomeUnknownError: A write was applied, or its outcome cannot be determined. `flow` does
+            not run. The error is raised only once, so the next call proceeds normally.
     """
     yield from _invalidate_orphans(session)
     writes = session.interrupted_writes.pop(current_caller(), ())
@@ -113,7 +116,7 @@ _MAX_HELD_RECORDS = 1000
 
 
 def open_replica(options: Options, capabilities: Capabilities) -> EngineReplica:
-    """Return the replica that these options ask for. Raises InterfaceError if its path has another file."""
+    """Open the configured replica. Raise InterfaceError if an unrelated file is at its path."""
     with fork_barrier():
         from pyrqlite._replica import FileReplica
 
@@ -128,20 +131,21 @@ def _open_client() -> ClientObjects:
 
 
 class BaseConnection(Generic[R]):
-    """The state of a connection."""
+    """The state and I/O-free methods shared by `Connection` and `AsyncConnection`."""
 
     _cursor_class: ClassVar[type[BaseCursor]]
     _lock: Any
     # None after close(), and if __init__ has failed.
     _session_or_none: EngineSession | None = None
     _is_dropped = False
-    # The module of PEP 249 that it belongs to.
+    # The DB-API module that this class belongs to.
     _interface = "pyrqlite"
 
-    #: Makes a value from the bytes of each text in a result, as in `sqlite3`. With `str`, they must be UTF-8.
+    #: A callable that converts the bytes of each TEXT value, as in `sqlite3`. The default, `str`,
+    #: requires valid UTF-8.
     text_factory: Callable[[bytes], Any] = str
 
-    # PEP 249's optional extension: the errors as attributes.
+    # PEP 249's optional extension that exposes the exceptions as attributes.
     Warning = errors.Warning
     Error = errors.Error
     InterfaceError = errors.InterfaceError
@@ -154,7 +158,8 @@ class BaseConnection(Generic[R]):
     NotSupportedError = errors.NotSupportedError
 
     def __init__(self, options: Options[R]) -> None:
-        # Pools such as DBUtils take the first module with a `connect`, from this one upwards, for the driver.
+        # Pools such as DBUtils locate the driver by searching `__module__` and its parent packages
+        # for a `connect` function.
         self.__module__ = self._interface
         #: The arguments of `connect`, as read-only attributes.
         self.options = resolve(options)
@@ -162,9 +167,9 @@ class BaseConnection(Generic[R]):
         self.messages: list[tuple[type[BaseException], BaseException]] = []
         #: The row factory for new cursors, or None for the default rows.
         self.row_factory: RowFactory[R] | None = options.row_factory
-        # How statements are sent unless a cursor or a call says otherwise.
+        # Default statement options, which a cursor or a single call can override.
         self._defaults = call_options(self.options)
-        # The mode while there is no session.
+        # Preserves the transaction mode while the connection has no session.
         self._saved_mode = Mode.of(self.options.isolation_level, self.options.autocommit)
         self._held_records: deque[LogRecord] = deque(maxlen=_MAX_HELD_RECORDS)
         self._session_or_none = self._new_session()
@@ -187,43 +192,51 @@ class BaseConnection(Generic[R]):
         )
 
     def _use_sqlite3_interface(self) -> None:
-        """Have foreign keys off, ATTACH, and the functions, the `lastrowid` and the type codes of `sqlite3`."""
+        """Follow `sqlite3` for foreign keys (off), ATTACH, functions, `lastrowid` and type codes."""
         self._session.compatibility = SQLITE3
         self._session.state.foreign_keys = False
         self._session.client_state()
 
     def _is_usable(self) -> bool:
-        """Return whether the program can still call this connection."""
+        """Return whether the application can still use this connection."""
         return True
 
     def _acquire(self) -> Database[Replica]:
-        """Return the database, with a transport to its nodes."""
+        """Acquire the shared `Database` and a transport to its nodes."""
         raise NotImplementedError
 
     @property
     def closed(self) -> bool:
-        """Whether close() was called."""
+        """Whether the connection is closed."""
         return self._session_or_none is None
 
     def migration(self, *, check_foreign_keys: bool = False) -> AbstractContextManager[None]:
-        """Return a `pipeline` block in which tables can be rebuilt while other clients write to them.
+        """Return a context manager for rebuilding tables while other clients write to them.
 
-        Only the commit runs an INSERT ... SELECT of the block, unless a later statement uses its rows. DROP TABLE
-        leaves the rows of other tables alone. If that needs foreign keys off, that holds for the transaction.
-        Then, or with `check_foreign_keys`, the commit raises IntegrityError if any row violates a foreign key.
+        The block works like `pipeline`, and supports SQLite's procedure for schema changes
+        (https://www.sqlite.org/lang_altertable.html#otheralter). INSERT ... SELECT is deferred
+        until the commit, unless a later statement uses the copied rows. DROP TABLE does not cascade
+        to other tables: if necessary, foreign keys are disabled for the whole transaction and
+        checked at commit.
 
-        If the rest of the transaction reads a whole table, or uses the rows of one that it alters, all other
-        writers wait until its end. After their `lock_timeout` they raise OperationalError.
+        If the transaction goes on to read a whole table, or to use rows of a table that it alters,
+        it blocks all other writers until it ends. Blocked writers raise `OperationalError` after
+        their `lock_timeout`.
 
-        With the levels of `sqlite3` an empty block begins no transaction. It counts if the next statement does.
+        With an `sqlite3`-style `isolation_level`, an empty block does not start a transaction. If
+        the next statement starts a transaction, that transaction is treated as a migration.
 
-        The block itself sends nothing, so it is a plain `with` in asyncio too.
+        Entering and leaving the block does no I/O, so use a plain `with` in asyncio code too.
+
+        Args:
+            check_foreign_keys: Check all foreign keys at commit even if they were not disabled. The
+                commit raises `IntegrityError` if any row violates a foreign key.
         """
         return migrating(self._session, checks_keys=check_foreign_keys)
 
     @property
     def in_transaction(self) -> bool:
-        """Whether a transaction is open: begun, or with statements that wait for a commit."""
+        """Whether an explicit or implicit transaction is open."""
         return self._transaction is not None and self._transaction.is_open
 
     @property
@@ -236,11 +249,14 @@ class BaseConnection(Generic[R]):
 
     @property
     def isolation_level(self) -> str | None:
-        """SERIALIZABLE, READ COMMITTED or AUTOCOMMIT; or a level of `sqlite3`, which chooses its transactions.
+        """The isolation level, normally `SERIALIZABLE`, `READ COMMITTED` or `AUTOCOMMIT`.
 
-        It can be set between transactions.
+        An `sqlite3`-style value (an empty string, `DEFERRED`, `IMMEDIATE`, `EXCLUSIVE` or None)
+        selects that module's transaction behaviour. See :doc:`transactions`.
 
-        Setting it raises ProgrammingError in a transaction, and InterfaceError for an unknown level.
+        Raises:
+            ProgrammingError: The level was changed while a transaction was open.
+            InterfaceError: The new level is not recognized.
         """
         return self._mode.isolation_level
 
@@ -265,15 +281,20 @@ class BaseConnection(Generic[R]):
         row_factory: RowFactory[Any] | None = None,
         **options: Unpack[StatementOptions],
     ) -> Any:
-        """Return a new cursor; `row_factory` and `options` replace those of the connection for its statements.
+        """Create a cursor (:pep:`249#cursor`).
 
-        `factory` is called with the connection and makes cursors of another class.
+        Args:
+            factory: A custom cursor class, or any callable that takes the connection and returns a
+                cursor. If it is given, the other arguments are ignored.
+            row_factory: The cursor's row factory. Defaults to the connection's row factory.
+            **options: Default `StatementOptions` for the cursor's statements.
 
-        Raises ProgrammingError if the connection is closed, and InterfaceError if the value of an option is not
-        valid.
+        Raises:
+            ProgrammingError: The connection is closed.
+            InterfaceError: An option value is invalid.
         """
         if self._session_or_none is None:
-            self._session  # noqa: B018  (it raises, but a connection of version 2 opens again)
+            self._session  # noqa: B018  (raises, or reopens a pyrqlite 2 connection)
         if factory is not None:
             return factory(self)
         cursor = self._cursor_class(self, self._defaults.replace(**options) if options else None)
@@ -282,10 +303,10 @@ class BaseConnection(Generic[R]):
         return cursor
 
     def _with_recovery(self, session: EngineSession, flow: Flow[T]) -> Flow[T]:
-        """Wrap the flow of a call in what every call needs.
+        """Wrap a flow in the handling that every call needs.
 
-        That is: finding the outcome of interrupted writes, staying on one cluster, the `deadline`, and the
-        report to the listeners of `pyrqlite.events`.
+        The wrappers resolve interrupted writes, keep the call on one cluster, enforce `deadline`
+        and notify event listeners.
         """
         if pending_writes.get():
             pending_writes.set(())
@@ -300,21 +321,21 @@ class BaseConnection(Generic[R]):
         return observed(flow, session.cluster.nodes) if is_observed else flow
 
     def _logged(self) -> LoggedCall:
-        """Return the block around a call that holds back the driver's log records."""
+        """Return a context manager that buffers the driver's log records during a call."""
         return LoggedCall(self._held_records, self._may_report)
 
     def _pass_on_records(self) -> None:
-        """Give the held log records to the handlers, after a call that ran without `_logged`."""
+        """Flush buffered log records after a call that ran without `_logged`."""
         with self._logged():
             pass
 
     def _may_report(self) -> bool:
-        """Return whether a log handler could write now, without joining a transaction or waiting for it."""
+        """Return whether a log handler can write without joining or blocking on a transaction."""
         transaction = self._transaction
         return transaction is None or (transaction.has_only_read and not transaction.lock.is_taken)
 
     def _record_interruption(self) -> None:
-        """Have the next call find out whether the writes of this one, which was interrupted, were applied."""
+        """Remember an interrupted call's writes so that the next call can resolve their outcome."""
         finalize_interrupted_contexts()
         writes = pending_writes.get()
         if writes and self._session_or_none is not None:
@@ -324,13 +345,13 @@ class BaseConnection(Generic[R]):
 
     @property
     def _session(self) -> EngineSession:
-        """What the engine needs of this connection; ProgrammingError if it is closed."""
+        """The engine session. Raises ProgrammingError if the connection is closed."""
         if self._session_or_none is None:
             raise ProgrammingError("Cannot operate on a closed database.")
         return self._session_or_none
 
     def _detach(self) -> EngineSession | None:
-        """Close the connection, and return its session; None if it was closed before."""
+        """Mark the connection closed and return its session, or None if it was already closed."""
         session, self._session_or_none = self._session_or_none, None
         if session is None:
             return None
@@ -348,7 +369,7 @@ class BaseConnection(Generic[R]):
             self._warn_if_dropped()
 
     def _warn_if_dropped(self) -> None:
-        """Warn once if the program drops the connection, or ends, before the commit of its writes."""
+        """Warn once about uncommitted writes at garbage collection or interpreter exit."""
         was_dropped, self._is_dropped = self._is_dropped, True
         if not was_dropped and (transaction := self._transaction) is not None:
             self._warn_of_loss(transaction, "was dropped")
@@ -363,14 +384,14 @@ class BaseConnection(Generic[R]):
             )
 
     def _leave_writes_to_parent(self) -> None:
-        """After a fork, give up the writes, TEMP objects and attached files of the parent."""
+        """In a forked child, discard the parent's writes, TEMP objects and attached files."""
         if (transaction := self._transaction) is not None:
             transaction.leave_to_parent()
         if self._session_or_none is not None and self._session_or_none.client is not None:
             self._session_or_none.client.leave_to_parent()
 
     def __repr__(self) -> str:
-        """Return the class, the nodes and the state. A URL may have a password, so it is not shown."""
+        """Show the class, nodes and state, but not the URL, which may contain a password."""
         options = self.options
         where = options.target if options.is_embedded else ",".join(map(str, options.nodes()))
         state = "closed" if self.closed else "in transaction" if self.in_transaction else "idle"
@@ -381,7 +402,7 @@ class BaseConnection(Generic[R]):
 
 
 class _AfterExit:
-    """Warns for the connections that are left when the program ends. Python does not free them all."""
+    """Warns about uncommitted writes at exit, when Python may not finalize every connection."""
 
     def __del__(self) -> None:
         for owner in lock_owners():
@@ -389,5 +410,5 @@ class _AfterExit:
                 owner._warn_if_dropped()
 
 
-# Python frees the argument after all functions of `atexit`, which may still commit.
+# Python frees the argument only after running all `atexit` callbacks, which may still commit.
 atexit.register(id, _AfterExit())

@@ -1,8 +1,8 @@
-"""What the blocking and the asyncio cursor share: the current result, its conversion to rows, and fetching.
+"""The base class of synchronous and asyncio cursors: result state, conversion and fetching.
 
-The methods that need the server are flows: generators of requests. `Cursor` and `AsyncCursor` run them, and must
-do no further work afterwards. An interrupt in such work would not be recorded, and the program could not learn
-that its write was applied.
+Methods that contact the server are flows (generators of requests), which `Cursor` and `AsyncCursor`
+run. All work must happen inside the flow. An interrupt after the flow ends is not recorded, so the
+application would never learn that its write was applied.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ Description = tuple[tuple[str, TypeCode | None, None, None, None, None, None], .
 
 
 class BaseCursor(Generic[R]):
-    """The state of a cursor, and fetching."""
+    """The state and fetch methods shared by `Cursor` and `AsyncCursor`."""
 
     #: How many rows `fetchmany` returns by default.
     arraysize = 1
@@ -57,23 +57,23 @@ class BaseCursor(Generic[R]):
         self._compatibility = PEP_249 if session is None else session.compatibility
         self._rows: Sequence[Any] | None = None
         self._position = 0
-        # The length of `_rows` if that is a `RowWindow`, whose `len` is too slow to call for every row; else 0.
+        # The cached length of a `RowWindow`, whose `len` is too slow to call per row. Otherwise 0.
         self._length = 0
-        # If the result is a stream, the rows after `_rows`.
+        # For a streamed result, the batches that follow `_rows`.
         self._batches: Batches | None = None
-        # With the interface of `sqlite3`: the connection after `execute`, if `_rowid` may not tell its rowid.
+        # In `sqlite3` mode, a copy of the connection state for resolving a pending `lastrowid`.
         self._state: ConnectionState | None = None
-        # The statement ran with a `text_factory`, so its texts may not be UTF-8.
+        # Whether the statement ran with a `text_factory`, so its strings may be invalid UTF-8.
         self._has_raw_strings = False
         self._columns: list[tuple[str, str]] | None = None
         self._description: Description | None = None
         self._names: tuple[str, ...] | None = None
         self._detect_types = 0
-        #: How many rows the last statement has changed or returned; -1 if that is not known.
+        #: The number of rows that the last statement changed or returned, or -1 if unknown.
         self.rowcount = -1
         self._rowid: int | PendingRowid | None = None
         self.messages: list[tuple[type[BaseException], BaseException]] = []
-        #: Makes a row from this cursor and a tuple; with None, rows are tuples.
+        #: A callable that builds a row from this cursor and a tuple, or None for plain tuples.
         self.row_factory: RowFactory[R] | None = connection.row_factory
 
     def _execute(
@@ -115,7 +115,7 @@ class BaseCursor(Generic[R]):
         return self
 
     def _begin(self, operation: str | Template, options: Mapping[str, Any]) -> CallOptions:
-        """Forget the last result, and return how to send the next statement."""
+        """Clear the previous result and return the effective options for the next statement."""
         if self._closed:
             self._check_open()
         if not isinstance(operation, str):
@@ -138,12 +138,12 @@ class BaseCursor(Generic[R]):
         return options_of_call
 
     def _with_streams(self) -> Self:
-        """Let the fetch methods read each later result as a stream, and return this cursor. ORMs need that."""
+        """Make the fetch methods stream future results, as ORMs require. Return this cursor."""
         self._defaults = self._defaults.replace(batch_rows=BATCH_ROWS)
         return self
 
     def close(self) -> None:
-        """Drop the rows. The cursor cannot be used after this; its counts can still be read."""
+        """Discard the rows and close the cursor. `rowcount` and `lastrowid` remain readable."""
         self._rows, self._length, self._closed = None, 0, True
         if self._batches is not None:
             self._batches.close()
@@ -156,10 +156,10 @@ class BaseCursor(Generic[R]):
             self._buffer(self._batches, 1)
         if self._position >= (self._length or len(self._result())):
             raise StopIteration
-        return self.fetchone()  # type: ignore[return-value]  # it is not the end
+        return self.fetchone()  # type: ignore[return-value]  # a row remains
 
     def next(self) -> R:
-        """Return the next row; raise StopIteration after the last."""
+        """Return the next row, or raise `StopIteration` if no rows remain."""
         return next(self)
 
     def __enter__(self) -> Self:
@@ -175,9 +175,11 @@ class BaseCursor(Generic[R]):
 
     @property
     def description(self) -> Description | None:
-        """Return for each column its name and declared type (in lower case; None for expressions), and five None.
+        """The result columns, or None if the last statement produced no result set.
 
-        With the interface of `sqlite3` the type is always None. Return None if the last statement returned no rows.
+        Each column is a tuple `(name, type_code, None, None, None, None, None)`, as defined by
+        :pep:`249#description`. `type_code` is the declared type in lowercase. It is None for
+        expressions, and always None with the `sqlite3` interface.
         """
         if self._description is None and self._columns is not None:
             self._description = _describe(
@@ -187,12 +189,17 @@ class BaseCursor(Generic[R]):
 
     @property
     def lastrowid(self) -> int | None:
-        """The rowid that the last statement has made; None if it has made none.
+        """The rowid of the row that the last statement inserted, or None.
 
-        With the interface of `sqlite3`, it is then the last rowid of the connection.
+        With the `sqlite3` interface, a statement that inserts nothing reports the connection's most
+        recent rowid instead of None. See :pep:`249#lastrowid`.
 
-        In a transaction this takes a request if SQLite chooses the rowid at the commit: for an upsert, or a table
-        without an INTEGER PRIMARY KEY. Raises NotSupportedError if the rowid is not known.
+        Inside a transaction, reading this attribute needs a server request after an upsert, or
+        after an insert into a table without an INTEGER PRIMARY KEY.
+
+        Raises:
+            NotSupportedError: The rowid cannot be determined, or an asyncio cursor would need a
+                server request.
         """
         rowid = self._rowid
         if isinstance(rowid, PendingRowid):
@@ -208,15 +215,19 @@ class BaseCursor(Generic[R]):
         self._rowid, self._state = rowid, None
 
     def _earlier_rowid(self, state: ConnectionState) -> int | None:
-        """Return the last rowid of the connection; None if it is not known. Libraries ask after every statement."""
+        """Return the connection's most recent rowid.
+
+        An unknown rowid is None rather than an error, because libraries read `lastrowid` after
+        every statement.
+        """
         pending = state.pending_rowid
         if pending is not None and not (pending.is_known or self._connection.closed):
-            with suppress(NotSupportedError):  # an asyncio cursor cannot ask
+            with suppress(NotSupportedError):  # an asyncio cursor cannot do I/O here
                 self._find_rowid(pending)
         return state.last_insert_rowid
 
     def _find_rowid(self, rowid: PendingRowid) -> None:
-        """Ask the server for a rowid. Only a blocking cursor can."""
+        """Resolve a pending rowid. The synchronous cursor overrides this to query the server."""
         session = self._connection._session
         if session.transaction is not None and not session.is_pipelined:
             raise NotSupportedError(
@@ -226,17 +237,18 @@ class BaseCursor(Generic[R]):
 
     @property
     def column_names(self) -> tuple[str, ...]:
-        """The names of the columns of the result."""
+        """The names of the result columns, or an empty tuple if there is no result set."""
         if self._names is None:
             self._names = tuple(column[0] for column in self.description or ())
         return self._names
 
     @property
     def rownumber(self) -> int | None:
-        """The index of the next row, from 0; None if there is no result, or it is a stream."""
+        """The zero-based index of the next row. None for a stream or without a result set."""
         return None if self._rows is None or self._batches else self._position
 
-    # Without a row factory the result is Any, as in `sqlite3`: programs use the row without looking for None.
+    # Without a row factory the return type is Any, as in `sqlite3`, because applications often use
+    # the row without checking for None.
     @overload
     def fetchone(self: BaseCursor[tuple[Any, ...]]) -> Any: ...
 
@@ -244,9 +256,10 @@ class BaseCursor(Generic[R]):
     def fetchone(self) -> R | None: ...
 
     def fetchone(self) -> Any:
-        """Return the next row, or None after the last.
+        """Return the next row, or None if no rows remain (:pep:`249#fetchone`).
 
-        Raises ProgrammingError if the cursor is closed, or the last statement has no result.
+        Raises:
+            ProgrammingError: The cursor is closed or has no result set.
         """
         if self._batches is not None:
             self._buffer(self._batches, 1)
@@ -260,9 +273,13 @@ class BaseCursor(Generic[R]):
         return row if self.row_factory is None else self.row_factory(self, row)
 
     def fetchmany(self, size: int | None = None) -> list[R]:
-        """Return up to `size` rows (default: `arraysize`).
+        """Return the next rows, or an empty list if no rows remain (:pep:`249#fetchmany`).
 
-        Raises ProgrammingError if the cursor is closed, or the last statement has no result, or `size` is negative.
+        Args:
+            size: The maximum number of rows to return. Defaults to `arraysize`.
+
+        Raises:
+            ProgrammingError: The cursor is closed or has no result set, or `size` is negative.
         """
         wanted = self.arraysize if size is None else size
         if self._batches is not None:
@@ -275,9 +292,10 @@ class BaseCursor(Generic[R]):
         return self._make_rows(found)
 
     def fetchall(self) -> list[R]:
-        """Return all remaining rows.
+        """Return all remaining rows as a list (:pep:`249#fetchall`).
 
-        Raises ProgrammingError if the cursor is closed, or the last statement has no result.
+        Raises:
+            ProgrammingError: The cursor is closed or has no result set.
         """
         if self._batches is not None:
             self._buffer(self._batches, math.inf)
@@ -287,10 +305,12 @@ class BaseCursor(Generic[R]):
         return self._make_rows(found)
 
     def __arrow_c_stream__(self, requested_schema: object = None) -> Any:
-        """Return all remaining rows as an Arrow stream: for `polars.DataFrame(cursor)` and the like.
+        """Export the remaining rows as an Arrow stream, as used by `polars.DataFrame(cursor)`.
 
-        They can still be fetched: DuckDB asks twice, first for the columns alone.
-        Raises DataError if a column has values of several types, except integers and floating-point numbers.
+        The rows are not consumed, because DuckDB calls this twice, the first time for the schema.
+
+        Raises:
+            DataError: A column mixes types other than integers and floats.
         """
         from pyrqlite._arrow import arrow_stream
 
@@ -300,9 +320,16 @@ class BaseCursor(Generic[R]):
         return arrow_stream(self._declared_types(), rows).__arrow_c_stream__(requested_schema)
 
     def scroll(self, value: int, mode: str = "relative") -> None:
-        """Move to another row: `value` is an offset, or with the mode `absolute` an index.
+        """Move the cursor within the result set (:pep:`249#scroll`).
 
-        Raises IndexError if the result has no such row.
+        Args:
+            value: An offset from the current position, or a zero-based row index in absolute mode.
+            mode: `"relative"` or `"absolute"`.
+
+        Raises:
+            IndexError: The new position is outside the result set.
+            ProgrammingError: The cursor is closed or has no result set, or `mode` is invalid.
+            NotSupportedError: The result is being streamed.
         """
         rows = self._result()
         if self._batches is not None:
@@ -315,20 +342,21 @@ class BaseCursor(Generic[R]):
         self._position = target
 
     def setinputsizes(self, sizes: Any, /) -> None:
-        """Do nothing: values of all sizes are sent in the same way."""
+        """Do nothing. This method is required by :pep:`249#setinputsizes`."""
 
     def setoutputsize(self, size: Any, column: Any = None, /) -> None:
-        """Do nothing: a column is always read completely."""
+        """Do nothing. This method is required by :pep:`249#setoutputsize`."""
 
     def nextset(self) -> None:
-        """Return None: a statement has one result.
+        """Return None, because a statement has at most one result set (:pep:`249#nextset`).
 
-        Raises ProgrammingError if the cursor is closed, or the last statement has no result.
+        Raises:
+            ProgrammingError: The cursor is closed or has no result set.
         """
         self._result()
 
     def _buffer(self, batches: Batches, wanted: float) -> None:
-        """Take rows from the stream until so many are ready. SQLAlchemy and Django read streams by fetching."""
+        """Buffer `wanted` streamed rows. SQLAlchemy and Django read streams with fetch methods."""
         if len(self._result()) - self._position >= wanted:
             return
         rows = list(self._result()[self._position :])
@@ -341,7 +369,7 @@ class BaseCursor(Generic[R]):
             batches.advance()
 
     def _wait_for_batch(self, batches: Batches) -> None:
-        """Read a page if the next batch needs one. Only a blocking cursor can."""
+        """Fetch a page for the next batch. Cursors that can block override this method."""
         raise ProgrammingError("the result of this cursor is a stream: iterate over that")
 
     def _convert_batch(self, rows: Sequence[tuple[Any, ...]]) -> list[tuple[Any, ...]]:
@@ -365,7 +393,7 @@ class BaseCursor(Generic[R]):
         return self._rows
 
     def _show(self, cursor_result: CursorResult) -> None:
-        """Show the outcome of `execute`. In `sqlite3` only that sets `lastrowid`, to the last of the connection."""
+        """Store the result of `execute`, the only method that sets `lastrowid` in `sqlite3`."""
         if self._compatibility.connection_lastrowid and not self._connection.closed:
             state = self._connection._session.state
             self._rowid, self._state = cursor_result.pending_rowid or cursor_result.lastrowid, None
@@ -376,7 +404,7 @@ class BaseCursor(Generic[R]):
         self._set_result(cursor_result)
 
     def _set_result(self, cursor_result: CursorResult) -> None:
-        """Show the count and the rows of a statement."""
+        """Store a statement's row count, columns and rows."""
         self.rowcount = cursor_result.rowcount
         if not self._compatibility.connection_lastrowid:
             self._rowid = cursor_result.pending_rowid or cursor_result.lastrowid
@@ -393,7 +421,7 @@ class BaseCursor(Generic[R]):
             self._rows, self._length = RowWindow(rows), len(rows)
 
     def _convert(self, cursor_result: CursorResult) -> Sequence[tuple[Any, ...]]:
-        """Return the rows of an outcome, with the values that the converters make."""
+        """Return the result's rows with converters applied."""
         return (
             _converted(cursor_result, self._detect_types)
             if self._detect_types
@@ -405,7 +433,7 @@ class BaseCursor(Generic[R]):
         return [converter_for(*column, self._detect_types) for column in self._columns or ()]
 
     def _with_strings(self, rows: list[Any]) -> list[Any]:
-        """Return rows with the values that `text_factory` makes. It does not get what a converter has made."""
+        """Apply `text_factory` to the strings in columns that have no converter."""
         decode = self._connection.text_factory
         if decode is str:
             if self._has_raw_strings:
@@ -430,11 +458,12 @@ class BaseCursor(Generic[R]):
 
 
 def _with_factory(factory: RowFactory[R], cursor: BaseCursor[R], rows: list[Any]) -> list[R]:
-    # In Python 3.11 a comprehension slows down its function, even where it does not run.
+    # This is a separate function because, in Python 3.11, a comprehension slows down the enclosing
+    # function even when it is not executed.
     return [factory(cursor, row) for row in rows]
 
 
-@sized_cache  # ORMs ask after each statement
+@sized_cache  # ORMs read `description` after every statement
 def _describe(
     columns: tuple[tuple[str, str], ...], detect_types: int, has_types: bool
 ) -> Description:

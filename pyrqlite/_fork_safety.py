@@ -1,18 +1,18 @@
 """Make the driver safe to use after `fork()`, as in pre-forking web servers.
 
-A child inherits the locks, sockets and transactions of its parent, but only one of its threads.
+A child process inherits its parent's locks, sockets and transactions, but only the forking thread.
 
-| tool           | what it does                                     | without it                                |
-|----------------|--------------------------------------------------|-------------------------------------------|
-| `with_lock`    | renews an object's lock, and calls its reset     | deadlocks, or sockets used by both        |
-| `fork_barrier` | delays a fork during an import or work in SQLite | the child inherits locks we cannot renew  |
-| `notice_fork`  | detects a fork that skipped Python's hooks       | no reset under servers written in C       |
+| tool           | purpose                                    | without it                       |
+|----------------|--------------------------------------------|----------------------------------|
+| `with_lock`    | resets an object and its lock in the child | deadlocks, or shared sockets     |
+| `fork_barrier` | delays forks during imports or SQLite work | the child inherits held locks    |
+| `notice_fork`  | detects forks that bypass Python's hooks   | no reset in servers written in C |
 """
 
 from __future__ import annotations
 
 import functools
-import logging  # noqa: F401  (its hook has to run after ours: a thread that we wait for may log)
+import logging  # noqa: F401  (its fork hook must run after ours, which waits for threads that log)
 import os
 import sys
 import threading
@@ -27,14 +27,14 @@ if TYPE_CHECKING or sys.version_info >= (3, 12):
 else:
 
     def cached_property(function):
-        """Return the standard property without its lock, which in Python 3.11 all instances share."""
+        """Return a `cached_property` without the lock that Python 3.11 shares across instances."""
         made = functools.cached_property(function)
         made.lock = nullcontext()
         return made
 
 
 class HasLock(Protocol):
-    """Keeps a lock in `_lock`."""
+    """An object with a `_lock` attribute."""
 
     _lock: Any
 
@@ -46,9 +46,9 @@ _owners: weakref.WeakKeyDictionary[HasLock, Callable[[Any], object] | None] = (
 
 
 def with_lock(owner: T, in_child: Callable[[T], object] | None = None) -> None:
-    """Give `owner` a lock, which a thread may take again.
+    """Set `owner._lock` to a fork-safe reentrant lock.
 
-    A forked process gives it another one, since a thread of the parent may hold this one, and then calls
+    After a fork, the child replaces the lock, which a parent thread may have held, and then calls
     `in_child(owner)`.
     """
     owner._lock = threading.RLock()
@@ -56,12 +56,12 @@ def with_lock(owner: T, in_child: Callable[[T], object] | None = None) -> None:
 
 
 def lock_owners() -> list[HasLock]:
-    """Return all that `with_lock` was called for, and that still exists."""
+    """Return the live objects registered by `with_lock`."""
     return [owner for reference in _owners.keyrefs() if (owner := reference()) is not None]
 
 
-# How long a fork waits for a thread. One that runs a function of the program, such as a generator of rows, may
-# be waiting for this very fork.
+# How long a fork waits for a thread. The wait is bounded because a thread running application code,
+# such as a row generator, may itself be waiting for the fork.
 _FORK_SECONDS, _IMPORT_SECONDS = 1.0, 60.0
 
 
@@ -74,7 +74,7 @@ class _Barrier:
         self.thread = threading.get_ident()
 
     def close(self) -> bool:
-        """Take the lock, and return whether that was possible in time."""
+        """Acquire the lock, waiting longer if its thread is importing. Return False on timeout."""
         end = time.perf_counter() + _IMPORT_SECONDS
         while not self.lock.acquire(timeout=self.seconds):
             frame = sys._current_frames().get(self.thread)
@@ -86,7 +86,7 @@ class _Barrier:
 
 
 class _ForkThreadState(threading.local):
-    """The barrier of a thread, and those that it holds for its fork."""
+    """A thread's own barrier, and the locks that the thread holds while it forks."""
 
     barrier: _Barrier | None = None
     held: list[Any] | None = None
@@ -98,10 +98,12 @@ _forking = threading.RLock()
 
 
 def fork_barrier(seconds: float = _FORK_SECONDS) -> AbstractContextManager[object]:
-    """Return a block for whose end a fork in another thread waits. The first call of a thread says for how long.
+    """Return a context manager that delays forks in other threads until it exits.
 
-    A thread that imports a module or works in SQLite holds locks that the driver cannot replace. The child has no
-    such thread, and would wait for ever. The block must not wait for the network.
+    Imports and SQLite calls hold locks that the driver cannot reset, and a child that inherited
+    them would deadlock. Do not wait for the network inside the block.
+
+    `seconds` limits the delay. Only the value from each thread's first call is used.
     """
     barrier = _thread.barrier
     if barrier is None:
@@ -111,12 +113,13 @@ def fork_barrier(seconds: float = _FORK_SECONDS) -> AbstractContextManager[objec
     return barrier.lock
 
 
-# Each runs before a fork, when the other threads have stopped, and returns locks that it has taken for the fork.
+# Callbacks that run before a fork, once other threads have stopped. Each returns the locks that it
+# acquired, which are released after the fork.
 before_fork: list[Callable[[], list[Any]]] = []
 
 
 def _stop_threads() -> None:
-    """Wait until no other thread is inside a `fork_barrier`, and keep all out until the fork is over."""
+    """Wait for other threads to leave `fork_barrier`, and block re-entry until after the fork."""
     _forking.acquire()
     held = _thread.held = [_forking]
     barriers = [reference() for reference in _barriers.copy()]
@@ -136,7 +139,7 @@ _noticing = threading.Lock()
 
 
 def notice_fork() -> None:
-    """Catch up on a fork that has not run Python's hooks, as those of servers written in C may do."""
+    """Reset state after a fork that bypassed Python's hooks, as in servers written in C."""
     if os.getpid() != _pid:
         with _noticing:
             if os.getpid() != _pid:
@@ -162,11 +165,11 @@ if hasattr(os, "register_at_fork"):
 
 
 def start_thread(name: str, function: Callable[..., object], *arguments: object) -> bool:
-    """Start a daemon thread. Return False if this process can have no more: it is exiting, or has too many."""
+    """Start a daemon thread. Return False if the process is exiting or at its thread limit."""
     if sys.is_finalizing():  # in a `__del__`; Python 3.11 would wait for the thread forever
         return False
     try:
         threading.Thread(target=function, args=arguments, name=name, daemon=True).start()
-    except RuntimeError:  # Python 3.12 refuses it already in a function of `atexit`
+    except RuntimeError:  # Python 3.12 also refuses new threads in `atexit` callbacks
         return False
     return True

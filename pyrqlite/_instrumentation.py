@@ -1,7 +1,8 @@
-"""Record the requests and the duration of a call, and report them to the listeners of `pyrqlite.events`.
+"""Record each call's requests and duration, and report them to `pyrqlite.events` listeners.
 
-A call is a flow: a generator of requests. Wrapping that generator shows each request and retry, for the blocking
-and the asyncio driver, with no hook in the transports. Without listeners nothing is wrapped.
+A call is a flow (a generator of requests). Wrapping the generator captures every request and retry
+in both the synchronous and asyncio drivers, without hooks in the transports. Flows are wrapped only
+if there are listeners.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ T = TypeVar("T")
 
 
 def observed(flow: Flow[T], nodes: NodePool) -> Flow[T]:
-    """Return `flow` with a `Call` that follows it, and is reported at its end. `nodes` are its cluster's."""
+    """Run `flow`, record its activity in a `Call`, and notify the listeners when it ends."""
     call = Call(time.time())
     began = time.monotonic()
     running_call.set(call)
@@ -44,7 +45,7 @@ def observed(flow: Flow[T], nodes: NodePool) -> Flow[T]:
         return stop.value  # type: ignore[no-any-return]
     except BaseException as error:
         call.error = error
-        if isinstance(error, SerializationError):  # a statement may find it before the commit
+        if isinstance(error, SerializationError):  # a statement can conflict before the commit
             call.conflicts = call.conflicts or 1
         raise
     finally:
@@ -60,7 +61,7 @@ def observed(flow: Flow[T], nodes: NodePool) -> Flow[T]:
 def _requests(
     io_operation: Send | Sleep | SendAll, outcome: Any, seconds: float
 ) -> Iterator[SentRequest]:
-    """Return the requests of a step with what became of them."""
+    """Yield a `SentRequest` for each request in an I/O operation."""
     results: list[tuple[Send, Any, float]] = []
     if isinstance(io_operation, Send):
         results = [(io_operation, outcome, seconds)]
@@ -95,7 +96,7 @@ def _operation(call: Call) -> str:
 
 
 def _report(call: Call) -> None:
-    """Call the listeners. An error of theirs must not look as if the statement had failed."""
+    """Call the listeners. Log their exceptions, so that the statement does not appear to fail."""
     for listener in tuple(listeners):
         try:
             token = in_listener.set(True)

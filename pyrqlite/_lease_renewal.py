@@ -1,9 +1,10 @@
-"""The thread that renews the leases of a process's locks while its program sleeps, computes or waits.
+"""The background thread that renews this process's lock leases.
 
-Waiters evict a lock whose heartbeats stop, so without this thread a long transaction would lose its locks.
+Waiters evict a lock whose heartbeats stop, so a long transaction would otherwise lose its locks.
 
-It is a thread for asyncio too: an event loop may be busy, or stopped between two calls. All transactions on one
-database share it. It renews only tickets that it saw in its previous round, so a short transaction costs nothing.
+asyncio connections use the thread too, because an event loop may be busy or stopped between calls.
+There is one thread per database. It renews only tickets that already existed in its previous round,
+so short transactions need no heartbeats.
 """
 
 from __future__ import annotations
@@ -43,17 +44,17 @@ from pyrqlite.node import Node
 from pyrqlite.options import Options
 
 _IDLE_SECONDS = 30.0
-# How long a heartbeat may still reach the leader, although the thread no longer waits for its response.
+# How long a heartbeat request stays in flight, even after the thread stops waiting for it.
 _TIMEOUT_SECONDS = 5.0
-# A leader that answers a read in this time is only slow. Reads do not wait for the Raft log.
+# A leader that serves a read within this time is slow, not frozen. Reads bypass the Raft log.
 _READ_SECONDS = 0.25
 
 
 def start_lease_renewal(session: Session) -> None:
-    """Start the thread for the database of this session, unless it runs."""
+    """Start the renewal thread for the session's database, unless it is already running."""
     queue = session.database.locks
     is_private = session.options.is_embedded and session.options.embedded_path is None
-    if is_private or not queue.claim_renewal():  # no other process reaches a database in memory
+    if is_private or not queue.claim_renewal():  # other processes cannot open `:memory:`
         return
     is_started = False
     try:
@@ -78,16 +79,17 @@ def _renew_leases(database: Database[Replica], options: Options) -> None:
                 flow = on_one_cluster(session, send_heartbeat(session, before & known))
                 with fail_if_unreachable():
                     run(flow, database.cluster.open_transport().send)
-        except Exception as error:  # nobody would start another thread
+        except Exception as error:  # keep running, because nothing would restart this thread
             logger.debug("the locks were not kept in this round: %s", error)
         had_forgotten = queue.has_forgotten
         delay = max(began + HEARTBEAT_SECONDS - monotonic(), 0.0)
 
 
 def send_heartbeat(session: Session, known: Set[Ticket]) -> Flow[None]:
-    """Send a heartbeat for the `known` tickets that hold a lock, and delete the released ones on the server.
+    """Renew the `known` tickets that hold a lock, and delete released tickets on the server.
 
-    The last released tickets of the process are deleted each time, since a restore may have brought some back.
+    Every heartbeat deletes the recently released tickets again, in case a restore brought them
+    back.
     """
     queue = session.database.locks
     for ticket in known:
@@ -108,26 +110,26 @@ def send_heartbeat(session: Session, known: Set[Ticket]) -> Flow[None]:
 
 
 def _send(session: Session, wire_statements: Sequence[WireStatement]) -> Flow[bool]:
-    """Send statements, and return whether they arrived.
+    """Send the heartbeat statements and return whether a node acknowledged them.
 
-    They go to the leader, and after HEARTBEAT_SECONDS to all other nodes, which forward them. The
-    usual failover would
-    not do: it takes longer to detect a frozen leader than waiters need to evict a ticket at the new one. And a
-    leader that is only slow must not count as failed for the other requests of the process.
+    Try the leader for HEARTBEAT_SECONDS, then send copies to all other nodes, which forward them.
+    Normal failover is too slow: by the time it detected a frozen leader, waiters would have evicted
+    the ticket on the new leader. It would also mark a slow leader as failed for the whole process.
 
-    A slow leader gets a pause in place of the copies. Each copy would be one more Raft entry, so with many holders
-    it would get slower still. The statements are in its log ahead of any later eviction.
+    If the leader is merely slow, back off instead of sending copies, because each copy adds a Raft
+    entry and slows the leader further. The original statements are already in its log, ahead of any
+    later eviction.
     """
     kind, nodes = RequestKind.REPEATABLE_WRITE, session.cluster.nodes
     body, parameters = dumps(wire_statements), parameters_of(EXECUTE)
     request = Request("POST", EXECUTE.path, body, kind, _TIMEOUT_SECONDS, parameters)
-    # Requests that wait for a slow leader must not use up the sockets of the program.
+    # Heartbeats waiting on a slow leader must not exhaust the application's socket pool.
     request = request._replace(has_own_socket=True)
     first = nodes.choose(kind) if nodes.proxy is None else nodes.proxy.node
     results = yield SendAll([Send(first, request)], HEARTBEAT_SECONDS, _has_arrived)
     if _has_arrived(results):
         return True
-    # Behind a load balancer, the read may reach another node than the statements did.
+    # Behind a load balancer, the probe and the heartbeat could reach different nodes.
     if not results and nodes.proxy is None and (yield from _still_leads(first)):
         yield Sleep(HEARTBEAT_SECONDS)
         return False
@@ -143,7 +145,7 @@ def _still_leads(node: Node) -> Flow[bool]:
 def _has_arrived(results: Sequence[SendResult]) -> bool:
     for _, outcome, _ in results:
         if isinstance(outcome, Response) and outcome.status == 200:
-            with suppress(InternalError):  # it is not an answer of rqlite
+            with suppress(InternalError):  # not a valid rqlite response
                 if parse_batch_result(outcome.body).error is None:
                     return True
     return False

@@ -1,8 +1,8 @@
-"""The driver's logger, whose handlers may write to the database.
+"""The driver's logger, which is safe to use with handlers that write to the database.
 
-A handler that uses a connection in the middle of a call would disturb that call, or wait for its locks. So the
-driver holds its records back until the call has ended, and the transaction too if that has writes or locks. What a
-handler itself makes the driver do is not logged: else each record would lead to another.
+A handler that used a connection in the middle of a call could disturb that call or block on its
+locks. Records are therefore buffered until the call ends, or until the transaction ends if it has
+writes or locks. Calls made by a handler are not logged, which prevents infinite recursion.
 """
 
 from __future__ import annotations
@@ -19,22 +19,24 @@ from types import CodeType, FrameType
 logger = logging.getLogger("pyrqlite")
 
 _HANDLE = logging.Handler.handle.__code__
-# The functions that run a call. While nothing is logged but warnings, they save the time of a `LoggedCall`.
+# The code objects of the connections' `_run` methods. They skip `LoggedCall` for speed when only
+# warnings are logged, so `_is_in_call` looks for them on the stack.
 calls: set[CodeType] = set()
 _running: ContextVar[LoggedCall | None] = ContextVar("logged_call", default=None)
-# Whether a listener or a handler has started this code. A task that they create inherits it.
+# Whether the current code was called by a listener or a log handler. Child tasks inherit this.
 in_listener: ContextVar[bool] = ContextVar("in_listener", default=False)
 _in_handler: ContextVar[bool] = ContextVar("in_handler", default=False)
-# Records of the driver's own threads, which must not wait for a handler, and the warnings of calls that have no
-# `LoggedCall`. The next call that ends passes them on.
+# Records to emit when the next call ends. They come from calls without a `LoggedCall`, and from the
+# driver's background threads, which must not block on a handler.
 left_records: deque[logging.LogRecord] = deque(maxlen=20)
-# How the last messages began. A program may store them from a queue of its own, outside of any handler.
+# Prefixes of recent log messages, used to detect an application that writes these messages to the
+# database from a queue, outside any handler.
 _beginnings: dict[bytes, None] = {}
 _MAX_BEGINNINGS, _BEGINNING = 128, 32
 
 
 def is_in_handler() -> bool:
-    """Return whether a handler of any logger has called this code."""
+    """Return whether the current code is running inside any log handler."""
     frame: FrameType | None = sys._getframe()
     while frame is not None and frame.f_code is not _HANDLE:
         frame = frame.f_back
@@ -42,7 +44,7 @@ def is_in_handler() -> bool:
 
 
 class LoggedCall:
-    """A block that collects the records of one call in `held`, and passes them on at its end if `may_report()`."""
+    """Buffers a call's log records in `held`, and emits them on exit if `may_report()` is true."""
 
     __slots__ = ("_held", "_may_report", "_token", "bodies", "records")
 
@@ -50,7 +52,7 @@ class LoggedCall:
         self._held = held
         self._may_report = may_report
         self.records: list[logging.LogRecord] = []
-        self.bodies: list[bytes] = []  # of its last requests
+        self.bodies: list[bytes] = []  # the most recent request bodies
 
     def __enter__(self) -> None:
         self._token = _running.set(self)
@@ -73,7 +75,7 @@ class LoggedCall:
 
 
 def _hold(record: logging.LogRecord) -> bool:
-    """Return whether the handlers get a record now."""
+    """Buffer or drop a record if necessary. Return True if it can be emitted immediately."""
     if is_in_handler():
         return False
     if (call := _running.get()) is not None:
@@ -86,7 +88,7 @@ def _hold(record: logging.LogRecord) -> bool:
 
 
 def _is_in_call() -> bool:
-    """Return whether the `_run` of a connection has called this code."""
+    """Return whether a connection's `_run` method is on the stack."""
     frame: FrameType | None = sys._getframe()
     while frame is not None and frame.f_code not in calls:
         frame = frame.f_back
@@ -94,7 +96,7 @@ def _is_in_call() -> bool:
 
 
 def record_request(body: bytes) -> None:
-    """Record what the running call sends. If that stores a message of the driver, the call is not logged."""
+    """Remember a request body, so that calls that store driver log messages are not logged."""
     if _beginnings and (call := _running.get()) is not None:
         call.bodies = [*call.bodies[-3:], body]
 
@@ -109,7 +111,7 @@ def _pass_on(held: deque[logging.LogRecord]) -> None:
                     _beginnings.pop(old, None)
                 try:
                     logger.callHandlers(record)
-                except Exception:  # it must not look as if the statement had failed
+                except Exception:  # a handler error must not look like a failed statement
                     logging.Handler().handleError(record)
     finally:
         _in_handler.reset(token)

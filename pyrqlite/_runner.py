@@ -1,9 +1,10 @@
-"""Run flows with blocking I/O. `aio/_runner.py` is the twin for asyncio.
+"""Run flows with blocking I/O. `aio/_runner.py` is the async counterpart.
 
-A flow is a generator that yields steps (`Send`, `SendAll`, `Sleep`) and receives their results. The driver's
-logic is written once, as flows; a runner performs the steps. It throws transport errors into the flow, which
-decides about retries, and reports an interrupt to it, so that a write in flight is not forgotten. A fork waits
-while the flow computes, but not while it waits for the network.
+The driver's logic is written once, in sans-I/O style, as flows. A flow is a generator that yields
+I/O operations (`Send`, `SendAll`, `Sleep`) and receives their results. The runner performs each
+operation and throws transport errors into the flow, which decides whether to retry. It also reports
+interrupts, so that the flow can record any in-flight write. Forks are delayed while flow code runs,
+but not during I/O.
 """
 
 from __future__ import annotations
@@ -42,7 +43,7 @@ def run(
     sleep: Callable[[float], None] = time.sleep,
     send_all: AllSender | None = None,
 ) -> T:
-    """Run a flow to its end and return its result."""
+    """Run a flow to completion and return its result."""
     barrier = fork_barrier()
     try:
         with barrier:
@@ -76,7 +77,7 @@ def run(
     except StopIteration as stop:
         return stop.value  # type: ignore[no-any-return]
     finally:
-        flow.close()  # a signal handler may have raised between two steps
+        flow.close()  # a signal handler may have raised between I/O operations
 
 
 def _watch(
@@ -89,7 +90,7 @@ def _watch(
 
 
 def send_in_threads(io_operation: SendAll, send: Sender) -> list[SendResult]:
-    """Send all requests at once, each in a thread, and return the results that came in time."""
+    """Send requests concurrently, one per thread, and return the results that arrive in time."""
     arrived: queue.SimpleQueue[SendResult] = queue.SimpleQueue()
     for one in io_operation.sends:
         if not start_thread("pyrqlite", _send_timed, one, send, arrived):
@@ -112,6 +113,6 @@ def _send_timed(io_operation: Send, send: Sender, arrived: queue.SimpleQueue[Sen
         outcome: Response | TransportError = send(io_operation.node, io_operation.request)
     except TransportError as error:
         outcome = error
-    except Exception as error:  # nobody can catch it in this thread
+    except Exception as error:  # the caller cannot catch exceptions from this thread
         outcome = NotSent(str(error))
     arrived.put(SendResult(io_operation.node, outcome, time.monotonic() - began))

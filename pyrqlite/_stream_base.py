@@ -1,7 +1,7 @@
-"""What `Stream` and `AsyncStream` share: turning the batches of `_engine/stream.py` into rows or Arrow batches.
+"""The base class of streams, which turns the engine's batches into rows or Arrow batches.
 
-The statement runs when the first row is asked for, and only once, since it may be a write. The methods that may
-need the server are flows: generators of requests, which the two subclasses run.
+The statement runs when the first row is requested. It never runs twice, because it may be a write.
+Methods that contact the server are flows (generators of requests), which the subclasses run.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 
 class BaseStream(Generic[R]):
-    """The state of a stream."""
+    """The state and logic shared by `Stream` and `AsyncStream`."""
 
     def __init__(
         self,
@@ -34,16 +34,16 @@ class BaseStream(Generic[R]):
     ) -> None:
         self._cursor = cursor
         self._arguments = (operation, parameters, {**options, "batch_rows": size})
-        self._batches: Batches | None = None  # until the statement has run
+        self._batches: Batches | None = None  # None until the statement has run
         self._is_closed = False
-        # The rest of the current batch, before and after the row factory.
+        # The current batch as tuples, and its unread rows as built by the row factory.
         self._values: list[tuple[Any, ...]] = []
         self._rows: deque[R] = deque()
         if size < 1:
             raise ProgrammingError(f"a stream cannot read {size} rows at a time: pass 1 or more")
 
     def _fetch(self) -> Flow[None]:
-        """Run the statement, or read a page if the next batch needs one."""
+        """Run the statement on first use, then fetch pages until a batch is ready."""
         if self._is_closed:
             return
         if self._batches is None:
@@ -58,20 +58,20 @@ class BaseStream(Generic[R]):
             yield from self._batches.fetch()
 
     def _peek(self) -> list[tuple[Any, ...]]:
-        """After `_fetch`, return the next values, converted; none at the end."""
+        """Return the next converted batch (empty at the end). Call `_fetch` first."""
         if self._rows:
             return self._values[-len(self._rows) :]
         return [] if self._batches is None else self._cursor._convert_batch(self._batches.peek())
 
     def _advance(self) -> None:
-        """Drop what `_peek` has returned."""
+        """Consume the rows that `_peek` returned."""
         if self._rows:
             self._rows.clear()
         elif self._batches is not None:
             self._batches.advance()
 
     def _fill(self) -> bool:
-        """After `_fetch`, make the next rows, and return whether there are any."""
+        """Buffer the next batch and return whether it has any rows. Call `_fetch` first."""
         self._values = self._peek()
         rows = self._cursor._make_rows(self._values)
         self._advance()
@@ -81,7 +81,7 @@ class BaseStream(Generic[R]):
         return bool(rows)
 
     def _arrow_schema(self) -> Flow[Any]:
-        """Return the schema of the batches. If the first one does not tell it, look at all rows."""
+        """Infer the Arrow schema from the first batch, or from all rows if that is inconclusive."""
         from pyrqlite._arrow import ColumnTypes
 
         yield from self._fetch()
@@ -94,7 +94,7 @@ class BaseStream(Generic[R]):
         return types.schema()
 
     def _arrow_batch(self, schema: Any) -> Flow[Any]:
-        """Return the next rows as a RecordBatch; None at the end."""
+        """Return the next RecordBatch, or None at the end."""
         from pyrqlite._arrow import record_batch
 
         yield from self._fetch()
@@ -106,7 +106,7 @@ class BaseStream(Generic[R]):
         return batch
 
     def close(self) -> None:
-        """Drop the remaining rows. Nothing is sent, and the cursor can run another statement."""
+        """Discard the remaining rows without contacting the server. The cursor remains usable."""
         if self._batches is not None:
             self._batches.close()
         self._is_closed, self._batches, self._values = True, None, []

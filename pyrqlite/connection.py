@@ -1,7 +1,7 @@
-"""The blocking connection, `connect`, and `run_transaction`, which retries a transaction after a conflict.
+"""The synchronous `Connection`, `connect` and `run_transaction`.
 
-The state is in `_connection_base.py`, and the logic in `_engine`. This module adds blocking I/O, and the lock
-that keeps threads from interleaving their statements inside a transaction.
+Connection state lives in `_connection_base.py` and the logic in `_engine`. This module adds
+blocking I/O, and a lock that serializes statements from threads that share a transaction.
 """
 
 from __future__ import annotations
@@ -58,12 +58,17 @@ T = TypeVar("T")
 
 
 class Connection(BaseConnection[R]):
-    """A connection to a cluster. It is cheap: all connections to one cluster share their sockets.
+    """A connection to an rqlite cluster, as defined by :pep:`249#connection-objects`.
 
-    As a context manager it commits at the end, or rolls back after an error. It stays open, as in `sqlite3`.
+    Create connections with `connect`. They are cheap, because connections to the same cluster share
+    a socket pool.
 
-    Threads may share it. In autocommit mode, their statements run at the same time. In a transaction, which they
-    then share, they run one after the other; so they do once it has had a TEMP table.
+    Used as a context manager, a connection commits on success and rolls back on an exception. As in
+    `sqlite3`, leaving the block does not close the connection.
+
+    Threads can share a connection. In autocommit mode their statements run concurrently. Otherwise
+    the threads share one transaction, and their statements run one at a time. Statements also run
+    one at a time once the connection has created a TEMP table.
     """
 
     _cursor_class: ClassVar[type[Cursor]] = Cursor
@@ -92,7 +97,7 @@ class Connection(BaseConnection[R]):
         super()._set_isolation_level(name)
 
     def _run(self, flow: Flow[T]) -> T:
-        """Run one of the driver's flows."""
+        """Run a flow with blocking I/O and return its result."""
         session = self._session_or_none or self._session
         flow = self._with_recovery(session, flow)
         send = session.cluster.transport.send
@@ -118,7 +123,7 @@ class Connection(BaseConnection[R]):
     def _read_from_replica(
         self, operation: str | Template, parameters: Parameters | None, options: CallOptions
     ) -> CursorResult | None:
-        """Answer a query from the replica without the cost of a flow. Return None if it needs `_run`."""
+        """Try the replica fast path. Return None if the query must go through `_run`."""
         session = self._session_or_none
         replica: EngineReplica | None = None if session is None else session.database.replica  # type: ignore[assignment]
         if session is None or replica is None or type(operation) is not str or listeners:
@@ -131,25 +136,28 @@ class Connection(BaseConnection[R]):
     def execute(
         self, operation: str | Template, parameters: Parameters | None = None, **options: Any
     ) -> Cursor[R]:
-        """Run one statement on a new cursor and return that: see `Cursor.execute`."""
+        """Execute a statement on a new cursor and return the cursor.
+
+        See `Cursor.execute` for the arguments and exceptions.
+        """
         cursor = self._cursor_class(self)
-        if options:  # `**` makes a call slow, even with nothing in it
+        if options:  # `**` slows down a call even when the dict is empty
             return cursor.execute(operation, parameters, **options)
         return cursor.execute(operation, parameters)
 
     def executemany(
         self, operation: str, seq_of_parameters: Iterable[Parameters], **options: Any
     ) -> Cursor[R]:
-        """Run one statement for each set of parameters on a new cursor and return that.
+        """Execute a statement once per parameter set on a new cursor, and return the cursor.
 
-        The options and errors are those of `Cursor.executemany`.
+        See `Cursor.executemany` for the arguments and exceptions.
         """
         return self._cursor_class(self).executemany(operation, seq_of_parameters, **options)
 
     def executescript(self, sql_script: str) -> Cursor[R]:
-        """Run a script on a new cursor and return that.
+        """Execute an SQL script on a new cursor and return the cursor.
 
-        The errors are those of `Cursor.executescript`.
+        See `Cursor.executescript` for details.
         """
         return self._cursor_class(self).executescript(sql_script)
 
@@ -158,21 +166,31 @@ class Connection(BaseConnection[R]):
     ) -> None:
         """Define an SQL function for this connection, like `sqlite3.Connection.create_function`.
 
-        The client evaluates the function on rows that it fetches from the cluster. A statement raises
-        OperationalError if it needs too many rows, or uses the function in a trigger or an index.
+        The function runs in this process, on rows fetched from the cluster. A statement raises
+        `OperationalError` if it needs too many rows, or uses the function in a trigger or an index.
 
         Args:
-            name: The name in SQL. It takes precedence over a built-in function.
+            name: The function's name in SQL. It overrides a built-in function of the same name.
             narg: The number of arguments, or -1 for any number.
-            func: Takes and returns None, int, float, str or bytes. Pass None to remove the function.
-            deterministic: Whether equal arguments always give the same result.
+            func: A callable that takes and returns None, int, float, str or bytes. Pass None to
+                remove the function.
+            deterministic: Whether the same arguments always produce the same result.
+
+        Example:
+            >>> connection = pyrqlite.connect(":memory:")
+            >>> connection.create_function("title", 1, str.title)
+            >>> connection.execute("SELECT title('alpha centauri')").fetchone()
+            ('Alpha Centauri',)
+            >>> connection.close()
         """
         self._session.client_state().define("scalar", name, narg, func, deterministic)
 
     def create_aggregate(
         self, name: str, n_arg: int, aggregate_class: Callable[[], Any] | None
     ) -> None:
-        """Define an aggregate function, as in `sqlite3`. The limits of `create_function` apply.
+        """Define an aggregate function, as in `sqlite3`.
+
+        The limits of `create_function` apply.
 
         Args:
             name: The name in SQL.
@@ -184,7 +202,9 @@ class Connection(BaseConnection[R]):
     def create_window_function(
         self, name: str, num_params: int, aggregate_class: Callable[[], Any] | None, /
     ) -> None:
-        """Define an aggregate window function, as in `sqlite3`. The limits of `create_function` apply.
+        """Define an aggregate window function, as in `sqlite3`.
+
+        The limits of `create_function` apply.
 
         Args:
             name: The name in SQL.
@@ -195,7 +215,9 @@ class Connection(BaseConnection[R]):
         self._session.client_state().define("window", name, num_params, aggregate_class)
 
     def create_collation(self, name: str, callback: Callable[[str, str], int] | None, /) -> None:
-        """Define a collation, as in `sqlite3`. The limits of `create_function` apply.
+        """Define a collation, as in `sqlite3`.
+
+        The limits of `create_function` apply.
 
         Args:
             name: The name to use after COLLATE.
@@ -207,18 +229,25 @@ class Connection(BaseConnection[R]):
     def changes(
         self, *, after: str | None = None, tables: Iterable[str] | None = None, follow: bool = True
     ) -> Feed:
-        """Return an iterator of the latest state of each changed row, at least once.
+        """Return a change feed, which yields the latest state of each changed row at least once.
 
-        It resumes `after` the position of a change. Without one, it tracks the `tables`, and begins with a reset
-        and all rows of each, in their order. With `after="now"` it tracks them, and gives only what changes after
-        this call. If `tables` is None, it follows all tracked tables, and begins with the parents of foreign keys.
-        At the end it waits for more changes, unless `follow` is False. It reads outside of transactions.
+        A new feed enables change tracking and starts with a snapshot: for each table, a reset event
+        followed by every row. The feed reads outside any transaction. The exceptions below can be
+        raised by this call or during iteration. See :doc:`change-feed`.
 
-        Raises, at once or in the iteration:
+        Args:
+            after: A saved position to resume from, or `"now"` to skip the snapshot and report only
+                later changes.
+            tables: The tables to follow, in snapshot order. Defaults to all tracked tables, with
+                parent tables before the tables that reference them.
+            follow: If true, wait for more changes after catching up. If false, stop iterating.
 
-        - PositionLostError: the position cannot be continued without a gap.
-        - ProgrammingError: `after` is no position, a table cannot be tracked, or none is tracked.
-        - AccessDeniedError: the user lacks `query`, or lacks `execute` and triggers are missing.
+        Raises:
+            PositionLostError: The feed cannot resume from its position without missing changes.
+            ProgrammingError: `after` is invalid, a table cannot be tracked, or there are no tables
+                to follow.
+            AccessDeniedError: The user lacks the `query` permission, or the `execute` permission
+                needed to install missing triggers.
         """
         with fork_barrier():
             from pyrqlite.feed import Feed
@@ -226,40 +255,55 @@ class Connection(BaseConnection[R]):
         return Feed(self, after, tables, follow)
 
     def commit(self) -> None:
-        """Apply the open transaction as if it ran alone, now.
+        """Commit the current transaction (:pep:`249#commit`).
 
-        Raises SerializationError if another client has changed what the transaction has read: nothing is applied
-        then, and it has to run again. Raises OutcomeUnknownError if the answer was lost.
+        The transaction is applied atomically, as if all of its statements ran at commit time.
+        Errors from writes in a `pipeline` block are raised here.
 
-        The errors of writes in a pipeline, and IntegrityError for a deferred foreign key, are raised here too.
-        A repeated commit fails again. After other errors than a conflict, so do statements until `rollback`.
+        If a commit fails, calling `commit()` again also fails. After any error except a conflict,
+        call `rollback()` before the next statement.
+
+        Raises:
+            SerializationError: Another client changed data that this transaction read. Nothing was
+                applied, so retry the whole transaction.
+            IntegrityError: A deferred foreign key constraint was violated.
+            OutcomeUnknownError: The response was lost, so the commit may have been applied.
         """
         self._run(commit_open(self._session))
 
     def last_write(self) -> int:
-        """Return a number for the option `at_least`: with it, reads of any connection see all writes up to now.
+        """Return a token that lets any connection read all writes committed so far.
 
-        Those of programs that do not use this driver count where a table is tracked.
+        Pass the token as the `at_least` option of a connection or statement. Writes by other
+        drivers are covered only in tracked tables.
 
-        Raises OperationalError if the cluster does not answer.
+        Raises:
+            OperationalError: The cluster did not respond.
         """
         return self._run(last_write(self._session))
 
     def ping(self) -> None:
-        """Raise OperationalError if the cluster does not respond. A ping opens no transaction."""
+        """Check that the cluster is reachable, without starting a transaction.
+
+        Raises:
+            OperationalError: The cluster did not respond.
+        """
         with fail_if_unreachable():
             self._run(ping(self._session, self._defaults))
 
     def pipeline(self) -> AbstractContextManager[None]:
-        """Return a block in which writes wait for the commit: they have no results, and their errors come then.
+        """Return a context manager that defers writes until the commit.
 
-        Entering it raises ProgrammingError in autocommit mode, unless a transaction is open.
+        Writes inside the block return no results, and their errors are raised by `commit`.
+
+        Raises:
+            ProgrammingError: The block was entered in autocommit mode with no open transaction.
         """
         return pipelining(self._session)
 
     @property
     def admin(self) -> Admin:
-        """The administration of the cluster: nodes, backups, loading."""
+        """The administration interface, for managing nodes, backups and restores."""
         with fork_barrier():
             from pyrqlite.admin import Admin
 
@@ -267,7 +311,7 @@ class Connection(BaseConnection[R]):
 
     @property
     def replica(self) -> ReplicaStatus | None:
-        """Whether the local file answers, how old it is, and why not; None without the option `replica`."""
+        """The status of the local replica, or None if the `replica` option is not set."""
         if not self._has_replica:
             return None
         with fork_barrier():
@@ -277,9 +321,10 @@ class Connection(BaseConnection[R]):
 
     @property
     def autocommit(self) -> int:
-        """Whether each statement is applied at once. Setting it to True commits an open transaction.
+        """Whether each statement is committed immediately.
 
-        With a level of `sqlite3` it is `sqlite3.LEGACY_TRANSACTION_CONTROL`.
+        Setting this to True commits any open transaction. The value is
+        `sqlite3.LEGACY_TRANSACTION_CONTROL` if an `sqlite3`-style `isolation_level` is in effect.
         """
         return self._autocommit()
 
@@ -291,48 +336,77 @@ class Connection(BaseConnection[R]):
             self._session.mode = self._mode.with_autocommit(value)
 
     def lock(self, name: str, *, wait: bool = True) -> bool:
-        """Wait until no other transaction has the lock of this name, and keep it until this transaction ends.
+        """Acquire a cluster-wide advisory lock and hold it until the transaction ends.
 
-        Return True. With `wait=False`, return False instead of waiting; the transaction stays usable.
+        If this process dies or freezes, other clients can take the lock after about three seconds.
+        The commit still detects conflicts in that case.
 
-        If this process dies or freezes, others go on after about three seconds. The commit still detects conflicts.
+        Args:
+            name: The name of the lock. Only one transaction at a time can hold each name.
+            wait: Whether to wait if another transaction holds the lock.
 
-        Raises ProgrammingError in autocommit mode, unless a transaction is open. Raises OperationalError if the
-        wait takes more than `lock_timeout` seconds, and SerializationError if it looks like a deadlock.
+        Returns:
+            True if the lock was acquired. False if it is held and `wait` is false, in which case
+            the transaction remains usable.
+
+        Raises:
+            ProgrammingError: The connection is in autocommit mode with no open transaction.
+            OperationalError: The wait exceeded `lock_timeout` seconds.
+            SerializationError: The driver detected a probable deadlock.
+
+        Example:
+            >>> connection = pyrqlite.connect(":memory:")
+            >>> with connection.transaction():
+            ...     connection.lock("nightly-report", wait=False)
+            True
+            >>> connection.close()
         """
         return self._run(lock_name(self._session, name, wait=wait))
 
     def rollback(self) -> None:
-        """Roll back the open transaction, and forget an interrupted write: the next statement does not report it.
+        """Roll back the current transaction (:pep:`249#rollback`).
 
-        Raises ProgrammingError if the connection is closed.
+        This also clears the record of any interrupted write, so the next statement does not raise
+        `OutcomeUnknownError` for that write.
+
+        Raises:
+            ProgrammingError: The connection is closed.
         """
         with self._logged(), self._lock:
-            self._session.interrupted_writes.clear()  # in a pool, the next statement is another user's
+            self._session.interrupted_writes.clear()  # a pool may reuse the connection
             self._session.end_consistency_scope()
             rollback(self._session)
             self._release_locks()
 
     def _release_locks(self) -> None:
-        """Give back the locks of a transaction that was rolled back, so that others go on."""
+        """Release the locks of a rolled-back transaction so that waiting clients can proceed."""
         run(release_own_locks(self._session), self._session.cluster.transport.send)
 
     def transaction(self) -> AbstractContextManager[None]:
-        """Return a block that commits at its end, or rolls back after an error.
+        """Return a context manager that commits on success and rolls back on an exception.
 
-        If the open transaction is implicit and has only read, the block adopts and commits it; the earlier reads
-        are validated too. After uncommitted writes, `BEGIN` or `lock()`, or inside another block, the block is a
-        savepoint and commits nothing.
+        Leaving the block can raise the same exceptions as `commit`.
 
-        At its end it raises the errors of `commit`.
+        A nested block uses a savepoint and does not commit. The same applies to a block entered
+        after uncommitted writes, `BEGIN` or `lock()`. If an implicit transaction has only read so
+        far, the block takes over that transaction, and its commit validates the earlier reads too.
+
+        Example:
+            >>> connection = pyrqlite.connect(":memory:")
+            >>> with connection.transaction():
+            ...     _ = connection.execute("CREATE TABLE star (name TEXT)")
+            ...     _ = connection.execute("INSERT INTO star VALUES ('Vega')")
+            >>> connection.in_transaction
+            False
+            >>> connection.close()
         """
         return _TransactionBlock(self)
 
     def close(self) -> None:
-        """Close the connection. A second call does nothing.
+        """Roll back any open transaction and close the connection (:pep:`249#Connection.close`).
 
-        It rolls back an open transaction. If that loses writes, it warns with UncommittedWarning.
-        Later statements raise ProgrammingError.
+        Discarding uncommitted writes emits `UncommittedWarning`. Later statements raise
+        `ProgrammingError`. Closing an already closed connection has no effect.
         """
         session = self._detach()
         if session is not None:
@@ -370,7 +444,11 @@ calls.add(Connection._run.__code__)
 
 
 class _TransactionBlock(AbstractContextManager[None]):
-    """A transaction block. It is a class, since an interrupt in the code of contextlib could hide the commit."""
+    """The context manager returned by `Connection.transaction`.
+
+    It avoids `@contextmanager`, because an interrupt inside contextlib could hide a successful
+    commit.
+    """
 
     _savepoint: str | None
 
@@ -398,9 +476,20 @@ class _TransactionBlock(AbstractContextManager[None]):
 
 @takes_options(Options)
 def connect(options: Options[R]) -> Connection[R]:
-    """Open a connection. Nothing is sent before it is needed.
+    """Connect to an rqlite cluster or an embedded database (:pep:`249#connect`).
 
-    Raises InterfaceError if an option is not valid.
+    The connection is lazy: it does not contact the server until it is first used. See
+    :doc:`connecting`.
+
+    Raises:
+        InterfaceError: The URL or an option value is invalid.
+        TypeError: A keyword argument is not a known option.
+
+    Example:
+        >>> connection = pyrqlite.connect(":memory:")  # or "http://localhost:4001"
+        >>> connection.execute("SELECT ? * 2", (21,)).fetchone()
+        (42,)
+        >>> connection.close()
     """
     return Connection(options)
 
@@ -410,13 +499,36 @@ def run_transaction(
     function: Callable[[Connection], T],
     retry: tenacity.Retrying | None = None,
 ) -> T:
-    """Run `function(connection)` as a transaction, commit it, and return what it returned.
+    """Run `function(connection)` in a transaction and commit, retrying on conflicts.
 
-    After a SerializationError it runs again, as `retry` says; so the function must do nothing but work on the
-    connection. A conflict is retried even if the function catches it or wraps it in another exception. Any other
-    error rolls back and is raised. If the connection is in a transaction already, it raises ProgrammingError.
+    The function may run several times, so it must have no side effects outside the transaction. A
+    conflict is retried even if the function catches or wraps the `SerializationError`. Any other
+    exception rolls back the transaction and propagates.
 
-    If any connection of the driver has committed a write inside the function, the function does not run again.
+    The function is not retried once it has committed a write on any pyrqlite connection.
+
+    Args:
+        connection: A connection with no open transaction.
+        function: The body of the transaction. It receives `connection` as its only argument.
+        retry: A tenacity retry policy. Defaults to `conflict_retry()`.
+
+    Returns:
+        The function's return value from the attempt that committed.
+
+    Raises:
+        SerializationError: The last attempt also conflicted.
+        ProgrammingError: The connection already has an open transaction.
+
+    Example:
+        >>> connection = pyrqlite.connect(":memory:", autocommit=True)
+        >>> _ = connection.execute("CREATE TABLE ticket (number INTEGER)")
+        >>> def issue_ticket(connection):
+        ...     (count,) = connection.execute("SELECT count(*) FROM ticket").fetchone()
+        ...     connection.execute("INSERT INTO ticket VALUES (?)", (count + 1,))
+        ...     return count + 1
+        >>> pyrqlite.run_transaction(connection, issue_ticket)
+        1
+        >>> connection.close()
     """
     attempts = Attempts()
     policy = attempts.limit(policy_of(connection, retry))
@@ -430,13 +542,13 @@ def run_transaction(
         return policy(attempt)
     except Exception:
         raise
-    except BaseException:  # it may have come after the commit, in the code of the policy
+    except BaseException:  # an interrupt can arrive inside tenacity, after the commit
         connection._record_interruption()
         raise
 
 
 def policy_of(connection: BaseConnection, retry: tenacity.Retrying | None) -> tenacity.Retrying:
-    """Return how often to run a transaction on this connection; ProgrammingError if one is open."""
+    """Validate the arguments of `run_transaction` and return the retry policy to use."""
     if not isinstance(connection, BaseConnection):
         raise TypeError(
             f"run_transaction needs a pyrqlite connection, not {type(connection).__name__}. "

@@ -1,4 +1,4 @@
-"""The connection of pyrqlite 2. New code uses `pyrqlite.connect`."""
+"""The pyrqlite 2 compatible connection. New code should use `pyrqlite.connect`."""
 
 from __future__ import annotations
 
@@ -19,11 +19,11 @@ if TYPE_CHECKING:
 
 
 class Connection(connection.Connection):
-    """A connection that applies each statement at once: programs for version 2 need not call commit().
+    """A pyrqlite 2 compatible connection, which autocommits and reopens if used after `close()`.
 
-    `scheme` is `http`, `https`, `:memory:` or a URL. `timeout` is in seconds; `connect_timeout` is its older name.
-    `options` takes the other options of `pyrqlite.connect`, but `exactly_once` is False by default. If the
-    connection is used after close(), it opens again.
+    `scheme` is `http`, `https`, `:memory:` or a URL. `timeout` is in seconds, and `connect_timeout`
+    is an older name for it. Other keyword arguments are the same as for `pyrqlite.connect`, except
+    that `exactly_once` defaults to False.
     """
 
     _cursor_class = Cursor
@@ -54,7 +54,7 @@ class Connection(connection.Connection):
             options.update(user=user, password=password)
         seconds = None if self.timeout is None else float(self.timeout)
         if isinstance(port, str) and not port.strip().isdecimal():
-            # int() would quote it, and in an address that was split at the wrong colon it is the password.
+            # The error from int() would quote the value, which may be a misparsed password.
             raise InterfaceError("a port is a number from 1 to 65535")
         # The defaults of this signature must not contradict the URL.
         if host != "localhost":
@@ -78,7 +78,7 @@ class Connection(connection.Connection):
             self.scheme = node.scheme
             self.host, self.port = (node.host, node.port) if "target" in options else (host, port)
         self.ssl_context = ssl_context
-        # It limits nothing. Followers passed the requests of version 2 on, so even 0 reached the leader.
+        # Not enforced. In version 2, followers forwarded requests, so even 0 reached the leader.
         self.max_redirects = max_redirects
         self.detect_types = self.options.detect_types
         self.parse_decltypes = self.detect_types & PARSE_DECLTYPES
@@ -86,18 +86,23 @@ class Connection(connection.Connection):
 
     @property
     def _session(self) -> EngineSession:
-        """The session; a new one after close(). An embedded server stays closed, since its data may be gone."""
+        """The session, reopened after `close()` unless it is embedded and its data may be gone."""
         if self.closed and not self.options.is_embedded:
             with self._lock:
                 self._session_or_none = self._session_or_none or self._new_session()
         return super()._session
 
     def execute(self, *arguments: Any, **options: Any) -> Any:
-        """Run one statement on a new cursor and return that: see `Cursor.execute`."""
+        """Execute a statement on a new cursor and return the cursor. See `Cursor.execute`."""
         return self.cursor().execute(*arguments, **options)
 
     def ping(self, reconnect: bool = True) -> None:
-        """Raise OperationalError if no node answers; without `reconnect`, ProgrammingError after close()."""
+        """Check that the cluster is reachable.
+
+        Raises:
+            OperationalError: No node responded.
+            ProgrammingError: The connection is closed and `reconnect` is false.
+        """
         if self.closed and not reconnect:
             raise ProgrammingError("the connection is closed: ping(reconnect=True) opens it again")
         super().ping()

@@ -1,4 +1,4 @@
-"""The constants of pyrqlite 2."""
+"""Constants kept for compatibility with pyrqlite 2."""
 
 __project__ = "pyrqlite"
 

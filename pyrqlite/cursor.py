@@ -1,6 +1,6 @@
-"""The blocking cursor and its streams.
+"""The synchronous `Cursor` and `Stream`.
 
-Results and fetching are in `_cursor_base.py`. This module adds the methods that wait for the server.
+Result handling and fetching live in `_cursor_base.py`. This module adds the methods that do I/O.
 """
 
 from __future__ import annotations
@@ -26,15 +26,28 @@ __all__ = ["Cursor", "Stream"]
 
 
 class Cursor(BaseCursor[R]):
-    """Runs statements and returns their rows: the cursor of PEP 249, with the additions of `sqlite3`."""
+    """A database cursor, as defined by :pep:`249#cursor-objects`, with `sqlite3`'s extensions.
+
+    Create cursors with `Connection.cursor` or `Connection.execute`. Iterating over a cursor yields
+    its remaining rows. Used as a context manager, a cursor is closed on exit.
+
+    Example:
+        >>> connection = pyrqlite.connect(":memory:", autocommit=True)
+        >>> cursor = connection.execute("CREATE TABLE star (name TEXT)")
+        >>> cursor.executemany("INSERT INTO star VALUES (?)", [("Vega",), ("Deneb",)]).rowcount
+        2
+        >>> cursor.execute("SELECT name FROM star ORDER BY name").fetchall()
+        [('Deneb',), ('Vega',)]
+        >>> connection.close()
+    """
 
     _connection: Connection
-    # Whether the replica may answer without `_execute`. False in subclasses that must see each statement there.
+    # Whether replica reads may bypass `_execute`. Subclasses that intercept it set this to False.
     _uses_replica_fast_path = True
 
     @property
     def connection(self) -> Connection:
-        """The connection that made this cursor."""
+        """The connection that created this cursor."""
         return self._connection
 
     def _find_rowid(self, rowid: PendingRowid) -> None:
@@ -51,18 +64,26 @@ class Cursor(BaseCursor[R]):
         parameters: Parameters | None = None,
         **options: Unpack[StatementOptions],
     ) -> Self:
-        """Run one statement and return this cursor.
+        """Execute one SQL statement and return this cursor (:pep:`249#cursor-methods`).
 
-        `operation` may be a template string of Python 3.14: `t"SELECT * FROM star WHERE name = {name}"`.
-        `parameters`: a sequence for `?`, `?1` and `:1`, a mapping for `:name`, `@name` and `$name`.
-        `queue=True` hands a write to the node's queue: there is no result, and no promise that it is durable;
-        with `wait=True` the call returns once the write was applied. `options` replace those of the connection
-        for this call; `timeout` and `freshness` are in seconds.
+        Args:
+            operation: The SQL statement. On Python 3.14 and later it can be a template string, such
+                as `t"SELECT * FROM star WHERE name = {name}"`.
+            parameters: The values to bind. Pass a sequence for the `?`, `?1` and `:1` placeholders,
+                or a mapping for `:name`, `@name` and `$name`.
+            **options: `StatementOptions` that override the connection's settings for this call.
+                `timeout` and `freshness` are in seconds. `queue=True` sends a queued write, which
+                has no result and no durability guarantee; add `wait=True` to wait until it is
+                applied.
 
-        Raises ProgrammingError, before anything is sent, for more than one statement and for parameters that do
-        not fit; IntegrityError, OperationalError and the other errors of PEP 249 if the statement fails.
-        Raises OutcomeUnknownError if the answer to a write was lost, and SerializationError if the transaction
-        has to run again.
+        Raises:
+            ProgrammingError: The SQL contains several statements, or the parameters do not match
+                the placeholders. Nothing was sent.
+            InvalidStatementError: The SQL has a syntax error or refers to an unknown object.
+            IntegrityError: The statement violated a constraint.
+            SerializationError: The transaction conflicted with another client and must be retried.
+            OutcomeUnknownError: The response to a write was lost, so it may have been applied.
+            DatabaseError: The statement failed for another reason. See :doc:`errors`.
         """
         connection = self._connection
         if (
@@ -85,13 +106,26 @@ class Cursor(BaseCursor[R]):
         size: int = BATCH_ROWS,
         **options: Unpack[StatementOptions],
     ) -> Stream[R]:
-        """Return an iterator over the rows of a query, which keeps few of them in memory.
+        """Return an iterator over a query's rows, without loading them all into memory.
 
-        The query runs when the first row is asked for. `size` is the most rows of a batch. If a key allows it, the
-        rows are read in pages, and a later page can show what other clients have committed meanwhile. Other cursors
-        of the connection can run statements while the stream is open.
+        The query runs when the first row is requested, and iteration can raise any exception that
+        `execute` raises. Other cursors can use the connection while the stream is open.
 
-        The other arguments are those of `execute`. The iterator raises the errors of `execute`, at any row.
+        Where possible, the driver uses keyset pagination, so later pages can include changes that
+        other clients commit in the meantime. See :doc:`large-results`.
+
+        Args:
+            operation: The SQL query.
+            parameters: The values to bind, as for `execute`.
+            size: The maximum number of rows per batch.
+            **options: Statement options, as for `execute`.
+
+        Example:
+            >>> connection = pyrqlite.connect(":memory:")
+            >>> with connection.cursor().stream("VALUES (1), (2), (3)", size=2) as rows:
+            ...     sum(number for (number,) in rows)
+            6
+            >>> connection.close()
         """
         return Stream(self, operation, parameters, size, options)
 
@@ -101,28 +135,45 @@ class Cursor(BaseCursor[R]):
         seq_of_parameters: Iterable[Parameters],
         **options: Unpack[StatementOptions],
     ) -> Self:
-        """Run one INSERT, UPDATE or DELETE for each set of parameters and return this cursor.
+        """Execute a statement once per parameter set and return this cursor.
 
-        They are one request: all are applied, or none. `rowcount` is the sum of all.
+        The whole batch is sent in one request and applied atomically. `rowcount` is the total
+        number of rows changed. See :pep:`249#executemany`.
 
-        Raises ProgrammingError for a query. The options and the other errors are those of `execute`.
+        Args:
+            operation: An INSERT, UPDATE or DELETE statement.
+            seq_of_parameters: One sequence or mapping of values for each execution.
+            **options: Statement options, as for `execute`.
+
+        Raises:
+            ProgrammingError: `operation` is a query.
+            DatabaseError: The statement failed. See `execute` for the subclasses.
         """
         return self._connection._run(self._executemany(operation, seq_of_parameters, options))
 
     def executescript(self, sql_script: str) -> Self:
-        """Run the statements of a script and return this cursor. All are applied, or none.
+        """Execute an SQL script atomically and return this cursor.
 
-        A VACUUM commits what comes before it. If the script uses a TEMP table, and has a PRAGMA, a VACUUM or a
-        BEGIN, it runs as in `sqlite3`: statement by statement.
+        There are two exceptions to atomicity. VACUUM commits the statements before it. A script
+        that combines a TEMP table with PRAGMA, VACUUM or BEGIN runs one statement at a time, like
+        `sqlite3.Cursor.executescript`.
 
-        Raises the error of the first statement that fails, and OutcomeUnknownError if the answer was lost.
+        Args:
+            sql_script: SQL statements separated by semicolons.
+
+        Raises:
+            DatabaseError: A statement failed. The exception describes the first failure.
+            OutcomeUnknownError: The response was lost, so the script may have been applied.
         """
-        with self._connection._lock:  # it may make the first TEMP table
+        with self._connection._lock:  # the script may create the first TEMP table
             return self._connection._run(self._executescript(sql_script))
 
 
 class Stream(BaseStream[R]):
-    """The rows of `Cursor.stream`: an iterator, and an Arrow stream. A `with` block closes it."""
+    """The row iterator returned by `Cursor.stream`.
+
+    It also implements the Arrow stream protocol. Used as a context manager, it is closed on exit.
+    """
 
     _cursor: Cursor[R]
 
@@ -137,9 +188,11 @@ class Stream(BaseStream[R]):
         return self._rows.popleft()
 
     def arrow_batches(self) -> Iterator[Any]:
-        """Yield the remaining rows as `pyarrow.RecordBatch` objects, all with the same schema.
+        """Yield the remaining rows as `pyarrow.RecordBatch` objects that share one schema.
 
-        Raises DataError if a column has values of several types, and NotSupportedError without pyarrow.
+        Raises:
+            DataError: A column contains values of incompatible types.
+            NotSupportedError: pyarrow is not installed.
         """
         yield from self._arrow_batches(self._cursor.connection._run(self._arrow_schema()))
 
@@ -148,7 +201,10 @@ class Stream(BaseStream[R]):
             yield batch
 
     def __arrow_c_stream__(self, requested_schema: object = None) -> Any:
-        """Return `arrow_batches` as an Arrow stream. To ask for it takes no rows: DuckDB asks twice."""
+        """Export the remaining rows as an Arrow stream.
+
+        The call itself consumes no rows, because DuckDB calls it twice.
+        """
         from pyrqlite._arrow import batch_reader
 
         schema = self._cursor.connection._run(self._arrow_schema())

@@ -1,4 +1,4 @@
-"""The cursor and the rows of pyrqlite 2. New code uses `pyrqlite.Cursor` and `pyrqlite.Row`."""
+"""pyrqlite 2 compatible classes. New code should use `pyrqlite.Cursor` and `pyrqlite.Row`."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 
 class Row(row.Row):
-    """A tuple that is also a mapping from the names of the columns. An unknown name raises KeyError."""
+    """A tuple that also maps column names to values. An unknown name raises KeyError."""
 
     def __getitem__(self, key: Any, /) -> Any:
         if isinstance(key, (int, slice)):
@@ -38,11 +38,14 @@ Mapping.register(Row)
 
 
 class Cursor(cursor.Cursor):
-    """A cursor that can be used after close(), and that fetches no rows if there is no result."""
+    """A pyrqlite 2 compatible cursor.
+
+    It remains usable after `close()`, and fetching without a result set is not an error.
+    """
 
     def __init__(self, connection: Connection, options: CallOptions | None = None) -> None:
         super().__init__(connection, options)
-        # Programs that came from `sqlite3` set its Row, which takes only its own cursors.
+        # Code ported from `sqlite3` may set `sqlite3.Row`, which only accepts `sqlite3` cursors.
         if self.row_factory in (None, sqlite3.Row):
             self.row_factory = Row
 
@@ -55,9 +58,11 @@ class Cursor(cursor.Cursor):
         consistency: str | None = None,
         **options: Any,
     ) -> Self:
-        """Run one statement, or several writes without parameters as one transaction. Return this cursor.
+        """Execute a statement and return this cursor.
 
-        `consistency` is the read level. The other arguments and the errors are those of `pyrqlite.Cursor.execute`.
+        `operation` may also contain several writes without parameters, which run as one
+        transaction. `consistency` is the read consistency level. See `pyrqlite.Cursor.execute` for
+        the other arguments and the exceptions.
         """
         _check_text(operation)
         try:
@@ -79,7 +84,7 @@ class Cursor(cursor.Cursor):
                 or pragma_name(statement) != "foreign_keys"
             ):
                 raise
-        # It had no effect in version 2 either, and pyDAL cannot connect if it fails.
+        # The PRAGMA had no effect in version 2 either, and pyDAL cannot connect if it fails.
         warn("PRAGMA foreign_keys has no effect: start rqlited with -fk", UserWarning)
         return self
 
@@ -91,18 +96,18 @@ class Cursor(cursor.Cursor):
         wait: bool = False,
         **options: Any,
     ) -> Self:
-        """Run one write for each set of parameters and return this cursor. All are applied, or none."""
+        """Execute a write once per parameter set, atomically, and return this cursor."""
         _check_text(operation)
         rows = map(_values, seq_of_parameters)
         return super().executemany(operation, rows, queue=queue, wait=wait, **options)
 
     def close(self) -> None:
-        """Drop the rows."""
+        """Discard the rows. The cursor remains usable."""
         self._rows, self._length = None, 0
 
     @property
     def rownumber(self) -> int:
-        """The index of the next row, from 0. It can be set."""
+        """The zero-based index of the next row. Assign to it to move the cursor."""
         return self._position
 
     @rownumber.setter
@@ -116,7 +121,7 @@ class Cursor(cursor.Cursor):
         return self._rows or ()
 
     def _begin(self, operation: Any, options: Mapping[str, Any]) -> CallOptions:
-        lastrowid = self._rowid  # it stays until the next INSERT
+        lastrowid = self._rowid  # preserved until the next INSERT
         options_of_call = super()._begin(operation, options)
         self._rowid = lastrowid
         return options_of_call
@@ -126,10 +131,11 @@ class Cursor(cursor.Cursor):
         super()._set_result(cursor_result)
         if self._rowid is None:
             self._rowid = lastrowid
-        self._names = tuple(name for name, _ in cursor_result.columns or ())  # with their [type]
+        # Keeps [type] suffixes.
+        self._names = tuple(name for name, _ in cursor_result.columns or ())
 
     def _with_strings(self, rows: list[Any]) -> list[Any]:
-        if self._has_raw_strings:  # version 2 did not look at `text_factory`
+        if self._has_raw_strings:  # version 2 ignored `text_factory`
             check_strings(rows, self.column_names)
         return rows
 
@@ -154,11 +160,11 @@ def _check_text(operation: object) -> None:
 
 
 def _values(parameters: Any) -> Any:
-    """Take a text as a sequence of characters: programs write `("1")` for `("1",)`."""
+    """Treat a string as a sequence of parameters, because applications pass `("1")` for `("1",)`."""
     return tuple(parameters) if isinstance(parameters, (str, bytes)) else parameters
 
 
 def _has_only_writes(script: str) -> bool:
-    """Return whether all statements are writes without a result: a script would drop their rows."""
+    """Return whether every statement is a write that returns no rows, which a script would lose."""
     kinds = (StatementKind.WRITE, StatementKind.DDL)
     return all(each.kind in kinds and not each.has_returning for each in map(parse, split(script)))

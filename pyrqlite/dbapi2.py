@@ -1,7 +1,8 @@
-"""The interface of pyrqlite 2: `from pyrqlite import dbapi2; dbapi2.connect(host=..., port=...)`.
+"""The pyrqlite 2 interface: `from pyrqlite import dbapi2; dbapi2.connect(host=..., port=...)`.
 
-With `connections`, `cursors`, `constants`, `exceptions` and `extensions` it is a layer on top of the driver.
-No other module imports these six. New code uses `pyrqlite.connect`.
+This module, `connections`, `cursors`, `constants`, `exceptions` and `extensions` form a
+compatibility layer that the rest of the driver never imports. New code should use
+`pyrqlite.connect`.
 """
 
 import sys
@@ -51,7 +52,7 @@ from pyrqlite.cursors import Cursor, Row
 from pyrqlite.extensions import adapters, converters, register_converter
 
 if not hasattr(sys.modules.get("sqlalchemy_rqlite", pyrqlite), "run_transaction"):
-    # The older dialect asks for this module; it would let transactions pass for what they are not.
+    # The old dialect imports this module, and would silently run transactions in autocommit mode.
     raise ImportError(
         "the files of sqlalchemy-rqlite 2 stand in the place of those of pyrqlite 3, which brings the dialect. "
         "Run: pip uninstall sqlalchemy-rqlite; then, in your clone of pyrqlite: "
@@ -60,7 +61,7 @@ if not hasattr(sys.modules.get("sqlalchemy_rqlite", pyrqlite), "run_transaction"
 
 connect = Connection
 
-# SQLAlchemy's SQLite dialect asks the module for these.
+# SQLAlchemy's SQLite dialect reads these attributes.
 sqlite_version_info = OLDEST_SQLITE
 sqlite_version = ".".join(map(str, OLDEST_SQLITE))
 

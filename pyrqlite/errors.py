@@ -1,8 +1,8 @@
-"""PEP 249's tree of errors, and the driver's warnings.
+"""The PEP 249 exception hierarchy and the driver's warnings.
 
-Each class of PEP 249 derives from the class of that name in `sqlite3`. Otherwise code that was written for the
-standard library would not catch it. Further subclasses tell what only a cluster can do, such as a conflict between
-transactions, or a write whose outcome is unknown.
+Each PEP 249 class inherits from the `sqlite3` class of the same name, so code written for `sqlite3`
+catches it. Additional subclasses cover cluster-specific failures, such as transaction conflicts and
+lost responses.
 """
 
 from __future__ import annotations
@@ -43,13 +43,20 @@ __all__ = [
 
 P = ParamSpec("P")
 T = TypeVar("T")
-# The flags in `inspect` of generators, coroutines and asynchronous generators. That module is slow to import.
+# Code flags for generators, coroutines and async generators. `inspect` defines them too, but is
+# slow to import.
 _RESUMABLE = 0x20 | 0x80 | 0x200
 _LOCKED = "database is locked"
 
 
 class Attempt(NamedTuple):
-    """An attempt that failed: the node's address, why, and when (as by time.time())."""
+    """A failed attempt to send a request.
+
+    Attributes:
+        node: The node's address.
+        cause: Why the attempt failed.
+        time: The time of the attempt, in seconds since the Unix epoch.
+    """
 
     node: str
     cause: str
@@ -57,16 +64,21 @@ class Attempt(NamedTuple):
 
 
 class Warning(sqlite3.Warning):
-    """Important warnings, such as data that was truncated."""
+    """The :pep:`249` exception for important warnings, such as data truncation."""
 
 
 class Error(sqlite3.Error):
-    """The base of all errors of this driver.
+    """The base class of all driver errors (:pep:`249#exceptions`).
 
-    `http_status`, `body` and `node` say what the server answered and which one it was, where an answer
-    was the cause; `sqlite_errorname` is SQLite's name of the error, as in `sqlite3`, where its text tells.
-    `attempts` are the attempts of the request that failed, in their order; none where its first answer was
-    rqlite's word on the statement itself.
+    Attributes:
+        http_status: The status code of the response that caused the error, or None.
+        body: The response body, or None.
+        node: The address of the node that responded, or None.
+        sqlite_errorname: SQLite's name for the error (https://www.sqlite.org/rescode.html), or None
+            if it cannot be inferred from the message.
+        sqlite_errorcode: The corresponding numeric code, or None.
+        attempts: The failed attempts to send the request, oldest first. This is empty if the first
+            attempt reached rqlite and the statement itself failed.
     """
 
     attempts: Sequence[Attempt] = ()
@@ -79,19 +91,19 @@ class Error(sqlite3.Error):
 
 
 class InterfaceError(Error, sqlite3.InterfaceError):
-    """Misuse of the driver itself."""
+    """The driver was used incorrectly, for example with an invalid connection option."""
 
 
 class DatabaseError(Error, sqlite3.DatabaseError):
-    """The base of the errors that have to do with the database."""
+    """The base class of errors related to the database."""
 
 
 class DataError(DatabaseError, sqlite3.DataError):
-    """A value that SQLite, or the way to it, cannot carry."""
+    """A value cannot be stored in SQLite or encoded for rqlite."""
 
 
 class OperationalError(DatabaseError, sqlite3.OperationalError):
-    """A failure that is not the statement's fault: the network, a node, a leader that is missing."""
+    """A database operation failed, for example because of a network error or a node failure."""
 
 
 class IntegrityError(DatabaseError, sqlite3.IntegrityError):
@@ -99,22 +111,23 @@ class IntegrityError(DatabaseError, sqlite3.IntegrityError):
 
 
 class InternalError(DatabaseError, sqlite3.InternalError):
-    """The server sent an answer that makes no sense, or the driver has a bug."""
+    """The server sent a malformed response, or the driver has a bug."""
 
 
 class ProgrammingError(DatabaseError, sqlite3.ProgrammingError):
-    """The statement or its parameters are wrong: an unknown table, bad syntax, a missing value."""
+    """A statement or its parameters are invalid, or a method was called in the wrong state."""
 
 
 class InvalidStatementError(OperationalError, ProgrammingError):
-    """SQLite does not understand the statement: an unknown table, a duplicate column, bad syntax.
+    """SQLite rejected the statement, for example for a syntax error or an unknown table.
 
-    `sqlite3` raises an OperationalError for it, and PEP 249 asks for a ProgrammingError. So it is both.
+    `sqlite3` raises `OperationalError` in these cases, while PEP 249 specifies `ProgrammingError`,
+    so this class inherits from both.
     """
 
 
 class NotSupportedError(DatabaseError, sqlite3.NotSupportedError):
-    """This cannot work with rqlite. The message says what to do instead."""
+    """The operation is not supported on rqlite. The message suggests an alternative."""
 
 
 class NoLeaderError(OperationalError):
@@ -122,9 +135,11 @@ class NoLeaderError(OperationalError):
 
 
 class AccessDeniedError(OperationalError):
-    """The node refuses these credentials, or the user lacks a permission. Nothing was applied.
+    """The node rejected the credentials, or the user lacks a permission. Nothing was applied.
 
-    `permission` is rqlite's name of the permission, such as `execute`; several names have spaces between them.
+    Attributes:
+        permission: The required rqlite permission, such as `execute`, if known. Multiple
+            permissions are separated by spaces.
     """
 
     permission: str | None = None
@@ -135,19 +150,23 @@ class UnreachableError(OperationalError):
 
 
 class SerializationError(OperationalError):
-    """Another client has changed what this transaction has read. Nothing was applied: run the transaction again.
+    """Another client changed data that this transaction read.
 
-    SQLite calls this "database is locked", and so does the message: programs that know SQLite then try again.
+    Nothing was applied. Retry the whole transaction, for example with `run_transaction`. The
+    message starts with "database is locked", so that retry logic written for SQLite recognizes it.
 
-    `statement` is the one whose result has changed, if that is known. `sqlite_errorname` tells if another client
-    has taken a unique value that the application had given. The next transaction of the connection waits for
-    others that work on the same `names`.
+    Attributes:
+        statement: The SQL statement whose result changed, if known.
+        sqlite_errorname: Normally `SQLITE_BUSY_SNAPSHOT`. It names a constraint error instead if
+            another client committed the same unique value first.
+        names: The lock names for the contended data. The connection's next transaction waits for
+            other transactions that use these names.
     """
 
     def __init__(
         self, message: str, statement: str | None = None, names: frozenset[str] = frozenset()
     ) -> None:
-        if not message.startswith(_LOCKED):  # a copy is made from the complete message
+        if not message.startswith(_LOCKED):  # copying passes the prefixed message back in
             message = f"{_LOCKED}: {message}"
         super().__init__(message)
         self.sqlite_errorname, self.sqlite_errorcode = "SQLITE_BUSY_SNAPSHOT", 517
@@ -155,50 +174,56 @@ class SerializationError(OperationalError):
 
 
 class OutcomeUnknownError(OperationalError):
-    """A write may have been applied, or may still be: its response was lost, or the leader's disk is full.
+    """A write may have been applied, or may still be applied later.
 
-    It was not sent again. Look whether it took effect before you repeat it. `applied` is True if the driver has
-    found out that it was applied: after an interrupt, or if only the commit of an attached file failed.
+    This happens if the response is lost or the leader's disk is full. Check whether the write took
+    effect before you retry it.
+
+    Attributes:
+        applied: True if the driver has confirmed that the write was applied. This can happen after
+            an interrupt, or if only an attached file failed to commit.
     """
 
     applied = False
 
 
 class PositionLostError(DatabaseError):
-    """The change feed cannot continue a position without a gap. Begin again without a position.
+    """A change feed cannot resume from its position without missing changes.
 
-    The log has dropped the changes after it, or the database was restored. To try again does not help.
+    The change log was pruned past that position, or the database was restored. Retrying does not
+    help: start a new feed without a position.
     """
 
 
 class DeterminismWarning(UserWarning):
-    """A statement can have other effects on another node, or when a node replays its log."""
+    """A statement may produce different data on each node, or when the Raft log is replayed."""
 
 
 class NotReplicatedWarning(UserWarning):
-    """A statement writes to an attached file. Only this machine has that file."""
+    """A statement wrote to an attached file, which is local and is not replicated."""
 
 
 class PerformanceWarning(UserWarning):
-    """A transaction gets slower with each statement, or a query waits in spite of SKIP LOCKED or NOWAIT.
+    """A statement is likely to be slower than expected.
 
-    The text names the statement and the reason.
+    Either the transaction slows down with each statement, or a query has to wait despite SKIP
+    LOCKED or NOWAIT. The message identifies the statement and the reason.
     """
 
 
 class ProvisionalValueWarning(UserWarning):
-    """A result may have a time or a random number from a trigger, and the commit stores another one."""
+    """A result may contain a trigger-generated time or random value that will change at commit."""
 
 
 class RowcountWarning(UserWarning):
-    """A commit was applied, but a write has changed another number of rows than its `rowcount` said."""
+    """The commit succeeded, but a write's final row count differs from its reported `rowcount`."""
 
 
 class UncommittedWarning(UserWarning):
     """Writes were lost because they were never committed."""
 
 
-# Packages whose frames lie between the cause of a warning and the application's line.
+# Packages whose stack frames are skipped when attributing a warning to application code.
 _BETWEEN = (
     "pyrqlite",
     "sqlalchemy",
@@ -211,9 +236,10 @@ _BETWEEN = (
 
 
 def warn(message: str, category: type[UserWarning]) -> None:
-    """Warn at the application's line that called the driver, directly or through SQLAlchemy or Django."""
+    """Emit a warning attributed to the application line that called the driver or the ORM."""
     frame = _application_frame(sys._getframe(1))
-    # SQLAlchemy's asyncio layer calls the driver in a greenlet, whose stack ends before the application's.
+    # SQLAlchemy's asyncio layer calls the driver in a greenlet. The application's frames are on the
+    # parent greenlet's stack.
     if _is_library(frame) and (greenlet := sys.modules.get("greenlet")):
         parent = greenlet.getcurrent().parent
         frame = _application_frame(getattr(parent, "gr_frame", None) or frame)
@@ -238,16 +264,16 @@ def _is_library(frame: FrameType) -> bool:
 
 
 def hides_locals(function: Callable[P, T]) -> Callable[P, T]:
-    """Decorate a function that sees a password: its errors lose the local variables of all frames from it on.
+    """Decorate a function that handles passwords, so that its tracebacks hold no local variables.
 
-    Reports of errors print those, as Sentry and `pytest -l` do.
+    Tools such as Sentry and `pytest -l` would otherwise print them.
 
     :meta private:
     """
 
     @functools.wraps(function)
     def call(*args: P.args, **kwargs: P.kwargs) -> T:
-        handled = sys.exception()  # its frames are the caller's
+        handled = sys.exception()  # leave the caller's exception intact
         try:
             return function(*args, **kwargs)
         except BaseException as error:
@@ -265,8 +291,8 @@ def _clear_frames(error: BaseException | None, seen: set[int]) -> None:
 
     seen.add(id(error))
     for frame, _ in traceback.walk_tb(error.__traceback__):
-        if not frame.f_code.co_flags & _RESUMABLE:  # that would close a generator
-            with suppress(RuntimeError):  # it is still running
+        if not frame.f_code.co_flags & _RESUMABLE:  # clearing would close a generator
+            with suppress(RuntimeError):  # the frame is still running
                 frame.clear()
     _clear_frames(error.__cause__, seen)
     _clear_frames(error.__context__, seen)

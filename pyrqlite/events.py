@@ -1,8 +1,9 @@
-"""What the driver does, for logs, traces and metrics.
+"""Event listeners for logging, tracing and metrics.
 
-Add a function to `listeners`. It is called at the end of each call that this process makes on a connection, with a
-`Call`. It runs in the thread or task of the call, so it should be fast, and must not use the connection.
-It may use another one: calls that a listener or a log handler makes are not reported.
+Each function in `listeners` receives a `Call` whenever a connection call finishes in this process.
+Listeners run in the caller's thread or task, so they should be fast and must not use the calling
+connection. They can use other connections: calls made by listeners and log handlers are not
+reported.
 """
 
 from __future__ import annotations
@@ -18,10 +19,17 @@ __all__ = ["Call", "SentRequest", "listeners", "log_slow_calls"]
 
 @dataclass
 class SentRequest:
-    """One HTTP request of a call.
+    """An HTTP request sent during a `Call`.
 
-    `node` is the address, `target` the path and the query. `status` is that of HTTP, or None if no response came;
-    `error` then says why. `began` is a Unix time.
+    Attributes:
+        node: The node's address.
+        target: The URL path and query string.
+        began: The start time, in seconds since the Unix epoch.
+        seconds: The duration of the request.
+        sent_bytes: The size of the request body.
+        received_bytes: The size of the response body.
+        status: The HTTP status code, or None if no response arrived.
+        error: The reason why no response arrived, or None.
     """
 
     node: str
@@ -36,18 +44,22 @@ class SentRequest:
 
 @dataclass
 class Call:
-    """One call of a method that may send something: `execute`, `commit`, and those of `admin`.
+    """A record of one driver call, such as `execute`, `commit` or an `admin` method.
 
-    `statement` is the SQL as the program has given it, without its parameters; None if there is none.
-    `operation` is its verb, such as SELECT, or COMMIT; empty if it is not known. `began` is a Unix time.
-    `requests` are all that were sent, those that failed too. `commits` counts the transactions that the call has
-    tried to commit, and `conflicts` how often another client had changed something that they use: the driver has
-    then validated them again, or `error` is a SerializationError.
-
-    `retries` counts requests resent after a failure, and each backoff while waiting for a leader or a restart.
-    Following a redirect is not a retry.
-    `leader_changes` is how often the driver has found the leader at a new address since the last call to this
-    cluster ended. `lock_seconds` is the time that it took to get locks, or to give up; None if none was needed.
+    Attributes:
+        began: The start time, in seconds since the Unix epoch.
+        seconds: The duration of the call.
+        statement: The application's SQL without parameter values, or None.
+        operation: The SQL verb, such as SELECT or COMMIT, or an empty string if unknown.
+        requests: All HTTP requests sent, including failed requests.
+        commits: The number of transactions that the call tried to commit.
+        conflicts: The number of conflicts with other clients. The driver either revalidated the
+            transaction or raised `SerializationError`.
+        error: The exception that the call raised, or None.
+        retries: The number of requests resent after a failure, plus each backoff while waiting for
+            a leader or a restart. Redirects do not count.
+        leader_changes: The number of leader changes seen since the previous call to this cluster.
+        lock_seconds: The time spent waiting for locks, or None if no lock was needed.
     """
 
     began: float
@@ -64,24 +76,24 @@ class Call:
 
     @property
     def node(self) -> str | None:
-        """The address of the node that was asked last."""
+        """The address of the last node contacted, or None if no request was sent."""
         return self.requests[-1].node if self.requests else None
 
 
 listeners: list[Callable[[Call], object]] = []
-# The call that runs in this thread or task, if somebody listens.
+# The current thread's or task's call. It is set only if there are listeners.
 running_call: ContextVar[Call | None] = ContextVar("running_call", default=None)
 
 
 def record_statement(statement: str) -> None:
-    """Tell the running call its statement."""
+    """Attach the SQL statement to the current call."""
     call = running_call.get()
     if call is not None:
         call.statement = statement
 
 
 def record_commit(conflicts: int) -> None:
-    """Tell the running call that it has committed a transaction, or tried to."""
+    """Count a commit attempt and its conflicts in the current call."""
     call = running_call.get()
     if call is not None:
         call.commits += 1
@@ -89,24 +101,32 @@ def record_commit(conflicts: int) -> None:
 
 
 def record_retry() -> None:
-    """Tell the running call that it tries a request again."""
+    """Count a retry in the current call."""
     call = running_call.get()
     if call is not None:
         call.retries += 1
 
 
 def record_lock_wait(seconds: float) -> None:
-    """Tell the running call how long it has waited for a lock."""
+    """Add lock wait time to the current call."""
     call = running_call.get()
     if call is not None:
         call.lock_seconds = (call.lock_seconds or 0.0) + seconds
 
 
 def log_slow_calls(seconds: float, *, sql: bool = False) -> Callable[[Call], None]:
-    """Log each call that takes at least `seconds` as a warning of the logger `pyrqlite`.
+    """Log slow calls as warnings on the `pyrqlite` logger.
 
-    With `sql` the statement is logged too; it may hold private data. Returns the listener, so that
-    `listeners.remove` ends it.
+    Args:
+        seconds: The minimum duration of a call to be logged.
+        sql: Whether to include the SQL statement, which may contain sensitive data.
+
+    Returns:
+        The registered listener. Remove it from `listeners` to stop logging.
+
+    Example:
+        >>> listener = pyrqlite.events.log_slow_calls(0.5)
+        >>> pyrqlite.events.listeners.remove(listener)
     """
 
     def log(call: Call) -> None:

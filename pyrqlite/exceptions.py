@@ -1,4 +1,4 @@
-"""The errors, where programs for pyrqlite 2 import them. New code uses `pyrqlite.errors`."""
+"""The exceptions at their pyrqlite 2 import path. New code should use `pyrqlite.errors`."""
 
 from pyrqlite.errors import (
     DatabaseError,

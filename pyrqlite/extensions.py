@@ -1,7 +1,7 @@
-"""The adapters and converters of pyrqlite 2. New code uses `pyrqlite.types`.
+"""pyrqlite 2 compatible adapters and converters. New code should use `pyrqlite.types`.
 
-Version 2 converted what rqlited sends for a plain query, and rqlited rewrites times and truth values.
-The driver reads values as they are stored, so this module does both steps.
+Version 2 converters received times and booleans that rqlited had already reformatted. The driver
+now reads values as stored, so this module reproduces rqlited's formatting before converting.
 """
 
 from __future__ import annotations
@@ -27,16 +27,17 @@ __all__ = [
 Converter = Callable[[Any], Any]
 
 _TIMES = {"DATE", "DATETIME", "TIMESTAMP"}
-# Converters of these names need no detect_types, and get values. All others get bytes.
+# These converters apply without `detect_types` and receive Python values. Others receive bytes.
 _NATIVE = {"BOOL", "FLOAT", "INTEGER", "NULL", "NUMBER", "REAL", *_TIMES}
-# The texts that rqlited takes for times. Python takes more, such as the week `2024-W05`, and drops nanoseconds.
+# The time formats that rqlited recognizes. Python's parser accepts more, such as `2024-W05`, and
+# drops nanoseconds.
 _TIME = re.compile(
     r"\d{4}-\d\d-\d\d(?:[ T]\d\d:\d\d(?::\d\d(?:\.\d{1,6}(\d*))?)?(?:Z|[+-]\d\d:\d\d)?)?"
 )
 
 
 class _Adapters(MutableMapping[tuple[type, type], types.Adapter]):
-    """The adapters of the driver, with the keys of `sqlite3`: a type and PrepareProtocol."""
+    """A view of the driver's adapters with `sqlite3`-style `(type, PrepareProtocol)` keys."""
 
     def __getitem__(self, key: tuple[type, type]) -> types.Adapter:
         return types.adapters[key[0]]
@@ -77,12 +78,12 @@ converters: dict[str, Converter] = {
 
 
 def register_converter(type_string: str, function: Converter) -> None:
-    """Let `function` convert the values of columns of this type, for connections of `dbapi2`. NULL stays None."""
+    """Register a converter for a column type on `dbapi2` connections. It is not called for NULL."""
     converters[type_string.upper()] = function
 
 
 def column_converter(name: str, declared: str, detect_types: int) -> Converter | None:
-    """Return what converts the values of a column, or None if they stay as they are stored."""
+    """Return a column's converter, or None if its values need no conversion."""
     candidates = [*types.converter_names(name, declared, detect_types)]
     if declared.upper() in _NATIVE:
         candidates.append(declared.upper())
@@ -97,7 +98,10 @@ def column_converter(name: str, declared: str, detect_types: int) -> Converter |
 
 
 def _convert_time(value: Any, converter: Converter) -> Any:
-    """Give a time to a converter as rqlited writes it: `2024-01-02T03:04:05.6Z`. Return other values unchanged."""
+    """Call `converter` with a time in rqlited's format, such as `2024-01-02T03:04:05.6Z`.
+
+    Values that are not times are returned unchanged.
+    """
     nanoseconds = ""
     try:
         if isinstance(value, int):

@@ -1,4 +1,4 @@
-"""The feed of changes, for blocking connections."""
+"""The change feed for synchronous connections."""
 
 from __future__ import annotations
 
@@ -18,7 +18,11 @@ __all__ = ["Change", "Feed"]
 
 
 class Feed(BaseFeed):
-    """The iterator that `Connection.changes` returns. After an OperationalError you may go on with it."""
+    """An iterator of `Change` objects, returned by `Connection.changes`.
+
+    Iteration can continue after an `OperationalError`. Used as a context manager, the feed is
+    closed on exit.
+    """
 
     def __init__(
         self,
@@ -41,10 +45,15 @@ class Feed(BaseFeed):
         return change
 
     def poll(self, timeout: float | None) -> Change | None:
-        """Return the next change; None if none comes within `timeout` seconds, or if the feed is `closed`.
+        """Wait for the next change.
 
-        After None, `position` is up to date and safe to save. With 0 it asks the leader, but does not wait for
-        a change; with None it waits without a limit. The connection's own `timeout` limits each request.
+        Args:
+            timeout: The maximum wait in seconds. Pass 0 to check the leader without waiting, or
+                None to wait indefinitely. The connection's `timeout` still applies to each request.
+
+        Returns:
+            The next change, or None if the wait timed out or the feed is closed. When None is
+            returned, `position` is up to date and safe to save.
         """
         for delay in self._delays(timeout):
             session = self._connection._session
@@ -52,7 +61,7 @@ class Feed(BaseFeed):
         return self._take()
 
     def close(self) -> None:
-        """End the iteration. Any thread may call it; one that waits for a change notices it within a second."""
+        """Close the feed from any thread. A thread waiting for a change stops within a second."""
         self._is_closed = True
 
     def __enter__(self) -> Self:

@@ -1,4 +1,4 @@
-"""A cluster of rqlited processes on this machine, to try things out and to run tests."""
+"""Run a cluster of rqlited processes on this machine, for experiments and tests."""
 
 from __future__ import annotations
 
@@ -32,9 +32,14 @@ _START_SECONDS = 30.0
 
 
 def find_rqlited() -> Path | None:
-    """Return the program that RQLITED_PATH names, else `rqlited` on PATH, else None.
+    """Locate the rqlited executable.
 
-    Raises InterfaceError if RQLITED_PATH is set, and is not a program.
+    Returns:
+        The path in the `RQLITED_PATH` environment variable if it is set. Otherwise, the location of
+        `rqlited` on `PATH`, or None if it is not found.
+
+    Raises:
+        InterfaceError: `RQLITED_PATH` does not point to an executable.
     """
     named = os.environ.get("RQLITED_PATH")
     found = shutil.which(named or "rqlited")
@@ -63,7 +68,13 @@ def how_to_install() -> str:
 
 
 class LocalNode:
-    """One rqlited process. Its number starts with 1."""
+    """One rqlited process in a `LocalCluster`.
+
+    Attributes:
+        number: The node ID, starting from 1.
+        url: The node's HTTP URL.
+        raft_address: The node's Raft address, as `host:port`.
+    """
 
     def __init__(
         self, program: Path, directory: Path, number: int, port: int, flags: Sequence[str]
@@ -79,24 +90,28 @@ class LocalNode:
 
     @property
     def is_running(self) -> bool:
-        """Whether the process runs."""
+        """Whether the process is running."""
         return self._process is not None and self._process.poll() is None
 
     @property
     def has_data(self) -> bool:
-        """Whether the node has run before."""
+        """Whether the node's data directory exists."""
         return self._data.exists()
 
     @property
     def log_file(self) -> Path:
-        """The file that has what the process writes."""
+        """The file that receives the process's standard output and standard error."""
         return self._data.with_suffix(".log")
 
     def start(self, join: str | None = None) -> None:
-        """Start the process. It keeps the data that it has from before."""
+        """Start the process with its existing data, without waiting for it to become ready.
+
+        Args:
+            join: The Raft address of a node whose cluster this node should join.
+        """
         arguments = ["-node-id", str(self.number), "-http-addr", self._address]
         arguments += ["-raft-addr", self.raft_address]
-        arguments += ["-auto-optimize-int=0"]  # else each node chooses plans of its own
+        arguments += ["-auto-optimize-int=0"]  # keep query plans identical across nodes
         if join is not None:
             arguments += ["-join", join, "-join-interval", "200ms", "-join-attempts", "50"]
         self._data.parent.mkdir(parents=True, exist_ok=True)
@@ -109,21 +124,33 @@ class LocalNode:
             )
 
     def kill(self) -> None:
-        """End the process at once, as a power failure does."""
+        """Kill the process without a clean shutdown, to simulate a crash."""
         if self._process is not None:
             self._process.kill()
             self._process.wait()
 
 
 class LocalCluster:
-    """Some nodes on this machine. As a context manager it starts them, and stops them at its end:
+    """A cluster of rqlited processes on this machine.
 
-    with LocalCluster() as cluster:
-        connection = pyrqlite.connect(cluster.url)
+    Used as a context manager, the cluster starts on entry and stops on exit::
 
-    Without a `directory` the data is removed at the end. The nodes use `port` and the ports after it, two for each.
-    If neither is given, the ports are free ones; nodes with data need the ports that they had. `flags` are more
-    options of rqlited, such as `-fk`. Nodes with data cannot gain or lose `-fk` or `-extensions-path`.
+        with LocalCluster() as cluster:
+            connection = pyrqlite.connect(cluster.url)
+
+    Args:
+        size: The number of nodes.
+        directory: The data directory. By default, a temporary directory is used and then deleted.
+        port: The first port of a consecutive range, two per node. Defaults to 4001 if `directory`
+            is given, and to a free range otherwise. Existing nodes must keep their ports.
+        flags: Additional rqlited flags, such as `-fk`. You cannot add or remove `-fk` or
+            `-extensions-path` once the nodes have data.
+
+    Attributes:
+        nodes: The list of `LocalNode` objects.
+
+    Raises:
+        InterfaceError: rqlited is not installed, or `size` is less than 1.
     """
 
     def __init__(
@@ -150,14 +177,19 @@ class LocalCluster:
 
     @property
     def url(self) -> str:
-        """The address of the cluster, for `pyrqlite.connect`."""
+        """The cluster URL to pass to `pyrqlite.connect`."""
         return ",".join(
             [self.nodes[0].url, *(node.url[len("http://") :] for node in self.nodes[1:])]
         )
 
     def start(self) -> None:
-        """Start all nodes, and wait until they have a leader. Raises OperationalError if they do not get there."""
-        # Else the nodes of another cluster would be taken for these.
+        """Start all nodes and wait until they have a leader and are up to date.
+
+        Raises:
+            OperationalError: A port is in use, the flags are incompatible with the existing data,
+                or a node exited or was not ready within 30 seconds.
+        """
+        # Otherwise another cluster on these ports could be mistaken for this cluster.
         for port in self._ports:
             with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", port), 0.2):
                 raise OperationalError(
@@ -167,7 +199,7 @@ class LocalCluster:
         is_new = not first.has_data
         self._check_flags(is_new)
         first.start()
-        if is_new:  # else it needs the others to have a leader
+        if is_new:  # an existing cluster needs a quorum before it can elect a leader
             self._wait(lambda: self.leader is not None)
         for node in others:
             node.start(join=first.raft_address if is_new else None)
@@ -175,7 +207,7 @@ class LocalCluster:
             self._wait(lambda node=node: _is_ready(node))  # type: ignore[misc]
 
     def _check_flags(self, is_new: bool) -> None:
-        """Refuse flags that give old writes another effect: a node applies its log again when it starts."""
+        """Reject flag changes that would alter the data when a node replays its Raft log."""
         names = {f"-{flag.lstrip('-').partition('=')[0]}" for flag in self._flags}
         given = " and ".join(name for name in ("-fk", "-extensions-path") if name in names)
         file = self._directory / "flags"
@@ -190,7 +222,7 @@ class LocalCluster:
             )
 
     def stop(self) -> None:
-        """End all processes, and remove the data if it is temporary."""
+        """Kill all nodes, and delete the data directory if it is temporary."""
         for node in self.nodes:
             node.kill()
         forget_clusters()
@@ -198,7 +230,7 @@ class LocalCluster:
             shutil.rmtree(self._directory, ignore_errors=True)
 
     def describe(self) -> list[NodeInfo]:
-        """Return what the cluster says of its nodes; nothing while it cannot be asked."""
+        """Return information about each node, or an empty list if the cluster is unavailable."""
         with (
             contextlib.suppress(Error),
             contextlib.closing(connect(self.url, timeout=2.0)) as asked,
@@ -208,7 +240,7 @@ class LocalCluster:
 
     @property
     def leader(self) -> LocalNode | None:
-        """The node that leads; None while there is an election."""
+        """The current leader, or None if there is no reachable leader."""
         leaders = {node.id for node in self.describe() if node.leader and node.reachable}
         return next((node for node in self.nodes if str(node.number) in leaders), None)
 
@@ -242,14 +274,14 @@ class LocalCluster:
 
 
 def _is_ready(node: LocalNode) -> bool:
-    """Return whether the node has a leader, and all that the leader had."""
+    """Return whether the node has a leader and has caught up with it."""
     with contextlib.suppress(Error), contextlib.closing(connect(node.url, timeout=2.0)) as asked:
         return bool(asked.admin.ready(sync=True, node=node.url, wait=1.0))
     return False
 
 
 def _free_ports(count: int) -> int:
-    """Return the first of so many ports in a row on which nobody listens now."""
+    """Find `count` consecutive free ports and return the first."""
     for first in random.sample(range(15001, 32000, count), 100):
         with contextlib.ExitStack() as stack, contextlib.suppress(OSError):
             for port in range(first, first + count):

@@ -1,6 +1,6 @@
-"""The address of a node, and parsing it from options and URLs.
+"""Node addresses and their parsing.
 
-No error here quotes its input: a malformed address may hold a password.
+Error messages never quote the input, because a malformed address may contain a password.
 """
 
 from __future__ import annotations
@@ -14,14 +14,20 @@ from urllib.parse import urlsplit
 __all__ = ["Node"]
 
 SEVERAL_NODES = "For several nodes, write host1:4001,host2:4001"
-# The URLs of SQLAlchemy need these brackets. An IPv6 address has no comma in its own.
+# SQLAlchemy URLs put node lists in brackets. The comma distinguishes a list from an IPv6 address.
 _BRACKETED_NODES = re.compile(r"\[([^\[\]]*,[^\[\]]*)\]")
 _ADDRESS = re.compile(r"([\w.-]+|\[[\w.:%-]+\])(:\d*)?")
 _URL = re.compile(r"(https?)://(?:[^/?#]*@)?([^/?#@]*)(?:[/?#][^@]*)?", re.IGNORECASE)
 
 
 class Node(NamedTuple):
-    """The HTTP address of a node. The scheme `embedded` is the server in this process."""
+    """A node's HTTP address.
+
+    Attributes:
+        scheme: `http`, `https`, or `embedded` for the in-process server.
+        host: The host name or IP address.
+        port: The HTTP port.
+    """
 
     scheme: str
     host: str
@@ -49,10 +55,7 @@ def split_nodes(nodes: str) -> list[str]:
 
 
 def split_address(address: str) -> tuple[str, int | None]:
-    """Return the host and the port of `host`, `host:port`, `[IPv6]:port` or `IPv6`.
-
-    Raises ValueError, which does not quote the address: a malformed one may hold a password.
-    """
+    """Parse `host`, `host:port`, `[IPv6]:port` or `IPv6`. Raise ValueError if malformed."""
     if address.count(":") > 1 and "[" not in address:
         address = f"[{address}]"
     with suppress(ValueError):
@@ -67,7 +70,7 @@ def split_address(address: str) -> tuple[str, int | None]:
 
 
 def node_from_url(url: str) -> Node:
-    """Return the node that a URL, such as a Location header, points to; raises ValueError if it is not one."""
+    """Return the node in a URL, such as a Location header. Raise ValueError if malformed."""
     match = _URL.fullmatch(url)
     if match is None:
         raise ValueError("it is not the address of a node")

@@ -1,7 +1,7 @@
-"""Declare, parse and check the options of a connection.
+"""Declare, parse and validate connection options.
 
-`Options` is the only list of them. The signature of `connect`, the keys of URLs and the documentation are
-derived from it, so they cannot disagree. To add an option, add a field.
+`Options` is the single source for the `connect` signature, the URL parameters and their
+documentation. To add an option, add a field.
 """
 
 from __future__ import annotations
@@ -37,9 +37,9 @@ __all__ = ["Options"]
 P = ParamSpec("P")
 C = TypeVar("C")
 
-# The value of `sqlite3.LEGACY_TRANSACTION_CONTROL`, which came with Python 3.12.
+# The value of `sqlite3.LEGACY_TRANSACTION_CONTROL`, which was added in Python 3.12.
 LEGACY_TRANSACTION_CONTROL = -1
-# The isolation levels of `sqlite3`, beside None.
+# The isolation levels that `sqlite3` accepts, in addition to None.
 SQLITE3_LEVELS = ("", "DEFERRED", "IMMEDIATE", "EXCLUSIVE")
 LEVELS = ("none", "weak", "linearizable", "strong", "auto")
 UNLIMITED_REDIRECTS = -1
@@ -114,9 +114,10 @@ def _option(
     cluster: bool = False,
     secret: bool = False,
 ) -> Any:
-    """An option: what it means, its default, how a URL's text becomes its value (None: not in URLs).
+    """Declare an option as a dataclass field.
 
-    `cluster` marks what belongs to the way to the nodes: connections that agree in it share their sockets.
+    `parse` converts the option's string value in a URL. Options without it cannot appear in URLs.
+    Connections share sockets only if all of their `cluster` options are equal.
     """
     metadata = {"doc": doc, "parse": parse, "cluster": cluster}
     return field(default=default, metadata=metadata, kw_only=True, repr=not secret)
@@ -127,7 +128,7 @@ _cluster_option = functools.partial(_option, cluster=True)
 
 @dataclass(frozen=True)
 class Options(Generic[R]):
-    """Everything that `connect` takes."""
+    """The arguments of `connect`."""
 
     target: str | None = field(
         default=None,
@@ -331,7 +332,8 @@ class Options(Generic[R]):
         make_selector(self.read_from)
 
     def _check_types(self) -> None:
-        # A URL or an environment variable gives True as a text, which would become the name of the file.
+        # Reject strings such as "true" from a URL or the environment, which would become file
+        # names.
         is_word = isinstance(self.replica, str | int)
         if is_word and str(self.replica).lower() in (*_TRUE, *_FALSE, "none", "auto", ":memory:"):
             raise InterfaceError(
@@ -350,7 +352,7 @@ class Options(Generic[R]):
             raise InterfaceError("session has to be a requests.Session")
 
     def _check_address(self) -> None:
-        # No message shows a part of an address: in a malformed one, a password can be anywhere.
+        # Never quote the address in a message: any part of a malformed address could be a password.
         if not isinstance(self.target, str | None):
             raise InterfaceError(
                 f"the target has to be a str: a URL, :memory: or file:PATH. {_SEVERAL_IN_URL}"
@@ -378,19 +380,19 @@ class Options(Generic[R]):
 
     @property
     def embedded_path(self) -> str | None:
-        """The path of the in-process server's data; None for one in memory, or where there is none."""
+        """The path of a `file:` target, or None for any other target."""
         if self.target is not None and self.target.startswith("file:"):
             return self.target[len("file:") :]
         return None
 
     @cached_property
     def is_embedded(self) -> bool:
-        """Whether the server is the one in this process."""
+        """Whether the target is an embedded, in-process server."""
         in_memory = (self.target or "").startswith(":memory:")
         return in_memory or self.embedded_path is not None
 
     def nodes(self) -> list[Node]:
-        """The nodes that the user named, in their order."""
+        """Return the configured nodes in order, without duplicates."""
         if self.is_embedded:
             return [EMBEDDED]
         scheme = "https" if self.is_secure else "http"
@@ -399,11 +401,11 @@ class Options(Generic[R]):
 
     @property
     def is_secure(self) -> bool:
-        """Whether the user's nodes are spoken to by TLS only."""
+        """Whether the configured nodes require TLS."""
         return self.scheme == "https" or bool(self._tls_options)
 
     def shared_by(self) -> tuple[Any, ...] | None:
-        """What connections must have in common to share sockets and caches; None where nothing is shared."""
+        """Return the key under which connections share sockets and caches, or None if private."""
         if self.is_embedded:
             path = self.embedded_path
             if path is not None:
@@ -419,15 +421,15 @@ class Options(Generic[R]):
 
 
 def is_database_name(name: object) -> bool:
-    """Return whether this is a plain name. Anything else is meant as a file, or as the prefix of a proxy."""
+    """Return whether `name` is a plain database name, rather than a file path or URL prefix."""
     return isinstance(name, str) and re.fullmatch(r"[\w-]+", name) is not None
 
 
 def allow_foreign_keys(target: str, options: dict[str, Any]) -> dict[str, Any]:
-    """Return connection options that start an embedded server with `fk`, unless they say otherwise.
+    """Return the options with foreign keys enabled by default on an embedded server.
 
-    A connection can turn off the server's enforcement, but cannot add it. The `sqlite3` interface keeps it off
-    until `PRAGMA foreign_keys = ON`.
+    A connection can disable foreign key enforcement, but can enable it only if the server has `fk`
+    set. The `sqlite3` interface disables it until `PRAGMA foreign_keys = ON`.
     """
     settings = options.get("embedded") or {}
     if target.startswith((":memory:", "file:")) and isinstance(settings, Mapping):
@@ -436,7 +438,7 @@ def allow_foreign_keys(target: str, options: dict[str, Any]) -> dict[str, Any]:
 
 
 class Secret(str):
-    """A text that a report of an error does not show, for a dict or a tuple that others hold."""
+    """A string with a masked `repr`, which keeps it out of error reports that print containers."""
 
     __slots__ = ()
 
@@ -451,9 +453,10 @@ def _hashable(value: Any) -> Any:
 
 
 def resolve(options: Options, keywords: Collection[str] = ()) -> Options:
-    """Merge the URL's options into `options`. Raises InterfaceError if the URL is invalid or disagrees.
+    """Merge the URL's options into `options`. Raise InterfaceError if invalid or conflicting.
 
-    `keywords` names the options that the caller passed, which count even if they have their default value.
+    `keywords` names the options that the caller passed explicitly. They can conflict with the URL
+    even if they have their default value.
     """
     target = options.target
     if options.is_embedded or (target is None and options.scheme is not None):
@@ -494,14 +497,14 @@ def make_options(*args: Any, **kwargs: Any) -> Options[Any]:
     return make(*args, **kwargs)
 
 
-@functools.lru_cache(32, typed=True)  # to check them takes almost as long as a query
+@functools.lru_cache(32, typed=True)  # validation takes almost as long as a query
 def _make_options(*args: Any, **kwargs: Any) -> Options[Any]:
     check_names(kwargs)
     return resolve(Options(*args, **kwargs), kwargs)
 
 
 def _from_url(url: str) -> Mapping[str, Any]:
-    # No message here shows the URL: a part of a password could stand anywhere in it.
+    # Never quote the URL in a message: any part of a malformed URL could be a password.
     scheme, separator, rest = url.partition("://")
     scheme = scheme.lower()
     if not separator or scheme not in ("http", "https"):
@@ -522,7 +525,7 @@ def _from_url(url: str) -> Mapping[str, Any]:
         raise InterfaceError(
             f"the URL has a path, or no host: write http://host:4001/?option=value. {_SEVERAL_IN_URL}"
         )
-    Options(host=hosts)  # if the host was forgotten, the query is the rest of a password
+    Options(host=hosts)  # validate first: with no host, the query may be part of a password
     found: dict[str, Any] = {"scheme": scheme, "host": hosts}
     if credentials:
         user, colon, password = credentials.partition(":")
@@ -553,7 +556,7 @@ def check_names(names: Iterable[str]) -> None:
 
 
 def suggest(name: str, known: Collection[str]) -> str:
-    """Return the end of the error for an unknown option: the one that is most like it, and all options."""
+    """Return a hint for an unknown option: the closest match and the list of valid names."""
     with fork_barrier():
         from difflib import get_close_matches
 
@@ -563,17 +566,17 @@ def suggest(name: str, known: Collection[str]) -> str:
 
 
 def option_from_text(key: str, text: str) -> Any:
-    """The value of an option as a URL writes it; InterfaceError for what is none."""
+    """Parse a URL parameter. Raise InterfaceError if its name or value is invalid."""
     known = {
         f.name: f.metadata["parse"] for f in dataclasses.fields(Options) if f.metadata["parse"]
     }
     if key not in known:
-        # What does not look like an option may be the rest of a password.
+        # A key that does not look like an option name may be part of a password.
         shown = repr(key) if key.isidentifier() and text and "@" not in text else "a word after ?"
         if key in Options.__dataclass_fields__:
             raise InterfaceError(f"{key!r} is not an option of a URL: give it as a keyword")
         raise InterfaceError(f"{shown} is not an option of a URL. {suggest(key, sorted(known))}")
-    with suppress(ValueError):  # its message quotes the text
+    with suppress(ValueError):  # the ValueError would quote the value
         return known[key](text)
     doc = Options.__dataclass_fields__[key].metadata["doc"]
     raise InterfaceError(f"the option {key} of the URL has a value that is not valid. {doc}")
@@ -590,7 +593,7 @@ def _node(scheme: str, address: str, port: int) -> Node:
 
 
 def duration(value: str | float) -> str:
-    """A length of time as the server takes it: a number is seconds, a text goes as it is if it is one."""
+    """Validate a duration (seconds, or a string such as `1.5s`) and format it for rqlite."""
     if isinstance(value, str):
         if not _DURATION.fullmatch(value) or not re.search("[1-9]", value):
             raise InterfaceError(
@@ -604,13 +607,13 @@ def duration(value: str | float) -> str:
 
 
 def seconds_of(text: str) -> float:
-    """Return the seconds of a text that `duration` has returned."""
+    """Convert a string returned by `duration` to seconds."""
     units = {"ns": 1e-9, "us": 1e-6, "µs": 1e-6, "ms": 1e-3, "s": 1, "m": 60, "h": 3600}
     return sum(float(count) * units[unit] for count, unit in re.findall(r"([\d.]+)(\D+)", text))
 
 
 def check_timeout(name: str, seconds: float | None) -> None:
-    """Raise InterfaceError if this is not a time to wait."""
+    """Raise InterfaceError unless `seconds` is a valid positive timeout or None."""
     if seconds is None:
         return
     if not isinstance(seconds, (int, float)) or not 0 < seconds <= threading.TIMEOUT_MAX:
@@ -620,7 +623,7 @@ def check_timeout(name: str, seconds: float | None) -> None:
 
 
 def check_policy(name: str, policy: object) -> None:
-    """Raise InterfaceError if this is not a retry policy of tenacity."""
+    """Raise InterfaceError unless `policy` is a `tenacity.Retrying` or None."""
     if policy is None:
         return
     with fork_barrier():
@@ -636,7 +639,7 @@ def check_policy(name: str, policy: object) -> None:
 
 
 def describe() -> str:
-    """The table as text, a line or two for each option: part of connect's documentation."""
+    """Format the list of options for the `connect` docstring."""
     return "\n".join(
         f"- `{f.name}`: {f.metadata['doc']} Default: {f.default!r}."
         for f in dataclasses.fields(Options)
@@ -646,7 +649,7 @@ def describe() -> str:
 def takes_options(
     options: Callable[P, Options[R]],
 ) -> Callable[[Callable[[Options[R]], C]], Callable[P, C]]:
-    """Give a function that takes Options the signature of Options itself, and their table as documentation."""
+    """Make a function that takes `Options` accept, and document, each option as an argument."""
 
     def decorate(function: Callable[[Options[R]], C]) -> Callable[P, C]:
         @hides_locals

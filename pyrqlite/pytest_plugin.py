@@ -1,4 +1,4 @@
-"""Fixtures for pytest: a cluster of real rqlited processes."""
+"""A pytest plugin that provides a cluster of real rqlited processes."""
 
 from __future__ import annotations
 
@@ -15,8 +15,8 @@ __all__ = ["rqlite_cluster"]
 
 @pytest.fixture
 def rqlite_cluster() -> Iterator[LocalCluster]:
-    """Three nodes with an empty database. Without rqlited the test is skipped."""
-    # Every run of pytest loads this module; only those that use the fixture load the driver.
+    """Start an empty three-node cluster, or skip the test if rqlited is not installed."""
+    # Import lazily, because pytest loads this plugin even when the fixture is not used.
     from pyrqlite.local_cluster import LocalCluster, find_rqlited, how_to_install
 
     if find_rqlited() is None:

@@ -1,7 +1,7 @@
-"""What rows look like: `Row`, and the functions that are a `row_factory`.
+"""Row factories.
 
-A row is a tuple by default, so a program can reach its values only by position. A row factory turns that tuple
-into something with names: a `Row` as in `sqlite3`, a dict, a named tuple, or an object of your own class.
+Rows are tuples by default. A row factory converts each tuple to another type: an `sqlite3`-style
+`Row`, a dict, a named tuple or an instance of your own class.
 """
 
 from __future__ import annotations
@@ -15,14 +15,14 @@ from pyrqlite._cache import sized_cache
 if TYPE_CHECKING:
     from typing import Protocol, Self
 
-    # Type checkers bring this module with them. At run time no default is needed.
+    # Type checkers bundle typing_extensions. The TypeVar default is not needed at run time.
     from typing_extensions import TypeVar
 
     # The type of a row. Without a row factory it is Any, as in `sqlite3`.
     R = TypeVar("R", default=Any)
 
     class HasNames(Protocol):
-        """What a row needs of its cursor."""
+        """The part of the cursor interface that row factories use."""
 
         @property
         def column_names(self) -> tuple[str, ...]: ...
@@ -39,9 +39,16 @@ RowFactory = Callable[[Any, tuple[Any, ...]], R]
 
 
 class Row(tuple[Any, ...]):
-    """A tuple that can be asked by name too, in any case, as `sqlite3.Row` can.
+    """A tuple that also supports case-insensitive lookup by column name, like `sqlite3.Row`.
 
-    Use it as `connection.row_factory = pyrqlite.Row`. Where two columns have one name, the first is found.
+    If columns share a name, lookup returns the first. An unknown name raises `IndexError`.
+
+    Example:
+        >>> connection = pyrqlite.connect(":memory:", row_factory=pyrqlite.Row)
+        >>> row = connection.execute("SELECT 'Vega' AS name, 25 AS distance").fetchone()
+        >>> row["name"], row[1]
+        ('Vega', 25)
+        >>> connection.close()
     """
 
     _names: tuple[str, ...]
@@ -55,15 +62,15 @@ class Row(tuple[Any, ...]):
         return _restored, (type(self), self._names, tuple(self))
 
     def keys(self) -> list[str]:
-        """The names of the columns."""
+        """Return the column names."""
         return list(self._names)
 
     def values(self) -> list[Any]:
-        """The values, in the order of the columns."""
+        """Return the values in column order."""
         return list(self)
 
     def items(self) -> list[tuple[str, Any]]:
-        """The names with their values."""
+        """Return `(name, value)` pairs in column order."""
         return list(zip(self._names, self, strict=True))
 
     def get(self, name: str, default: Any = None) -> Any:
@@ -82,7 +89,7 @@ class Row(tuple[Any, ...]):
         raise IndexError(f"No item with the key {key!r}. The columns are {', '.join(self._names)}")
 
     def __eq__(self, other: object) -> bool:
-        """Compare the values, and with another `Row` the names too."""
+        """Compare the values, and also the column names if `other` is a `Row`."""
         if isinstance(other, Row) and self._names != other._names:
             return False
         return super().__eq__(other)
@@ -98,7 +105,7 @@ class Row(tuple[Any, ...]):
 
 
 class _ColumnNames:
-    """A cursor as far as a row asks for one."""
+    """A stand-in for the cursor when a `Row` is unpickled."""
 
     def __init__(self, names: tuple[str, ...]) -> None:
         self.column_names = names
@@ -109,12 +116,19 @@ def _restored(kind: type[Row], names: tuple[str, ...], values: tuple[Any, ...]) 
 
 
 def dict_row(cursor: HasNames, values: tuple[Any, ...], /) -> dict[str, Any]:
-    """Return a row as a dictionary. Where two columns have one name, the last one counts."""
+    """Return a row as a dict keyed by column name. If columns share a name, the last wins.
+
+    Example:
+        >>> connection = pyrqlite.connect(":memory:", row_factory=pyrqlite.dict_row)
+        >>> connection.execute("SELECT 'Vega' AS name").fetchone()
+        {'name': 'Vega'}
+        >>> connection.close()
+    """
     return dict(zip(cursor.column_names, values, strict=True))
 
 
 def namedtuple_row(cursor: HasNames, values: tuple[Any, ...], /) -> Any:
-    """Return a row as a named tuple. A column whose name cannot be an attribute has its number: `_0`, `_1`."""
+    """Return a row as a named tuple. Invalid field names become positional: `_0`, `_1`, etc."""
     return _namedtuple(cursor.column_names)._make(values)
 
 
@@ -124,12 +138,26 @@ def _namedtuple(names: tuple[str, ...]) -> Any:
 
 
 def scalar_row(cursor: HasNames, values: tuple[Any, ...], /) -> Any:
-    """Return the first value of a row."""
+    """Return only the value in a row's first column."""
     return values[0]
 
 
 def class_row(make: Callable[..., T]) -> RowFactory[T]:
-    """Return a row factory that calls `make`, such as a dataclass, with the columns as keywords."""
+    """Return a row factory that builds instances of a class.
+
+    Args:
+        make: A dataclass or other callable that accepts each column as a keyword argument.
+
+    Example:
+        >>> from dataclasses import dataclass
+        >>> @dataclass
+        ... class Star:
+        ...     name: str
+        >>> connection = pyrqlite.connect(":memory:", row_factory=pyrqlite.class_row(Star))
+        >>> connection.execute("SELECT 'Vega' AS name").fetchone()
+        Star(name='Vega')
+        >>> connection.close()
+    """
 
     def make_row(cursor: HasNames, values: tuple[Any, ...], /) -> T:
         return make(**dict(zip(cursor.column_names, values, strict=True)))

@@ -1,7 +1,7 @@
-"""How the driver chooses the node for a read that does not need the leader.
+"""Node selectors, which route reads that do not need the leader.
 
-The option `read_from` takes one of these selectors, or any `NodeSelector`. Without one, each read would go to the
-leader, even if that is far away or busy and the read level allows another node.
+The `read_from` option accepts any `NodeSelector`. Selectors let reads avoid a distant or busy
+leader when the consistency level permits it.
 """
 
 from __future__ import annotations
@@ -18,10 +18,12 @@ __all__ = ["Candidates", "Leader", "Nearest", "NodeSelector", "Random", "RoundRo
 
 
 class Candidates(NamedTuple):
-    """The nodes to choose from.
+    """The nodes that a selector can choose from.
 
-    `nodes` has at least one node, without those that failed lately if there are others. `leader` is None if it is
-    not known. `latency` is the time to answer in seconds, of the nodes that were measured.
+    Attributes:
+        nodes: At least one node. Recently failed nodes are excluded unless no others remain.
+        leader: The leader, or None if it is unknown.
+        latency: The response time in seconds for each node that has been measured.
     """
 
     nodes: Sequence[Node]
@@ -30,24 +32,24 @@ class Candidates(NamedTuple):
 
 
 class NodeSelector(Protocol):
-    """Chooses a node for each read. Used by many threads at once."""
+    """The protocol for choosing the node that serves a read. Selectors must be thread-safe."""
 
     def select(self, candidates: Candidates) -> Node:
         """Return one of `candidates.nodes`, or the leader."""
 
 
 class Leader:
-    """Chooses the leader, if it is known."""
+    """Selects the leader, or the first candidate if the leader is unknown."""
 
     def select(self, candidates: Candidates) -> Node:
         return candidates.leader or candidates.nodes[0]
 
 
 class Nearest:
-    """Chooses the node that answers fastest.
+    """Selects the node with the lowest latency.
 
-    It changes to another node only if that is faster by a third and by more than half a millisecond, so that small
-    differences do not move the reads to and fro.
+    To avoid flapping, it switches only if that reduces latency by more than a third and by more
+    than 0.5 ms.
     """
 
     def __init__(self) -> None:
@@ -67,7 +69,7 @@ class Nearest:
 
 
 class RoundRobin:
-    """Chooses one node after the other."""
+    """Selects each node in turn."""
 
     def __init__(self) -> None:
         self._turns = itertools.count()
@@ -77,7 +79,7 @@ class RoundRobin:
 
 
 class Random:
-    """Chooses a random node."""
+    """Selects a node at random."""
 
     def select(self, candidates: Candidates) -> Node:
         return random.choice(candidates.nodes)
@@ -92,7 +94,7 @@ SELECTORS: Mapping[str, Callable[[], NodeSelector]] = {
 
 
 def make_selector(chosen: str | NodeSelector) -> NodeSelector:
-    """Return the selector of that name, or the user's own."""
+    """Create a built-in selector by name, or return a custom selector unchanged."""
     if not isinstance(chosen, str) and hasattr(chosen, "select"):
         return chosen
     try:

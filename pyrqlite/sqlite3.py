@@ -1,6 +1,7 @@
-"""The interface of Python's `sqlite3`, for programs that were written for it: `from pyrqlite import sqlite3`.
+"""A replacement for the standard `sqlite3` module: `from pyrqlite import sqlite3`.
 
-All of its names are here. What a cluster cannot do raises an error that says what to do instead.
+It provides all of the standard module's names. Operations that a cluster cannot support raise an
+error that suggests an alternative.
 """
 
 from __future__ import annotations
@@ -30,13 +31,13 @@ from pyrqlite._protocol.capabilities import OLDEST_SQLITE
 LEGACY_TRANSACTION_CONTROL = _options.LEGACY_TRANSACTION_CONTROL
 sqlite_version_info = OLDEST_SQLITE
 sqlite_version = ".".join(map(str, OLDEST_SQLITE))
-dbapi2 = sys.modules[__name__]  # that of `sqlite3` would open a file
+dbapi2 = sys.modules[__name__]  # the standard `sqlite3.dbapi2` would open a local file
 __all__ = [name for name in vars(sqlite3.dbapi2) if not name.startswith("_")]
 
 
 def __getattr__(name: str) -> Any:
-    """Return a name of the driver, or else a constant or function of `sqlite3`."""
-    if name.startswith("__"):  # with its __path__, imports would find the modules of `sqlite3`
+    """Look up a name in `pyrqlite`, falling back to the standard `sqlite3` module."""
+    if name.startswith("__"):  # forwarding __path__ would expose the standard submodules
         raise AttributeError(name)
     return getattr(pyrqlite if name in pyrqlite.__all__ else sqlite3, name)
 
@@ -55,12 +56,20 @@ def connect(
     autocommit: int = LEGACY_TRANSACTION_CONTROL,
     **options: Any,
 ) -> Connection:
-    """Open a connection as `sqlite3.connect` does.
+    """Open a connection, with the same signature as `sqlite3.connect`.
 
-    `database` is the URL of a cluster (`http://host:4001`), or the path of a file, which a server in this process
-    then uses. `timeout` is how many seconds a writer waits for others. `factory` may be a subclass of this module's
-    `Connection`, or of the standard one. `check_same_thread` and `cached_statements` have no effect. `options` are
-    those of `pyrqlite.connect`.
+    Args:
+        database: A cluster URL such as `http://host:4001`, or a file path to open with the embedded
+            server.
+        timeout: Seconds to wait for other writers.
+        detect_types: `PARSE_DECLTYPES`, `PARSE_COLNAMES`, both, or 0 to disable converters.
+        isolation_level: Controls implicit transactions, as in `sqlite3`.
+        check_same_thread: Ignored.
+        factory: A subclass of this module's `Connection` or of `sqlite3.Connection`.
+        cached_statements: Ignored.
+        uri: Whether `database` may be an SQLite `file:` URI.
+        autocommit: The transaction control mode, as in `sqlite3`.
+        **options: Additional options for `pyrqlite.connect`.
     """
     connection: Connection = _proxy_classes.with_stand_in(factory, _proxy_connection.ClusterMixin)(
         database,
@@ -78,14 +87,23 @@ def connect(
 def redirect(
     path: DatabaseName, url: str, *, password: str | Callable[[], str] | None = None
 ) -> Redirection:
-    """Let the standard `sqlite3` open the cluster at `url` in place of a file, also in child processes.
+    """Make the standard `sqlite3` module open a cluster instead of a particular file.
 
-    All other paths stay files. Call it before you import the libraries that open the file. It prints what it has
-    redirected to the standard error, and at the end a warning if no process has opened the path. If the
-    path goes to that URL already, as in a child process, it does nothing.
+    Call this before importing the libraries that open the file. The redirection also applies to
+    child processes, and other paths are unaffected. Repeating an existing redirection has no
+    effect.
 
-    Raises OperationalError if the cluster does not answer, or if it has no tables and the file has some.
-    Raises InterfaceError if the URL is not valid, or if the path or the URL is redirected otherwise.
+    The redirection is reported on standard error. If no process has opened the path when the
+    redirection ends, a warning is printed.
+
+    Args:
+        path: The database file to redirect.
+        url: The cluster URL.
+        password: The password, or a function that returns it.
+
+    Raises:
+        OperationalError: The cluster did not respond, or it is empty while the file has tables.
+        InterfaceError: The URL is invalid, or a different redirection uses the path or the URL.
     """
     guard_files()
     return Redirection(path, url, password)

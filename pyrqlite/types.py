@@ -1,7 +1,7 @@
-"""PEP 249's constructors and type objects, and `sqlite3`'s adapters and converters.
+"""PEP 249 constructors and type objects, and `sqlite3`-style adapters and converters.
 
-SQLite stores only NULL, integers, floats, texts and blobs. An adapter turns another Python object into one of these
-before it is sent, and a converter turns a value of a result back. Without them a date could not be a parameter.
+SQLite stores only NULL, integers, floats, strings and blobs. Adapters turn other Python objects,
+such as dates, into these types. Converters turn result values back into Python objects.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ __all__ = [
 T = TypeVar("T")
 
 Value = None | int | float | str | bytes
-# Types whose values need no adapter; registering one takes a type out of here.
+# Types that need no adaptation. Registering an adapter removes its type from this set.
 NATIVE_TYPES: set[type] = {int, str, float, bytes, type(None)}
 
 PARSE_DECLTYPES = sqlite3.PARSE_DECLTYPES
@@ -56,29 +56,30 @@ Binary = bytes
 
 
 def DateFromTicks(ticks: float) -> datetime.date:
-    """The local date of `ticks`, in seconds since the epoch."""
+    """Return the local date for a Unix timestamp in seconds (:pep:`249`)."""
     return Date(*time.localtime(ticks)[:3])
 
 
 def TimeFromTicks(ticks: float) -> datetime.time:
-    """The local time of day of `ticks`, in seconds since the epoch."""
+    """Return the local time of day for a Unix timestamp in seconds (:pep:`249`)."""
     return Time(*time.localtime(ticks)[3:6])
 
 
 def TimestampFromTicks(ticks: float) -> datetime.datetime:
-    """The local date and time of `ticks`, in seconds since the epoch."""
+    """Return the local date and time for a Unix timestamp in seconds (:pep:`249`)."""
     return Timestamp(*time.localtime(ticks)[:6])
 
 
 class TypeCode(UserString):
-    """A declared type in `cursor.description`, in lower case. It is equal to its text, which `str()` returns.
+    """A declared type in `cursor.description`. It compares equal to the lowercase type name.
 
-    It is not a `str`, since polars would convert the values to that type. In SQLite they may have any other.
+    It is not a `str`, because polars would then cast the column, and an SQLite column can hold
+    values of any type.
     """
 
 
 class TypeObject:
-    """Equal to the type codes in `cursor.description` (declared types, in lower case) that it stands for."""
+    """A PEP 249 type object, which compares equal to a family of declared column types."""
 
     def __init__(self, name: str, *parts: str) -> None:
         self._name = name
@@ -112,16 +113,27 @@ converters: dict[str, Converter] = {}
 
 
 def register_adapter(type_: type[T], adapter: Callable[[T], Any], /) -> None:
-    """Let `adapter` turn parameters of exactly this type into a type that SQLite has."""
+    """Register a process-wide adapter for a parameter type, like `sqlite3.register_adapter`.
+
+    Args:
+        type_: The exact type to adapt. Subclasses are not matched.
+        adapter: A callable that takes an instance and returns None, int, float, str or bytes.
+    """
     adapters[type_] = adapter
     NATIVE_TYPES.discard(type_)
 
 
 def register_converter(typename: str, converter: Converter, /) -> None:
-    """Let `converter` make Python values from the bytes of columns of this declared type or name.
+    """Register a process-wide converter for result values, like `sqlite3.register_converter`.
 
-    It is asked with `detect_types=PARSE_DECLTYPES` for declared types (their first word), with
-    `PARSE_COLNAMES` for names such as `"created [timestamp]"`; NULL stays None.
+    Converters apply only to connections that set the `detect_types` option.
+
+    Args:
+        typename: A case-insensitive type name. `PARSE_DECLTYPES` matches it against the first word
+            of a column's declared type. `PARSE_COLNAMES` matches it against the suffix of a column
+            name such as `"created [timestamp]"`.
+        converter: A callable that takes the value as bytes and returns a Python object. It is not
+            called for NULL.
     """
     converters[typename.upper()] = converter
 
@@ -133,7 +145,7 @@ IN_LIST_ADVICE = (
 
 
 def adapt(value: object) -> Value:
-    """`value` as None, int, float, str or bytes, as `sqlite3` does it; else ProgrammingError."""
+    """Adapt `value` to an SQLite type as `sqlite3` does, or raise ProgrammingError."""
     adapter = adapters.get(type(value))
     if adapter is not None:
         value = adapter(value)
@@ -156,7 +168,7 @@ def adapt(value: object) -> Value:
 
 
 def _plain(value: Value) -> Value:
-    """Subclasses of the basic types (bool, enums, numpy's float64) as those types themselves."""
+    """Convert an instance of a subclass (bool, an enum, numpy.float64) to its basic type."""
     if isinstance(value, str):
         # An enum's own __str__ is its name.
         return value if type(value) is str else str.__str__(value)
@@ -168,7 +180,7 @@ def _plain(value: Value) -> Value:
 
 
 def converter_names(name: str, declared: str, detect_types: int) -> Iterator[str]:
-    """Yield the names under which `detect_types` looks for the converter of a column, the best first."""
+    """Yield a column's candidate converter names in order of precedence."""
     if detect_types & PARSE_COLNAMES and "[" in name:
         yield name.partition("[")[2].partition("]")[0].upper()
     if detect_types & PARSE_DECLTYPES and declared:
@@ -176,7 +188,7 @@ def converter_names(name: str, declared: str, detect_types: int) -> Iterator[str
 
 
 def converter_for(name: str, declared: str, detect_types: int) -> Converter | None:
-    """The converter registered for a column, if `detect_types` asks for one."""
+    """Return the converter that `detect_types` selects for a column, or None."""
     for each in converter_names(name, declared, detect_types):
         if each in converters:
             return converters[each]
@@ -184,14 +196,14 @@ def converter_for(name: str, declared: str, detect_types: int) -> Converter | No
 
 
 def column_name(name: str, detect_types: int) -> str:
-    """The name without the `[type]` behind it, which PARSE_COLNAMES reads."""
+    """Strip a column name's `[type]` suffix if PARSE_COLNAMES is set."""
     if detect_types & PARSE_COLNAMES and "[" in name:
         return name.partition("[")[0].rstrip()
     return name
 
 
 def convert(value: Value, converter: Converter) -> Any:
-    """Give `value` to a converter in the form that `sqlite3` gives it: bytes."""
+    """Call `converter` with the value as bytes, as `sqlite3` does. NULL is not converted."""
     if value is None:
         return None
     return converter(

@@ -1,11 +1,7 @@
-"""The driver for asyncio: what `pyrqlite` has, to be awaited.
+"""The asyncio interface, which mirrors the synchronous `pyrqlite` API. Start with `connect`.
 
-    async with pyrqlite.aio.connect("http://localhost:4001") as connection:
-        cursor = await connection.execute("SELECT name FROM star")
-        rows = await cursor.fetchall()
-
-Statements and fetch methods are awaited, as in psycopg and aiosqlite. Errors, options, adapters and row factories
-are shared with `pyrqlite`.
+Statements and fetch methods are awaited, as in psycopg and aiosqlite. Exceptions, options, adapters
+and row factories are shared with `pyrqlite`.
 """
 
 from typing import TYPE_CHECKING

@@ -1,7 +1,8 @@
-"""Which tasks may use a connection while a `transaction()` block is open.
+"""Control which tasks may use a connection while a `transaction()` block is open.
 
-An unrelated task's statement would report success and then be undone by the block's rollback, so it is refused.
-Membership is a context variable: tasks created inside a block inherit it, as `asyncio.wait_for` requires.
+Statements from unrelated tasks are rejected, because they could report success and then be undone
+by the block's rollback. Membership is stored in a context variable, so tasks created inside a block
+inherit it, as `asyncio.wait_for` requires.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ class Block:
 
     def __init__(self) -> None:
         self.opener = asyncio.current_task()
-        # The enclosing block has ended first, in another task.
+        # True if another task exited the enclosing block while this block was still open.
         self.is_orphaned = False
 
     def join(self) -> None:
@@ -35,7 +36,7 @@ class Block:
         _joined.set((*(block for block in _joined.get() if block.opener is not None), self))
 
     def admits_current_task(self) -> bool:
-        """Return whether the current task may use the connection, as far as this block is concerned."""
+        """Return whether this block allows the current task to use the connection."""
         opener = self.opener
         if opener is None or self.is_orphaned or self in _joined.get():
             return True

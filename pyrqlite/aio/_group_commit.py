@@ -1,7 +1,7 @@
-"""Merge concurrent requests of one event loop's tasks into one request: group commit, and batched reads.
+"""Group commit and read batching for tasks on the same event loop.
 
-The rules are in `_database/group_commit.py`; this module adds the waiting for asyncio. A task of its own sends
-each merged request, so that cancelling one caller does not cancel the requests of the others.
+The merging rules live in `_database/group_commit.py`; this module implements the asyncio waits. A
+dedicated task sends each merged request, so cancelling one caller does not affect the others.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ async def send_in_group(
     if not may_wait(request):
         return await send(node, request)
     loop = asyncio.get_running_loop()
-    # Only the loop refers to its queues, so that a loop that nobody closes is still collected.
+    # Store the queues on the loop, so that an unclosed loop can still be garbage collected.
     queues: GroupQueues | None = vars(loop).get("_pyrqlite_queues")
     if queues is None:
         queues = vars(loop)["_pyrqlite_queues"] = GroupQueues(partial(_start_task, loop, set()))
@@ -48,7 +48,7 @@ async def send_in_group(
             while not member.is_done:
                 woken = loop.create_future()
                 member.wake = partial(_wake, woken)
-                if is_read and request.until is None:  # its group has the same time-out
+                if is_read and request.until is None:  # the group enforces the same timeout
                     await woken
                 elif (seconds := queues.seconds_to_wait(member)) is not None:
                     timer = loop.call_later(seconds, member.wake)
@@ -77,7 +77,7 @@ def _start_task(
 ) -> bool:
     if not loop.is_running():
         return False
-    # Not by the loop's factory: an eager task would take its group while the queue is being changed.
+    # Bypass the task factory: an eager task would take its group while the queue is being modified.
     task = asyncio.Task(_flush(next_group), loop=loop, name="pyrqlite groups", context=Context())
     running.add(task)
     task.add_done_callback(partial(_end_task, running, next_group))
@@ -108,4 +108,4 @@ async def _watch(group: Group) -> bool:
         return member is not None
     return (
         await member.request.watch() or member.is_done
-    )  # its deadline may have cut the watch short
+    )  # the member's deadline may have ended the watch early

@@ -1,8 +1,8 @@
-"""Run flows on an event loop. `pyrqlite/_runner.py` is the blocking twin.
+"""Run flows on an event loop. This is the async counterpart of `pyrqlite/_runner.py`.
 
-A flow is a generator that yields steps (`Send`, `SendAll`, `Sleep`) and receives their results, so both drivers
-share their logic. A cancellation is reported to the flow before it is raised: otherwise a write in flight would
-be forgotten.
+A flow is a generator that yields I/O operations (`Send`, `SendAll`, `Sleep`) and receives their
+results. The runner reports a cancellation to the flow before propagating it, so that the flow can
+record any in-flight write.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ AsyncSender = Callable[[Node, Request], Awaitable[Response]]
 
 
 async def run(flow: Flow[T], send: AsyncSender) -> T:
-    """Run a flow to its end and return its result. A cancellation ends the flow before it is raised."""
+    """Run a flow to completion and return its result. On cancellation, close the flow first."""
     barrier = fork_barrier()
     try:
         with barrier:
@@ -66,7 +66,7 @@ async def run(flow: Flow[T], send: AsyncSender) -> T:
     except StopIteration as stop:
         return stop.value  # type: ignore[no-any-return]
     finally:
-        flow.close()  # a signal handler may have raised between two steps
+        flow.close()  # a signal handler may have raised between I/O operations
 
 
 async def _sleep(io_operation: Sleep) -> None:
@@ -77,7 +77,7 @@ async def _sleep(io_operation: Sleep) -> None:
     try:
         await asyncio.wait([woken], timeout=io_operation.seconds)
     finally:
-        woken.cancel()  # else a late wakeup would call a loop that may be closed
+        woken.cancel()  # a late wakeup must not call into a closed loop
 
 
 async def _watch(watch: Callable[[], Flow[bool]], send: AsyncSender) -> bool:
@@ -85,7 +85,7 @@ async def _watch(watch: Callable[[], Flow[bool]], send: AsyncSender) -> bool:
 
 
 async def _send_all(io_operation: SendAll, send: AsyncSender) -> list[SendResult]:
-    """Send all requests at once, return the results that came in time, and cancel the others."""
+    """Send requests concurrently. Return the results that arrive in time and cancel the rest."""
     tasks = [asyncio.create_task(_send_timed(one, send)) for one in io_operation.sends]
     timeout = LoopTimeout(io_operation.seconds)
     waiting, found, enough = set(tasks), list[SendResult](), False

@@ -1,8 +1,8 @@
-"""Give each event loop one transport for each cluster, which all connections of that loop share.
+"""Share one transport per event loop and cluster among asyncio connections.
 
-A socket of asyncio belongs to one loop, so these cannot be shared by the process as the blocking ones are.
-Without sharing, each short-lived connection would open new sockets. The embedded server blocks, so it is called
-in a thread.
+Sharing lets short-lived connections reuse sockets. An asyncio socket is bound to its loop, so
+transports cannot be shared across the whole process. Calls to the embedded server block, so they
+run in a thread.
 """
 
 from __future__ import annotations
@@ -24,20 +24,24 @@ from pyrqlite.options import Options
 
 
 class AsyncTransport(Protocol):
-    """Sends one request to one node and reads the complete response. Used by many tasks of one loop at once."""
+    """Sends requests to nodes. Tasks on the same event loop may use it concurrently."""
 
     async def send(self, node: Node, request: Request) -> Response:
-        """Return the response, whatever its status; raises NotSent or ResponseLost. Redirects are not followed."""
+        """Return the complete response, whatever its status, without following redirects.
+
+        Raises NotSent or ResponseLost if the request fails.
+        """
 
     async def close(self) -> None:
         """Close all sockets."""
 
 
 class _LoopTransports(RefCountedRegistry[AsyncioTransport]):
-    """The transports of one event loop, by cluster. Their sockets stay open until the loop is closed.
+    """An event loop's transports, keyed by cluster. Sockets stay open until the loop closes.
 
-    asyncio has no hook for that moment, and afterwards it cannot close a socket. So this wraps the loop's `close`.
-    Only the loop refers to this object, so that a loop that nobody closes is still collected.
+    asyncio has no hook for loop closure and cannot close sockets afterwards, so this class wraps
+    `loop.close`. Only the loop references this object, so an unclosed loop can still be garbage
+    collected.
     """
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
@@ -51,8 +55,8 @@ class _LoopTransports(RefCountedRegistry[AsyncioTransport]):
             self._forget()
             for transport in transports:
                 transport.begin_closing()
-            loop.stop()  # after one round, in which it closes the sockets
-            with suppress(RuntimeError):  # another loop runs: the garbage collector has to do it
+            loop.stop()  # run just one iteration, which closes the sockets
+            with suppress(RuntimeError):  # another loop is running; rely on garbage collection
                 loop.run_forever()
         self._close_loop()
 
@@ -75,7 +79,7 @@ def acquire(options: Options, cluster: Cluster) -> AsyncTransport:
 
 @contextmanager
 def borrowed(cluster: Cluster) -> Iterator[AsyncTransport]:
-    """Return a context with the running loop's transport, for a connection that another loop has opened."""
+    """Lend the running loop's transport to a connection that was opened on another loop."""
     transports = _of_running_loop()
     transport = transports.acquire(cluster, lambda: AsyncioTransport(cluster.transport_options))
     try:
@@ -85,7 +89,7 @@ def borrowed(cluster: Cluster) -> Iterator[AsyncTransport]:
 
 
 def _release(cluster: Cluster, transport: AsyncioTransport) -> None:
-    # If the last connection is closed while requests are running, that ends them.
+    # Closing the last connection aborts any requests still in flight.
     _of_running_loop().release(cluster, transport, keep=not transport.is_busy)
 
 
@@ -95,9 +99,10 @@ async def release(
     transport: AsyncTransport,
     then: Callable[[], object],
 ) -> None:
-    """Return what `acquire` gave in `loop`.
+    """Release a transport that was acquired on `loop`.
 
-    `then` is called after the embedded server has finished all calls, even if this is cancelled.
+    `then` is called once the embedded server has finished all calls, even if this coroutine is
+    cancelled.
     """
     try:
         if not isinstance(transport, AsyncioTransport):
@@ -116,12 +121,12 @@ async def release(
 
 
 class AsyncEmbeddedTransport:
-    """Calls the embedded server in a thread, one call at a time, so that a long query does not stop the loop."""
+    """Calls the embedded server on one worker thread, so that queries do not block the loop."""
 
     def __init__(self, transport: Transport) -> None:
         self._transport = transport
         self._thread = ThreadPoolExecutor(1, "pyrqlite-embedded")
-        # Runs after all calls; set by `close`.
+        # Set by `close`. It completes once all earlier calls have finished.
         self.last: Future[bool] | None = None
 
     async def send(self, node: Node, request: Request) -> Response:
@@ -138,7 +143,7 @@ class AsyncEmbeddedTransport:
             raise
 
     async def close(self) -> None:
-        """Wait until all calls have ended, cancelled ones too."""
+        """Wait for all calls to finish, including cancelled calls that are still running."""
         self.last = self._thread.submit(bool)
         self._thread.shutdown(wait=False)
         await asyncio.wait([asyncio.wrap_future(self.last)])

@@ -1,8 +1,8 @@
-"""The asyncio connection, `connect`, and `run_transaction`, which retries a transaction after a conflict.
+"""`AsyncConnection`, and the asyncio versions of `connect` and `run_transaction`.
 
-The state is in `_connection_base.py`, and the logic in `_engine`. This module adds the I/O of the running loop.
-It refuses a second task while one runs a statement of a transaction: their steps would interleave.
-`_blocks.py` decides which tasks may join a transaction block.
+Connection state lives in `_connection_base.py` and the logic in `_engine`. This module adds event
+loop I/O. It rejects concurrent statements within a transaction, because their I/O operations would
+interleave. `_blocks.py` decides which tasks may join a transaction block.
 """
 
 from __future__ import annotations
@@ -62,17 +62,22 @@ T = TypeVar("T")
 
 
 class AsyncConnection(BaseConnection[R]):
-    """A connection to a cluster, for any event loop. It is cheap: the connections of one loop to one cluster share
-    their sockets.
+    """An asyncio connection to an rqlite cluster. See :doc:`asyncio`.
 
-    In autocommit mode, tasks may share it. A transaction or a TEMP table belongs to one task: if a second task uses
-    the connection at the same time, or during another task's `transaction` block, it gets a ProgrammingError.
+    Create connections with `pyrqlite.aio.connect`. They work on any event loop and are cheap,
+    because a loop's connections to the same cluster share a socket pool.
 
-    `async with connection` commits at the end, or rolls back after an error. The connection stays open.
+    `async with connection` commits on success and rolls back on an exception. It does not close the
+    connection.
 
-    If a write or a commit is cancelled after it was sent, the driver finds out whether it was applied. If so, the
-    same task's next statement raises OutcomeUnknownError, once, and does not run. With `exactly_once=False`
-    it raises that in both cases. After `rollback` it is not raised.
+    Tasks can share a connection in autocommit mode. If the connection has a transaction or a TEMP
+    table, concurrent use raises `ProgrammingError`. Using the connection during another task's
+    `transaction` block also raises `ProgrammingError`.
+
+    If a write or commit is cancelled after it was sent, the task's next statement first checks
+    whether the write was applied. If it was, that one statement raises `OutcomeUnknownError`
+    instead of running. With `exactly_once=False` the driver cannot check, so the statement always
+    raises. Calling `rollback` clears the pending error.
     """
 
     _cursor_class = AsyncCursor
@@ -93,9 +98,9 @@ class AsyncConnection(BaseConnection[R]):
         def cursor(self, *arguments: Any, **options: Any) -> Any: ...
 
     def __init__(self, options: Options[R]) -> None:
-        # The loop that has used it last, and the one that has opened it, whose transport it holds.
+        # The most recently used loop, and the loop that owns this connection's transport.
         self._loop = self._first_loop = asyncio.get_running_loop()
-        # The flows that are running, and those of them that are part of a transaction.
+        # All running flows, and the subset that needs exclusive use of the connection.
         self._running: set[Flow[Any]] = set()
         self._alone: set[Flow[Any]] = set()
         self._blocks = OpenBlocks()
@@ -117,14 +122,15 @@ class AsyncConnection(BaseConnection[R]):
         return not self._loop.is_closed()
 
     async def _run(self, flow: Flow[T], is_logged: bool = False) -> T:
-        """Run one of the driver's flows."""
+        """Run a flow on the event loop and return its result."""
         if (logger.isEnabledFor(INFO) or listeners) and not is_logged:
             with self._logged():
                 return await self._run(flow, True)
         session = self._session_or_none or self._session
         flow = self._with_recovery(session, flow)
         alone = not session.is_shared()
-        # The other task may be in another thread. Each enters before it looks, so both cannot miss each other.
+        # A competing task may be in another thread. Each flow registers before it checks, so at
+        # least one of them detects the overlap.
         try:
             if alone:
                 self._alone.add(flow)
@@ -160,12 +166,12 @@ class AsyncConnection(BaseConnection[R]):
     def _read_from_replica(
         self, operation: str | Template, parameters: Parameters | None, options: CallOptions
     ) -> CursorResult | None:
-        """Answer a query from the replica without the cost of a flow. Return None if it needs `_run`."""
+        """Try the replica fast path. Return None if the query must go through `_run`."""
         session = self._session_or_none
         replica: EngineReplica | None = None if session is None else session.database.replica  # type: ignore[assignment]
         if session is None or replica is None or type(operation) is not str or listeners:
             return None
-        # `_run` knows what to do about another task, and about another loop.
+        # Leave concurrent tasks and event loop changes to `_run`.
         if self._running or self._loop is not asyncio.get_running_loop():
             return None
         if self._blocks:
@@ -175,26 +181,29 @@ class AsyncConnection(BaseConnection[R]):
     def execute(
         self, operation: str | Template, parameters: Parameters | None = None, **options: Any
     ) -> Executing[R]:
-        """Run one statement on a new cursor and return the cursor.
+        """Execute a statement on a new cursor.
 
-        Write `cursor = await connection.execute(...)`, or `async with connection.execute(...) as cursor`, which
-        closes the cursor at its end. See `AsyncCursor.execute` for the arguments and errors.
+        See `AsyncCursor.execute` for the arguments and exceptions.
+
+        Returns:
+            An awaitable that produces the cursor. Use it with `async with` instead of `await` to
+            close the cursor automatically.
         """
         return Executing(AsyncCursor(self).execute(operation, parameters, **options))
 
     def executemany(
         self, operation: str, seq_of_parameters: Iterable[Parameters], **options: Any
     ) -> Executing[R]:
-        """Run one statement for each set of parameters on a new cursor and return that.
+        """Execute a statement once per parameter set on a new cursor, and return the cursor.
 
-        The options and errors are those of `AsyncCursor.executemany`.
+        See `AsyncCursor.executemany` for the arguments and exceptions.
         """
         return Executing(AsyncCursor(self).executemany(operation, seq_of_parameters, **options))
 
     def executescript(self, sql_script: str) -> Executing[R]:
-        """Run a script on a new cursor and return that.
+        """Execute an SQL script on a new cursor and return the cursor.
 
-        The errors are those of `AsyncCursor.executescript`.
+        See `AsyncCursor.executescript` for details.
         """
         return Executing(AsyncCursor(self).executescript(sql_script))
 
@@ -205,38 +214,91 @@ class AsyncConnection(BaseConnection[R]):
         func: Callable[..., Any] | None,
         deterministic: bool = False,
     ) -> None:
-        """Define an SQL function, with aiosqlite's signature: see `pyrqlite.Connection.create_function`.
+        """Define an SQL function for this connection, with the same signature as in aiosqlite.
 
-        `func` is a plain function, not a coroutine function. Afterwards only one task at a time may use the
-        connection, even in autocommit mode.
+        The limits of `pyrqlite.Connection.create_function` apply. After this call, only one task at
+        a time may use the connection, even in autocommit mode.
+
+        Args:
+            name: The function's name in SQL. It overrides a built-in function of the same name.
+            num_params: The number of arguments, or -1 for any number.
+            func: A regular (not async) callable that takes and returns None, int, float, str or
+                bytes. Pass None to remove the function.
+            deterministic: Whether the same arguments always produce the same result.
         """
         self._session.client_state().define("scalar", name, num_params, func, deterministic)
 
     async def create_aggregate(
         self, name: str, n_arg: int, aggregate_class: Callable[[], Any] | None
     ) -> None:
-        """Define an aggregate function: see `pyrqlite.Connection.create_aggregate`."""
+        """Define an aggregate function, as in `sqlite3`.
+
+        The limits of `create_function` apply.
+
+        Args:
+            name: The name in SQL.
+            n_arg: The number of arguments, or -1 for any number.
+            aggregate_class: A class with `step` and `finalize` methods, or None to remove the
+                function.
+        """
         self._session.client_state().define("aggregate", name, n_arg, aggregate_class)
 
     async def create_window_function(
         self, name: str, num_params: int, aggregate_class: Callable[[], Any] | None, /
     ) -> None:
-        """Define an aggregate window function: see `pyrqlite.Connection.create_window_function`."""
+        """Define an aggregate window function, as in `sqlite3`.
+
+        The limits of `create_function` apply.
+
+        Args:
+            name: The name in SQL.
+            num_params: The number of arguments, or -1 for any number.
+            aggregate_class: A class with `step`, `inverse`, `value` and `finalize` methods, or None
+                to remove
+                the function.
+        """
         self._session.client_state().define("window", name, num_params, aggregate_class)
 
     async def create_collation(
         self, name: str, callback: Callable[[str, str], int] | None, /
     ) -> None:
-        """Define a collation: see `pyrqlite.Connection.create_collation`."""
+        """Define a collation, as in `sqlite3`.
+
+        The limits of `create_function` apply.
+
+        Args:
+            name: The name to use after COLLATE.
+            callback: Returns a negative integer, zero or a positive integer if the first string
+                sorts before,
+                with or after the second. Pass None to remove the collation.
+        """
         self._session.client_state().define("collation", name, None, callback)
 
     def changes(
         self, *, after: str | None = None, tables: Iterable[str] | None = None, follow: bool = True
     ) -> AsyncFeed:
-        """Return an iterator of the latest state of each changed row, at least once, for `async for`.
+        """Return a change feed, which yields the latest state of each changed row at least once.
 
-        The arguments and errors are those of `Connection.changes`. `after="now"` means the moment at which
-        `async with` enters the feed, or else that of its first read.
+        A new feed enables change tracking and starts with a snapshot: for each table, a reset event
+        followed by every row. The feed reads outside any transaction. The exceptions below can be
+        raised by this call or during iteration. See :doc:`change-feed`.
+
+        Iterate with `async for`. With `after="now"`, the feed starts when `async with` enters it,
+        or at the first read if `async with` is not used.
+
+        Args:
+            after: A saved position to resume from, or `"now"` to skip the snapshot and report only
+                later changes.
+            tables: The tables to follow, in snapshot order. Defaults to all tracked tables, with
+                parent tables before the tables that reference them.
+            follow: If true, wait for more changes after catching up. If false, stop iterating.
+
+        Raises:
+            PositionLostError: The feed cannot resume from its position without missing changes.
+            ProgrammingError: `after` is invalid, a table cannot be tracked, or there are no tables
+                to follow.
+            AccessDeniedError: The user lacks the `query` permission, or the `execute` permission
+                needed to install missing triggers.
         """
         with fork_barrier():
             from pyrqlite.aio.feed import AsyncFeed
@@ -244,66 +306,91 @@ class AsyncConnection(BaseConnection[R]):
         return AsyncFeed(self, self._run_in_loop, after, tables, follow)
 
     async def commit(self) -> None:
-        """Apply the open transaction as if it ran alone, now.
+        """Commit the current transaction (:pep:`249#commit`).
 
-        Raises SerializationError if another client has changed what the transaction has read: nothing is applied
-        then, and it has to run again. Raises OutcomeUnknownError if the answer was lost.
+        The transaction is applied atomically, as if all of its statements ran at commit time.
+        Errors from writes in a `pipeline` block are raised here.
 
-        The errors of writes in a pipeline, and IntegrityError for a deferred foreign key, are raised here too.
-        A repeated commit fails again. After other errors than a conflict, so do statements until `rollback`.
+        If a commit fails, calling `commit()` again also fails. After any error except a conflict,
+        call `rollback()` before the next statement.
+
+        Raises:
+            SerializationError: Another client changed data that this transaction read. Nothing was
+                applied, so retry the whole transaction.
+            IntegrityError: A deferred foreign key constraint was violated.
+            OutcomeUnknownError: The response was lost, so the commit may have been applied.
         """
         await self._run(commit_open(self._session))
 
     async def last_write(self) -> int:
-        """Return a number for the option `at_least`: with it, reads of any connection see all writes up to now.
+        """Return a token that lets any connection read all writes committed so far.
 
-        Those of programs that do not use this driver count where a table is tracked.
+        Pass the token as the `at_least` option of a connection or statement. Writes by other
+        drivers are covered only in tracked tables.
 
-        Raises OperationalError if the cluster does not answer.
+        Raises:
+            OperationalError: The cluster did not respond.
         """
         return await self._run(last_write(self._session))
 
     async def ping(self) -> None:
-        """Raise OperationalError if the cluster does not respond. A ping opens no transaction."""
+        """Check that the cluster is reachable, without starting a transaction.
+
+        Raises:
+            OperationalError: The cluster did not respond.
+        """
         with fail_if_unreachable():
             await self._run(ping(self._session, self._defaults))
 
     async def lock(self, name: str, *, wait: bool = True) -> bool:
-        """Wait until no other transaction has the lock of this name, and keep it until this transaction ends.
+        """Acquire a cluster-wide advisory lock and hold it until the transaction ends.
 
-        Return True. With `wait=False`, return False instead of waiting; the transaction stays usable.
+        If this process dies or freezes, other clients can take the lock after about three seconds.
+        The commit still detects conflicts in that case.
 
-        If this process dies or freezes, others go on after about three seconds. The commit still detects conflicts.
+        Args:
+            name: The name of the lock. Only one transaction at a time can hold each name.
+            wait: Whether to wait if another transaction holds the lock.
 
-        Raises ProgrammingError in autocommit mode, unless a transaction is open. Raises OperationalError if the
-        wait takes more than `lock_timeout` seconds, and SerializationError if it looks like a deadlock.
+        Returns:
+            True if the lock was acquired. False if it is held and `wait` is false, in which case
+            the transaction remains usable.
+
+        Raises:
+            ProgrammingError: The connection is in autocommit mode with no open transaction.
+            OperationalError: The wait exceeded `lock_timeout` seconds.
+            SerializationError: The driver detected a probable deadlock.
         """
         return await self._run(lock_name(self._session, name, wait=wait))
 
     async def rollback(self) -> None:
-        """Roll back the open transaction, and forget a cancelled write: the next statement does not report it.
+        """Roll back the current transaction (:pep:`249#rollback`).
 
-        Raises ProgrammingError if the connection is closed, or another task has a `transaction` block open.
+        This also clears the record of any cancelled write, so the next statement does not raise
+        `OutcomeUnknownError` for that write.
+
+        Raises:
+            ProgrammingError: The connection is closed, or another task is in a `transaction` block.
         """
         if self._blocks:
             self._blocks.check()
-        self._session.interrupted_writes.clear()  # in a pool, the next statement is another user's
+        self._session.interrupted_writes.clear()  # a pool may reuse the connection
         self._session.end_consistency_scope()
         rollback(self._session)
         await self._release_locks()
 
     def forget_transaction(self) -> None:
-        """Roll back without waiting. If other clients wait for its locks, they go on a little later."""
+        """Roll back without awaiting the server. Locks are released after a short delay."""
         rollback(self._session)
 
     async def _release_locks(self) -> None:
-        """Give back the locks of a transaction that was rolled back, so that others go on."""
+        """Release the locks of a rolled-back transaction so that waiting clients can proceed."""
         with self._logged():
             await self._run_in_loop(self._session, release_own_locks(self._session))
 
     @property
     def admin(self) -> AsyncAdmin:
-        """The administration of the cluster: nodes, backups, loading."""
+        """The administration interface, for managing nodes, backups and restores."""
         with fork_barrier():
             from pyrqlite.aio.admin import AsyncAdmin
 
@@ -311,7 +398,7 @@ class AsyncConnection(BaseConnection[R]):
 
     @property
     def replica(self) -> AsyncReplicaStatus | None:
-        """Whether the local file answers, how old it is, and why not; None without the option `replica`."""
+        """The status of the local replica, or None if the `replica` option is not set."""
         if not self._has_replica:
             return None
         with fork_barrier():
@@ -321,7 +408,11 @@ class AsyncConnection(BaseConnection[R]):
 
     @property
     def autocommit(self) -> int:
-        """Whether each statement is applied at once. To set it, end an open transaction first."""
+        """Whether each statement is committed immediately.
+
+        Setting this to True during a transaction raises `ProgrammingError`. Use `set_autocommit`
+        instead.
+        """
         return self._autocommit()
 
     @autocommit.setter
@@ -336,9 +427,9 @@ class AsyncConnection(BaseConnection[R]):
             self._transaction.discard()
 
     async def set_autocommit(self, value: int) -> None:
-        """Set whether each statement is applied at once. True commits an open transaction.
+        """Enable or disable autocommit mode.
 
-        Raises the errors of `commit`.
+        Enabling it commits any open transaction, which can raise the same exceptions as `commit`.
         """
         self._blocks.check()
         if value > 0 and not self._mode.autocommit:
@@ -346,32 +437,38 @@ class AsyncConnection(BaseConnection[R]):
         self._session.mode = self._mode.with_autocommit(value)
 
     def transaction(self) -> AbstractAsyncContextManager[None]:
-        """Return a block that commits at its end, or rolls back after an error.
+        """Return a context manager that commits on success and rolls back on an exception.
 
-        If the open transaction is implicit and has only read, the block adopts and commits it; the earlier reads
-        are validated too. After uncommitted writes, `BEGIN` or `lock()`, or inside another block, the block is a
-        savepoint and commits nothing.
+        Leaving the block can raise the same exceptions as `commit`.
 
-        The block belongs to the task that enters it, and to tasks created inside it. Other tasks that use the
-        connection get a ProgrammingError. Entering raises that error while another task runs a statement.
+        A nested block uses a savepoint and does not commit. The same applies to a block entered
+        after uncommitted writes, `BEGIN` or `lock()`. If an implicit transaction has only read so
+        far, the block takes over that transaction, and its commit validates the earlier reads too.
 
-        At its end it raises the errors of `commit`.
+        Enter the block with `async with`. Only the entering task, and tasks created inside the
+        block, may then use the connection. Other tasks get a `ProgrammingError`. Entering the block
+        while another task is running a statement also raises `ProgrammingError`.
         """
         return _AsyncTransactionBlock(self)
 
     def pipeline(self) -> AbstractAsyncContextManager[None]:
-        """Return a block in which writes wait for the commit: they have no results, and their errors come then.
+        """Return a context manager that defers writes until the commit.
 
-        Entering it raises ProgrammingError in autocommit mode, unless a transaction is open.
+        Writes inside the block return no results, and their errors are raised by `commit`.
+
+        Enter the block with `async with`.
+
+        Raises:
+            ProgrammingError: The block was entered in autocommit mode with no open transaction.
         """
         self._blocks.check()
         return _Awaited(pipelining(self._session))
 
     async def close(self) -> None:
-        """Close the connection. A second call does nothing.
+        """Roll back any open transaction and close the connection (:pep:`249#Connection.close`).
 
-        It rolls back an open transaction. If that loses writes, it warns with UncommittedWarning.
-        Later statements raise ProgrammingError.
+        Discarding uncommitted writes emits `UncommittedWarning`. Later statements raise
+        `ProgrammingError`. Closing an already closed connection has no effect.
         """
         session = self._detach()
         if session is None:
@@ -409,10 +506,10 @@ class AsyncConnection(BaseConnection[R]):
 calls.add(AsyncConnection._run.__code__)
 
 
-# The context managers below are classes, not asynchronous generators: a loop that ends closes all generators at
-# once, and the outer ones first.
+# These context managers avoid `@asynccontextmanager`, because a loop that shuts down closes all
+# async generators together, outermost first.
 class _AsyncTransactionBlock(AbstractAsyncContextManager[None]):
-    """A transaction block."""
+    """The context manager returned by `AsyncConnection.transaction`."""
 
     _savepoint: str | None
 
@@ -448,7 +545,7 @@ class _AsyncTransactionBlock(AbstractAsyncContextManager[None]):
 
 
 class _Awaited(AbstractAsyncContextManager[None]):
-    """A blocking context manager for `async with`; it does not wait."""
+    """Adapts a synchronous context manager that does no I/O for use with `async with`."""
 
     def __init__(self, context: AbstractContextManager[None]) -> None:
         self._context = context
@@ -461,7 +558,7 @@ class _Awaited(AbstractAsyncContextManager[None]):
 
 
 class Connecting(Generic[R]):
-    """A connection that is not open yet: `await` returns it, `async with` also closes it."""
+    """The result of `connect`. Await it, or use `async with` to close the connection on exit."""
 
     def __init__(self, options: Options[R]) -> None:
         self._options = options
@@ -498,11 +595,25 @@ class Connecting(Generic[R]):
 
 @takes_options(Options)
 def connect(options: Options[R]) -> Connecting[R]:
-    """Open a connection. Nothing is sent before it is needed.
+    """Open an asyncio connection to an rqlite cluster or an embedded database.
 
-    Write `await connect(...)`, or `async with connect(...) as connection`, which closes it at its end.
+    The connection is lazy: it does not contact the server until it is first used.
 
-    Raises InterfaceError if an option is not valid.
+    Returns:
+        An awaitable that produces an `AsyncConnection`. When used with `async with`, it commits (or
+        rolls back on an exception) and closes the connection on exit.
+
+    Raises:
+        InterfaceError: The URL or an option value is invalid.
+        TypeError: A keyword argument is not a known option.
+
+    Example:
+        >>> async def main():
+        ...     async with pyrqlite.aio.connect(":memory:") as connection:
+        ...         cursor = await connection.execute("SELECT ? * 2", (21,))
+        ...         return await cursor.fetchone()
+        >>> asyncio.run(main())
+        (42,)
     """
     return Connecting(options)
 
@@ -512,9 +623,27 @@ async def run_transaction(
     function: Callable[[AsyncConnection], Awaitable[T]],
     retry: tenacity.Retrying | None = None,
 ) -> T:
-    """Await `function(connection)` as a transaction, commit it, and return what it returned.
+    """Run `function(connection)` in a transaction and commit, retrying on conflicts.
 
-    After a SerializationError it runs again, as `retry` says: see `pyrqlite.run_transaction`.
+    The function may run several times, so it must have no side effects outside the transaction. A
+    conflict is retried even if the function catches or wraps the `SerializationError`. Any other
+    exception rolls back the transaction and propagates.
+
+    The function is not retried once it has committed a write on any pyrqlite connection.
+
+    `function` must be a coroutine function or return an awaitable.
+
+    Args:
+        connection: A connection with no open transaction.
+        function: The body of the transaction. It receives `connection` as its only argument.
+        retry: A tenacity retry policy. Defaults to `conflict_retry()`.
+
+    Returns:
+        The function's return value from the attempt that committed.
+
+    Raises:
+        SerializationError: The last attempt also conflicted.
+        ProgrammingError: The connection already has an open transaction.
     """
     attempts = Attempts()
 
@@ -527,7 +656,7 @@ async def run_transaction(
 
 
 async def call_with_retry(policy: tenacity.Retrying, attempt: Callable[[], Awaitable[T]]) -> T:
-    """Await `attempt()`, again after each error that `policy` repeats, and return its result."""
+    """Await `attempt()` and return its result, retrying according to `policy`."""
     retries = Retries(policy)
     while True:
         for delay in retries.next():  # raises the last error if no attempt is left

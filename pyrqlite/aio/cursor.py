@@ -1,6 +1,6 @@
-"""The asyncio cursor and its streams.
+"""`AsyncCursor` and `AsyncStream`.
 
-Results and fetching are in `_cursor_base.py`. This module adds the methods that await the server.
+Result handling and fetching live in `_cursor_base.py`. This module adds the awaitable methods.
 """
 
 from __future__ import annotations
@@ -24,18 +24,19 @@ if TYPE_CHECKING:
 
 __all__ = ["AsyncCursor", "AsyncStream"]
 
-# A read from the replica waits for nothing. So one statement in 64 lets other tasks run, and can be cancelled.
+# Replica reads never suspend, so every 64th statement yields to the event loop. This lets other
+# tasks run and cancellations take effect.
 _should_yield = cycle([False] * 63 + [True])
 
 
 class AsyncCursor(BaseCursor[R]):
-    """Runs statements and returns their rows. Its methods are coroutines where psycopg's are."""
+    """The asyncio version of `Cursor`. As in psycopg, await the execute and fetch methods."""
 
     _connection: AsyncConnection
 
     @property
     def connection(self) -> AsyncConnection:
-        """The connection that made this cursor."""
+        """The connection that created this cursor."""
         return self._connection
 
     async def execute(
@@ -44,18 +45,26 @@ class AsyncCursor(BaseCursor[R]):
         parameters: Parameters | None = None,
         **options: Unpack[StatementOptions],
     ) -> Self:
-        """Run one statement and return this cursor.
+        """Execute one SQL statement and return this cursor (:pep:`249#cursor-methods`).
 
-        `operation` may be a template string of Python 3.14: `t"SELECT * FROM star WHERE name = {name}"`.
-        `parameters`: a sequence for `?`, `?1` and `:1`, a mapping for `:name`, `@name` and `$name`.
-        `queue=True` hands a write to the node's queue: there is no result, and no promise that it is durable;
-        with `wait=True` the call returns once the write was applied. `options` replace those of the connection
-        for this call; `timeout` and `freshness` are in seconds.
+        Args:
+            operation: The SQL statement. On Python 3.14 and later it can be a template string, such
+                as `t"SELECT * FROM star WHERE name = {name}"`.
+            parameters: The values to bind. Pass a sequence for the `?`, `?1` and `:1` placeholders,
+                or a mapping for `:name`, `@name` and `$name`.
+            **options: `StatementOptions` that override the connection's settings for this call.
+                `timeout` and `freshness` are in seconds. `queue=True` sends a queued write, which
+                has no result and no durability guarantee; add `wait=True` to wait until it is
+                applied.
 
-        Raises ProgrammingError, before anything is sent, for more than one statement and for parameters that do
-        not fit; IntegrityError, OperationalError and the other errors of PEP 249 if the statement fails.
-        Raises OutcomeUnknownError if the answer to a write was lost, and SerializationError if the transaction
-        has to run again.
+        Raises:
+            ProgrammingError: The SQL contains several statements, or the parameters do not match
+                the placeholders. Nothing was sent.
+            InvalidStatementError: The SQL has a syntax error or refers to an unknown object.
+            IntegrityError: The statement violated a constraint.
+            SerializationError: The transaction conflicted with another client and must be retried.
+            OutcomeUnknownError: The response to a write was lost, so it may have been applied.
+            DatabaseError: The statement failed for another reason. See :doc:`errors`.
         """
         connection = self._connection
         if connection._has_replica and next(_should_yield):
@@ -76,13 +85,21 @@ class AsyncCursor(BaseCursor[R]):
         size: int = BATCH_ROWS,
         **options: Unpack[StatementOptions],
     ) -> AsyncStream[R]:
-        """Return an iterator over the rows of a query, which keeps few of them in memory.
+        """Return an iterator over a query's rows, without loading them all into memory.
 
-        The query runs when the first row is asked for. `size` is the most rows of a batch. If a key allows it, the
-        rows are read in pages, and a later page can show what other clients have committed meanwhile. Other cursors
-        of the connection can run statements while the stream is open.
+        The query runs when the first row is requested, and iteration can raise any exception that
+        `execute` raises. Other cursors can use the connection while the stream is open.
 
-        The other arguments are those of `execute`. The iterator raises the errors of `execute`, at any row.
+        Where possible, the driver uses keyset pagination, so later pages can include changes that
+        other clients commit in the meantime. See :doc:`large-results`.
+
+        Iterate over the result with `async for`.
+
+        Args:
+            operation: The SQL query.
+            parameters: The values to bind, as for `execute`.
+            size: The maximum number of rows per batch.
+            **options: Statement options, as for `execute`.
         """
         return AsyncStream(self, operation, parameters, size, options)
 
@@ -92,21 +109,35 @@ class AsyncCursor(BaseCursor[R]):
         seq_of_parameters: Iterable[Parameters],
         **options: Unpack[StatementOptions],
     ) -> Self:
-        """Run one INSERT, UPDATE or DELETE for each set of parameters and return this cursor.
+        """Execute a statement once per parameter set and return this cursor.
 
-        They are one request: all are applied, or none. `rowcount` is the sum of all.
+        The whole batch is sent in one request and applied atomically. `rowcount` is the total
+        number of rows changed. See :pep:`249#executemany`.
 
-        Raises ProgrammingError for a query. The options and the other errors are those of `execute`.
+        Args:
+            operation: An INSERT, UPDATE or DELETE statement.
+            seq_of_parameters: One sequence or mapping of values for each execution.
+            **options: Statement options, as for `execute`.
+
+        Raises:
+            ProgrammingError: `operation` is a query.
+            DatabaseError: The statement failed. See `execute` for the subclasses.
         """
         return await self._connection._run(self._executemany(operation, seq_of_parameters, options))
 
     async def executescript(self, sql_script: str) -> Self:
-        """Run the statements of a script and return this cursor. All are applied, or none.
+        """Execute an SQL script atomically and return this cursor.
 
-        A VACUUM commits what comes before it. If the script uses a TEMP table, and has a PRAGMA, a VACUUM or a
-        BEGIN, it runs as in `sqlite3`: statement by statement.
+        There are two exceptions to atomicity. VACUUM commits the statements before it. A script
+        that combines a TEMP table with PRAGMA, VACUUM or BEGIN runs one statement at a time, like
+        `sqlite3.Cursor.executescript`.
 
-        Raises the error of the first statement that fails, and OutcomeUnknownError if the answer was lost.
+        Args:
+            sql_script: SQL statements separated by semicolons.
+
+        Raises:
+            DatabaseError: A statement failed. The exception describes the first failure.
+            OutcomeUnknownError: The response was lost, so the script may have been applied.
         """
         return await self._connection._run(self._executescript(sql_script))
 
@@ -118,34 +149,43 @@ class AsyncCursor(BaseCursor[R]):
     async def fetchone(self) -> R | None: ...
 
     async def fetchone(self) -> Any:
-        """Return the next row, or None after the last.
+        """Return the next row, or None if no rows remain (:pep:`249#fetchone`).
 
         Raises:
-            ProgrammingError: The cursor is closed, or the last statement has no result.
+            ProgrammingError: The cursor is closed or has no result set.
         """
         return BaseCursor.fetchone(self)
 
     async def fetchmany(self, size: int | None = None) -> list[R]:  # type: ignore[override]
-        """Return up to `size` rows (default: `arraysize`).
+        """Return the next rows, or an empty list if no rows remain (:pep:`249#fetchmany`).
+
+        Args:
+            size: The maximum number of rows to return. Defaults to `arraysize`.
 
         Raises:
-            ProgrammingError: The cursor is closed, the last statement has no result, or `size` is negative.
+            ProgrammingError: The cursor is closed or has no result set, or `size` is negative.
         """
         return BaseCursor.fetchmany(self, size)
 
     async def fetchall(self) -> list[R]:  # type: ignore[override]
-        """Return all remaining rows.
+        """Return all remaining rows as a list (:pep:`249#fetchall`).
 
         Raises:
-            ProgrammingError: The cursor is closed, or the last statement has no result.
+            ProgrammingError: The cursor is closed or has no result set.
         """
         return BaseCursor.fetchall(self)
 
     async def scroll(self, value: int, mode: str = "relative") -> None:  # type: ignore[override]
-        """Move to another row: `value` is an offset, or an index if `mode` is `"absolute"`.
+        """Move the cursor within the result set (:pep:`249#scroll`).
+
+        Args:
+            value: An offset from the current position, or a zero-based row index in absolute mode.
+            mode: `"relative"` or `"absolute"`.
 
         Raises:
-            IndexError: The result has no such row.
+            IndexError: The new position is outside the result set.
+            ProgrammingError: The cursor is closed or has no result set, or `mode` is invalid.
+            NotSupportedError: The result is being streamed.
         """
         BaseCursor.scroll(self, value, mode)
 
@@ -156,7 +196,7 @@ class AsyncCursor(BaseCursor[R]):
     def __next__(self) -> R:
         if not self._has_next():
             raise StopIteration
-        return BaseCursor.fetchone(self)  # type: ignore[return-value]  # it is not the end
+        return BaseCursor.fetchone(self)  # type: ignore[return-value]  # a row remains
 
     def __aiter__(self) -> Self:
         return self
@@ -164,7 +204,7 @@ class AsyncCursor(BaseCursor[R]):
     async def __anext__(self) -> R:
         if not self._has_next():
             raise StopAsyncIteration
-        return BaseCursor.fetchone(self)  # type: ignore[return-value]  # it is not the end
+        return BaseCursor.fetchone(self)  # type: ignore[return-value]  # a row remains
 
     def _has_next(self) -> bool:
         if self._batches is not None:
@@ -230,7 +270,7 @@ class Executing(Coroutine[Any, Any, AsyncCursor[R]]):
 
 
 class AsyncStream(BaseStream[R]):
-    """The rows of `AsyncCursor.stream`, for `async for`. An `async with` block closes it."""
+    """The asynchronous row iterator returned by `AsyncCursor.stream`. `async with` closes it."""
 
     _cursor: AsyncCursor[R]
 
@@ -239,16 +279,18 @@ class AsyncStream(BaseStream[R]):
 
     async def __anext__(self) -> R:
         if not self._rows:
-            await asyncio.sleep(0)  # a batch from a file waits for nothing
+            await asyncio.sleep(0)  # reading a spooled batch would never yield to the loop
             await self._cursor.connection._run(self._fetch())
             if not self._fill():
                 raise StopAsyncIteration
         return self._rows.popleft()
 
     async def arrow_batches(self) -> AsyncIterator[Any]:
-        """Yield the remaining rows as `pyarrow.RecordBatch` objects, all with the same schema.
+        """Yield the remaining rows as `pyarrow.RecordBatch` objects that share one schema.
 
-        Raises DataError if a column has values of several types, and NotSupportedError without pyarrow.
+        Raises:
+            DataError: A column contains values of incompatible types.
+            NotSupportedError: pyarrow is not installed.
         """
         run = self._cursor.connection._run
         schema = await run(self._arrow_schema())
@@ -257,7 +299,7 @@ class AsyncStream(BaseStream[R]):
             await asyncio.sleep(0)
 
     async def aclose(self) -> None:
-        """Drop the remaining rows. This is `close` under the name that `contextlib.aclosing` calls."""
+        """Discard the remaining rows. This is the async form of `close`, for `contextlib.aclosing`."""
         self.close()
 
     async def __aenter__(self) -> Self:

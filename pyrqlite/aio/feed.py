@@ -1,4 +1,4 @@
-"""The change feed for `async for`. Its logic is in `_feed`; this module only awaits the reads."""
+"""The change feed for asyncio connections. The logic lives in `_feed`."""
 
 from __future__ import annotations
 
@@ -19,7 +19,10 @@ __all__ = ["AsyncFeed"]
 
 
 class AsyncFeed(BaseFeed):
-    """The iterator that `AsyncConnection.changes` returns. If a wait is cancelled, no change is lost."""
+    """An asynchronous iterator of `Change` objects, returned by `AsyncConnection.changes`.
+
+    Cancelling a wait does not lose any changes.
+    """
 
     def __init__(
         self,
@@ -41,10 +44,15 @@ class AsyncFeed(BaseFeed):
         return change
 
     async def poll(self, timeout: float | None) -> Change | None:
-        """Return the next change; None if none comes within `timeout` seconds, or if the feed is `closed`.
+        """Wait for the next change.
 
-        After None, `position` is up to date and safe to save. With 0 it asks the leader, but does not wait for
-        a change; with None it waits without a limit. The connection's own `timeout` limits each request.
+        Args:
+            timeout: The maximum wait in seconds. Pass 0 to check the leader without waiting, or
+                None to wait indefinitely. The connection's `timeout` still applies to each request.
+
+        Returns:
+            The next change, or None if the wait timed out or the feed is closed. When None is
+            returned, `position` is up to date and safe to save.
         """
         for delay in self._delays(timeout):
             session = self._connection._session
@@ -52,7 +60,7 @@ class AsyncFeed(BaseFeed):
         return self._take()
 
     async def aclose(self) -> None:
-        """End the iteration. A task that waits for a change notices it within a second."""
+        """Close the feed. A task waiting for a change stops within a second."""
         self._is_closed = True
 
     async def __aenter__(self) -> Self:

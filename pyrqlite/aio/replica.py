@@ -1,4 +1,4 @@
-"""`connection.replica` for asyncio: whether the local file answers, how old it is, and a way to wait for it."""
+"""The `connection.replica` status object for asyncio connections."""
 
 from __future__ import annotations
 
@@ -13,14 +13,22 @@ __all__ = ["AsyncReplicaStatus"]
 
 
 class AsyncReplicaStatus(BaseReplicaStatus):
-    """The state of a connection's replica. Its attributes are always current, and wait for no request."""
+    """The status of a local replica. Attributes are live, and reading them sends no request."""
 
     _connection: AsyncConnection
 
     async def wait(self, timeout: float | None = None) -> bool:
-        """Bring the file up to date, and return True once it answers; False after `timeout` seconds.
+        """Wait until the replica is up to date and can serve reads. See :doc:`local-reads`.
 
-        Raises AccessDeniedError or InterfaceError if reads would, and OperationalError after the connection's
-        `deadline`.
+        Args:
+            timeout: The maximum wait in seconds, or None for no limit.
+
+        Returns:
+            True if the replica is ready, or False if the wait timed out.
+
+        Raises:
+            AccessDeniedError: The user lacks a permission that the replica needs.
+            InterfaceError: The replica cannot be used as configured.
+            OperationalError: The connection's `deadline` expired.
         """
         return await self._connection._run(wait_until_ready(self._connection._session, timeout))

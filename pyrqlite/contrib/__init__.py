@@ -1,3 +1,3 @@
-"""Adapters for other tools. Each needs that tool, and the driver needs none of them."""
+"""Optional integrations with third-party tools, which must be installed separately."""
 
 __all__: list[str] = []  # importing an adapter would import its tool

@@ -1,6 +1,6 @@
-"""The adapter for Harlequin, the SQL IDE for the terminal: `harlequin -a rqlite http://localhost:4001`.
+"""An adapter for Harlequin, the terminal SQL IDE: `harlequin -a rqlite http://localhost:4001`.
 
-It uses the asyncio driver, since a task can be cancelled.
+It uses the asyncio driver so that queries can be cancelled.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from pyrqlite.options import Options, resolve
 __all__ = ["RqliteAdapter"]
 
 T = TypeVar("T")
-# Harlequin's short labels, by type of a value and by affinity of a column.
+# Harlequin's short type labels, keyed by Python type and by column affinity.
 _VALUES = {int: "##", float: "#.#", str: "s", bytes: "b"}
 _COLUMNS = {"INTEGER": "##", "REAL": "#.#", "NUMERIC": "#.#", "TEXT": "s", "BLOB": "b"}
 _RELATIONS = "SELECT name, type FROM sqlite_schema WHERE type IN ('table', 'view') ORDER BY name"
@@ -42,19 +42,19 @@ class RqliteCursor(HarlequinCursor):
         self._rows = list(cursor)
 
     def columns(self) -> list[tuple[str, str]]:
-        """Return the names of the columns, with the types of the first row."""
+        """Return `(name, type label)` pairs, with types inferred from the first row."""
         first = self._rows[0] if self._rows else ()
         types = [_VALUES.get(type(value), "") for value in first]
         names = self._cursor.column_names
         return list(zip(names, types or [""] * len(names), strict=True))
 
     def set_limit(self, limit: int) -> RqliteCursor:
-        """Keep so many rows."""
+        """Truncate the result to `limit` rows."""
         self._rows = self._rows[:limit]
         return self
 
     def fetchall(self) -> Any:
-        """Return the rows; if there are none, a table that has the columns."""
+        """Return the rows. An empty result is returned as an Arrow table to preserve its columns."""
         if self._rows:
             return self._rows
         import pyarrow
@@ -63,7 +63,7 @@ class RqliteCursor(HarlequinCursor):
 
 
 class RqliteConnection(HarlequinConnection):
-    """A connection whose statements run in an event loop of its own."""
+    """A connection that runs statements on a dedicated event loop thread."""
 
     def __init__(self, url: str, read_only: bool = False) -> None:
         self._loop = asyncio.new_event_loop()
@@ -74,7 +74,7 @@ class RqliteConnection(HarlequinConnection):
         self._is_manual = False
         try:
             self._connection = self._connect(url)
-            # The catalog is read while a transaction is open, and is no part of it.
+            # A second connection keeps catalog queries out of the user's transaction.
             self._reader = self._connection if url.startswith(":memory:") else self._connect(url)
             self._run(self._connection.ping())
             if read_only:
@@ -87,7 +87,7 @@ class RqliteConnection(HarlequinConnection):
 
     def _connect(self, url: str) -> aio.AsyncConnection:
         def begin() -> Awaitable[aio.AsyncConnection]:
-            # Only this frame has the URL, since `hides_locals` cannot clear that of a coroutine.
+            # Keep the URL out of coroutine frames, which `hides_locals` cannot clear.
             given = resolve(Options(url))
             is_missing = given.user is not None and given.password is None
             password = os.environ.get("RQLITE_PASSWORD") if is_missing else None
@@ -116,7 +116,7 @@ class RqliteConnection(HarlequinConnection):
             ) from error
 
     def _leader(self) -> str:
-        """Return the address of the leader; empty if the user may not ask for it."""
+        """Return the leader's address, or an empty string if the lookup fails or is denied."""
         try:
             return str(self._run(self._reader.admin.leader()).api_address)
         except HarlequinQueryError:
@@ -160,7 +160,7 @@ class RqliteConnection(HarlequinConnection):
         return relation
 
     def get_completions(self) -> list[HarlequinCompletion]:
-        """Return the functions of the server."""
+        """Return completions for the server's SQL functions."""
         functions = self._run(
             self._reader.execute("SELECT DISTINCT name FROM pragma_function_list ORDER BY name")
         )
@@ -168,7 +168,7 @@ class RqliteConnection(HarlequinConnection):
 
     @property
     def transaction_mode(self) -> HarlequinTransactionMode:
-        """Return whether each statement is applied at once, and who leads: it stands in the status line."""
+        """The transaction mode and leader address shown in the status line."""
         place = f" @ {self._shown_leader}" if self._shown_leader else ""
         if not self._is_manual:
             return HarlequinTransactionMode(f"Auto{place}")
@@ -179,14 +179,14 @@ class RqliteConnection(HarlequinConnection):
         )
 
     def toggle_transaction_mode(self) -> HarlequinTransactionMode:
-        """Change between Auto and Manual. An open transaction is committed."""
+        """Switch between Auto and Manual mode, committing any open transaction."""
         self._run(self._connection.set_autocommit(self._is_manual))
         self._is_manual = not self._is_manual
         self._shown_leader = self._leader()
         return self.transaction_mode
 
     def close(self) -> None:
-        """Close the connections. What is not committed is rolled back."""
+        """Roll back uncommitted changes and close the connections."""
         for connection in self._open:
             self._run(connection.rollback())
             self._run(connection.close())
@@ -196,7 +196,7 @@ class RqliteConnection(HarlequinConnection):
 
 
 class RqliteAdapter(HarlequinAdapter):
-    """Connects to the URL of the command line, of the variable RQLITE_URL, or to this machine."""
+    """Connects to the URL given on the command line, falling back to RQLITE_URL, then localhost."""
 
     IMPLEMENTS_CANCEL = True
     IMPLEMENTS_READ_ONLY = True
@@ -208,7 +208,7 @@ class RqliteAdapter(HarlequinAdapter):
 
     @hides_locals
     def connect(self) -> RqliteConnection:
-        """Open a connection, and ask the cluster whether it answers."""
+        """Open a connection and check that the cluster is reachable."""
         try:
             return RqliteConnection(self._url, self._read_only)
         except HarlequinQueryError as error:

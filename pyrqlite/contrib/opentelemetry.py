@@ -1,7 +1,8 @@
-"""Traces and metrics: `PyrqliteInstrumentor().instrument()`, or the command `opentelemetry-instrument`.
+"""OpenTelemetry traces and metrics.
 
-Each call on a connection is a span, by OpenTelemetry's conventions for databases; its requests are events of the
-span. The conventions also define the metric of its duration. Metrics that they lack begin with `rqlite.client`.
+Enable them with `PyrqliteInstrumentor().instrument()` or the `opentelemetry-instrument` command.
+Each connection call becomes a span, with an event for each HTTP request. Spans and the duration
+metric follow OpenTelemetry's database conventions. Other metrics use the `rqlite.client` prefix.
 """
 
 from __future__ import annotations
@@ -25,14 +26,15 @@ _SYSTEM = {"db.system.name": "rqlite"}
 
 
 class PyrqliteInstrumentor(BaseInstrumentor):
-    """Makes a span of each call, and adds the call to the metrics.
+    """Records an OpenTelemetry span and metrics for each call. See :doc:`logs-and-traces`.
 
-    `instrument()` takes a `tracer_provider` and a `meter_provider`; the defaults are the global ones.
-    `instrument(sql=True)` adds the SQL to the spans. It may hold private data, if it is written without parameters.
+    Call `instrument()` to enable it. The optional `tracer_provider` and `meter_provider` arguments
+    default to the global providers. Pass `sql=True` to include SQL text in spans, but note that SQL
+    literals may contain sensitive data.
     """
 
     def instrumentation_dependencies(self) -> Collection[str]:
-        """Return nothing: what this is for is installed with it."""
+        """Return no dependencies, because the instrumentor ships with the driver."""
         return []
 
     def _instrument(self, **options: Any) -> None:
@@ -47,7 +49,7 @@ class PyrqliteInstrumentor(BaseInstrumentor):
         listeners.remove(self._metrics.record)
 
     def _trace(self, call: Call) -> None:
-        """Make the span of a call that has ended, in the context of its caller."""
+        """Create a span for a finished call, in the caller's trace context."""
         attributes: dict[str, str | int] = {
             **_attributes(call),
             "rqlite.requests": len(call.requests),
@@ -115,12 +117,12 @@ class _Metrics:
         )
 
     def record(self, call: Call) -> None:
-        """Add a call that has ended."""
+        """Record the metrics for a finished call."""
         attributes = _attributes(call)
         self._duration.record(call.seconds, attributes)
         if call.lock_seconds is not None:
             self._lock_wait.record(call.lock_seconds, attributes)
-        # Each counter is one series that begins at 0: Prometheus sees no increase in one that begins at 1.
+        # Add zeros too, because Prometheus misses the first increase of a series that starts at 1.
         self._conflicts.add(call.conflicts, _SYSTEM)
         self._retries.add(call.retries, _SYSTEM)
         self._leader_changes.add(call.leader_changes, _SYSTEM)
@@ -133,7 +135,7 @@ def _observe_ages(_: CallbackOptions) -> list[Observation]:
 
 
 def _attributes(call: Call) -> dict[str, str | int]:
-    """Return the attributes that spans and metrics share. Each has few values, and no private data."""
+    """Return the low-cardinality, non-sensitive attributes shared by spans and metrics."""
     attributes: dict[str, str | int] = {**_SYSTEM}
     if call.operation:
         attributes["db.operation.name"] = call.operation
