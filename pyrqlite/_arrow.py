@@ -81,8 +81,8 @@ def record_batch(schema: Any, rows: Sequence[tuple[Any, ...]]) -> Any:
         kind, values = _typed(field.name, None, (examples.get(field.type), *column))
         if field.type != kind:
             raise DataError(
-                f"the column {field.name!r} has floating-point numbers after batches of integers: convert them "
-                "in the query, by CAST(... AS REAL)"
+                f"the column {field.name!r} contains floating-point numbers, but earlier batches "
+                "had only integers: use CAST(... AS REAL) in the query"
             )
         arrays.append(pa.array(values[1:], kind))
     return pa.RecordBatch.from_arrays(arrays, schema=schema)
@@ -97,7 +97,7 @@ def _pyarrow() -> Any:
     try:
         import pyarrow as pa
     except ImportError:
-        raise NotSupportedError("Arrow batches need another package: pip install pyarrow") from None
+        raise NotSupportedError("Arrow batches require pyarrow: pip install pyarrow") from None
     return pa
 
 
@@ -112,8 +112,8 @@ def _typed(name: str, declared: str | None, values: Sequence[Any]) -> tuple[str,
     if kind is None:
         types = " and ".join(sorted(each.__name__ for each in found))
         raise DataError(
-            f"the column {name!r} has values of type {types}, which is no type of an Arrow column: convert them in "
-            "the query, as by CAST(... AS TEXT)"
+            f"the column {name!r} has values of type {types}, which cannot be converted to an "
+            "Arrow column: cast the column in the query, for example with CAST(... AS TEXT)"
         )
     return kind, values
 
@@ -125,7 +125,7 @@ def _with_nanoarrow(
         import nanoarrow as na
     except ImportError:
         raise NotSupportedError(
-            "Arrow tables need another package: pip install nanoarrow, or pyarrow"
+            "Arrow export requires nanoarrow or pyarrow: pip install nanoarrow"
         ) from None
     fields = [
         na.Schema(getattr(na, kind)(), name=name)

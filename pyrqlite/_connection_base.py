@@ -91,8 +91,9 @@ def resolve_interrupted_writes(session: EngineSession, flow: Flow[T]) -> Flow[T]
     for key, timeout in writes:
         if key is None:
             raise OutcomeUnknownError(
-                "a write was interrupted before its answer came: it may have been applied, or may still be. "
-                "This statement was not run: look whether the write took effect before you repeat it."
+                "a write was interrupted and may have been applied, or may still be "
+                "applied later. This statement was not run. Check whether the write took effect "
+                "before you retry it."
             )
         if key.is_applied is None:
             write = IdempotentWrite(session, timeout, is_lost=True)
@@ -102,8 +103,7 @@ def resolve_interrupted_writes(session: EngineSession, flow: Flow[T]) -> Flow[T]
         return (yield from flow)
     session.database.record_write(None)
     error = OutcomeUnknownError(
-        "a write was interrupted before its answer came, and was applied: do not repeat it. "
-        "This statement was not run."
+        "a write was interrupted, but it was applied: do not repeat it. This statement was not run."
     )
     error.applied = True
     raise error
@@ -267,7 +267,9 @@ class BaseConnection(Generic[R]):
     def _set_isolation_level(self, name: str | None) -> None:
         mode = Mode.of(name)
         if self.in_transaction and not (mode.is_legacy and self._mode.is_legacy):
-            raise ProgrammingError("commit or roll back before another isolation level is set")
+            raise ProgrammingError(
+                "cannot change the isolation level inside a transaction: commit or roll back first"
+            )
         self._session.mode = mode
         if not self.in_transaction and self._transaction is not None:
             self._transaction.discard()
@@ -378,8 +380,8 @@ class BaseConnection(Generic[R]):
         count = len(transaction.log.writes)
         if count and transaction.error is None:
             warn(
-                f"a connection {how}, and {count} writes that were not committed are lost: "
-                "call commit() or rollback(), or connect with autocommit=True",
+                f"a connection {how} with {count} uncommitted write(s), which are lost: call "
+                "commit() or rollback() first, or connect with autocommit=True",
                 UncommittedWarning,
             )
 
@@ -398,7 +400,9 @@ class BaseConnection(Generic[R]):
         return f"<{type(self).__name__} {where} [{state}] at {id(self):#x}>"
 
     def __getstate__(self) -> None:
-        raise InterfaceError("a connection cannot be pickled: open one in each process")
+        raise InterfaceError(
+            "a connection cannot be pickled: open a new connection in each process"
+        )
 
 
 class _AfterExit:

@@ -119,7 +119,7 @@ class BaseCursor(Generic[R]):
         if self._closed:
             self._check_open()
         if not isinstance(operation, str):
-            raise TypeError(f"a statement is a str, not {type(operation).__name__}")
+            raise TypeError(f"the statement must be a str, not {type(operation).__name__}")
         if listeners:
             record_statement(operation)
         options_of_call = self._defaults.replace(**options) if options else self._defaults
@@ -231,7 +231,7 @@ class BaseCursor(Generic[R]):
         session = self._connection._session
         if session.transaction is not None and not session.is_pipelined:
             raise NotSupportedError(
-                "lastrowid is not known yet, and an attribute cannot wait for the server: "
+                "lastrowid is not known yet, and an asyncio cursor cannot fetch it implicitly: "
                 "execute SELECT last_insert_rowid(), or read lastrowid after the commit"
             )
 
@@ -335,7 +335,7 @@ class BaseCursor(Generic[R]):
         if self._batches is not None:
             raise NotSupportedError("a stream cannot scroll: read the rows with execute()")
         if mode not in ("relative", "absolute"):
-            raise ProgrammingError(f"scroll mode {mode!r} is neither 'relative' nor 'absolute'")
+            raise ProgrammingError(f"scroll mode must be 'relative' or 'absolute', not {mode!r}")
         target = value + (self._position if mode == "relative" else 0)
         if not 0 <= target < max(len(rows), 1):
             raise IndexError(f"row {target} does not exist: the result has {len(rows)} rows")
@@ -370,7 +370,9 @@ class BaseCursor(Generic[R]):
 
     def _wait_for_batch(self, batches: Batches) -> None:
         """Fetch a page for the next batch. Cursors that can block override this method."""
-        raise ProgrammingError("the result of this cursor is a stream: iterate over that")
+        raise ProgrammingError(
+            "cannot fetch from a streaming cursor: iterate over the stream instead"
+        )
 
     def _convert_batch(self, rows: Sequence[tuple[Any, ...]]) -> list[tuple[Any, ...]]:
         return list(self._convert(CursorResult(self._columns, rows)))

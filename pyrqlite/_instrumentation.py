@@ -82,7 +82,9 @@ def _requests(
             if isinstance(request.download, Spool) and result.status == 200:
                 sent.received_bytes = request.download.size
         else:
-            sent.error = "no answer yet" if result is None else str(result) or type(result).__name__
+            sent.error = (
+                "no response yet" if result is None else str(result) or type(result).__name__
+            )
         yield sent
 
 
@@ -105,4 +107,4 @@ def _report(call: Call) -> None:
             finally:
                 in_listener.reset(token)
         except Exception:
-            logger.exception("a listener of pyrqlite.events has failed")
+            logger.exception("a pyrqlite.events listener raised an exception")

@@ -64,7 +64,9 @@ def start_lease_renewal(session: Session) -> None:
     finally:
         if not is_started:  # also after an interrupt, so that the next lock tries again
             queue.retire_renewal(None)
-            logger.debug("long transactions may lose their locks: no thread can be started")
+            logger.debug(
+                "could not start the lease renewal thread: long transactions may lose their locks"
+            )
 
 
 def _renew_leases(database: Database[Replica], options: Options) -> None:
@@ -80,7 +82,7 @@ def _renew_leases(database: Database[Replica], options: Options) -> None:
                 with fail_if_unreachable():
                     run(flow, database.cluster.open_transport().send)
         except Exception as error:  # keep running, because nothing would restart this thread
-            logger.debug("the locks were not kept in this round: %s", error)
+            logger.debug("could not renew lock leases: %s", error)
         had_forgotten = queue.has_forgotten
         delay = max(began + HEARTBEAT_SECONDS - monotonic(), 0.0)
 

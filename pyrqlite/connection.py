@@ -558,6 +558,7 @@ def policy_of(connection: BaseConnection, retry: tenacity.Retrying | None) -> te
     check_policy("retry", retry)
     if connection.in_transaction:
         raise ProgrammingError(
-            "run_transaction begins a transaction of its own: commit or roll back the open one first"
+            "run_transaction starts its own transaction: commit or roll back the open "
+            "transaction first"
         )
     return retry or conflict_retry()

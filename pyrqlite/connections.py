@@ -55,7 +55,7 @@ class Connection(connection.Connection):
         seconds = None if self.timeout is None else float(self.timeout)
         if isinstance(port, str) and not port.strip().isdecimal():
             # The error from int() would quote the value, which may be a misparsed password.
-            raise InterfaceError("a port is a number from 1 to 65535")
+            raise InterfaceError("port must be a number from 1 to 65535")
         # The defaults of this signature must not contradict the URL.
         if host != "localhost":
             options["host"] = host
@@ -104,5 +104,7 @@ class Connection(connection.Connection):
             ProgrammingError: The connection is closed and `reconnect` is false.
         """
         if self.closed and not reconnect:
-            raise ProgrammingError("the connection is closed: ping(reconnect=True) opens it again")
+            raise ProgrammingError(
+                "the connection is closed: call ping(reconnect=True) to reopen it"
+            )
         super().ping()

@@ -156,7 +156,7 @@ class Cursor(cursor.Cursor):
 
 def _check_text(operation: object) -> None:
     if not isinstance(operation, str):
-        raise ValueError(f"a statement is a str, not {type(operation).__name__}")
+        raise ValueError(f"the statement must be a str, not {type(operation).__name__}")
 
 
 def _values(parameters: Any) -> Any:

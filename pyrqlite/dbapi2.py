@@ -54,9 +54,9 @@ from pyrqlite.extensions import adapters, converters, register_converter
 if not hasattr(sys.modules.get("sqlalchemy_rqlite", pyrqlite), "run_transaction"):
     # The old dialect imports this module, and would silently run transactions in autocommit mode.
     raise ImportError(
-        "the files of sqlalchemy-rqlite 2 stand in the place of those of pyrqlite 3, which brings the dialect. "
-        "Run: pip uninstall sqlalchemy-rqlite; then, in your clone of pyrqlite: "
-        "pip install --force-reinstall --no-deps ."
+        "sqlalchemy-rqlite 2 has replaced the SQLAlchemy dialect included in pyrqlite 3. Run "
+        "`pip uninstall sqlalchemy-rqlite`, then run `pip install --force-reinstall --no-deps .` "
+        "in your clone of pyrqlite"
     )
 
 connect = Connection

@@ -164,7 +164,7 @@ class LocalCluster:
             raise InterfaceError("a cluster needs at least one node")
         program = find_rqlited()
         if program is None:
-            raise InterfaceError(f"there is no rqlited on PATH. Install it: {how_to_install()}")
+            raise InterfaceError(f"rqlited was not found on PATH. Install it: {how_to_install()}")
         self._is_temporary = directory is None
         self._directory = Path(directory or tempfile.mkdtemp(prefix="rqlite-"))
         first = port or (_free_ports(2 * size) if directory is None else 4001)
@@ -193,7 +193,8 @@ class LocalCluster:
         for port in self._ports:
             with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", port), 0.2):
                 raise OperationalError(
-                    f"port {port} is in use: stop the program that has it, or choose another port"
+                    f"port {port} is in use: stop the process that is listening on it, or choose "
+                    "another port"
                 )
         first, *others = self.nodes
         is_new = not first.has_data
@@ -216,9 +217,10 @@ class LocalCluster:
             file.write_text(given)
         elif (had := file.read_text()) != given:
             raise OperationalError(
-                f"the data in {self._directory} was written with {had or 'neither -fk nor -extensions-path'}, "
-                "and other flags may lose it: start with the same ones. To change them, run `pyrqlite export`, "
-                "and `pyrqlite load` into a cluster with another directory"
+                f"the data in {self._directory} was written with "
+                f"{had or 'neither -fk nor -extensions-path'}. Start with the same flags, because "
+                "changing them can lose data. To change flags safely, run `pyrqlite export`, "
+                "then `pyrqlite load` into a cluster in a new directory"
             )
 
     def stop(self) -> None:
@@ -252,7 +254,7 @@ class LocalCluster:
                 node = (ended or self.nodes)[0]
                 last = node.log_file.read_text(errors="replace").splitlines()[-3:]
                 raise OperationalError(
-                    f"the cluster does not start; node {node.number} says: {' / '.join(last)}"
+                    f"the cluster failed to start; node {node.number} logged: {' / '.join(last)}"
                 )
             time.sleep(0.05)
 
@@ -287,4 +289,4 @@ def _free_ports(count: int) -> int:
             for port in range(first, first + count):
                 stack.enter_context(socket.socket()).bind(("127.0.0.1", port))
             return first
-    raise OperationalError("there are no free ports")
+    raise OperationalError("could not find a range of free ports: set the port explicitly")

@@ -65,7 +65,8 @@ def split_address(address: str) -> tuple[str, int | None]:
                 IPv6Address(parts.hostname)  # urlsplit checks it only since Python 3.11.4
             return parts.hostname, parts.port
     raise ValueError(
-        "a host has to be written as host, host:port or [address]:port, with a port from 1 to 65535"
+        "the address must have the form host, host:port or [address]:port, with a port from 1 to "
+        "65535"
     )
 
 
@@ -73,7 +74,7 @@ def node_from_url(url: str) -> Node:
     """Return the node in a URL, such as a Location header. Raise ValueError if malformed."""
     match = _URL.fullmatch(url)
     if match is None:
-        raise ValueError("it is not the address of a node")
+        raise ValueError("not a valid node URL")
     scheme = match[1].lower()
     host, port = split_address(match[2])
     return Node(scheme, host, port or (443 if scheme == "https" else 80))

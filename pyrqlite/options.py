@@ -63,7 +63,7 @@ _TYPES: dict[Any, tuple[Any, str]] = {
     int: (int, "an int"),
     bool: (int, "True or False"),
     bool | int: (int, "True or False"),
-    str | float: ((str, int, float), "a number of seconds, or a text such as '1.5s'"),
+    str | float: ((str, int, float), "a number of seconds, or a string such as '1.5s'"),
     str | os.PathLike[str]: ((str, os.PathLike), "the path of a file"),
     str | Callable[[], str]: ((str, Callable), "a str, or a function that returns one"),
     Callable[[], float]: (Callable, "a function"),
@@ -322,13 +322,13 @@ class Options(Generic[R]):
         if self.freshness is not None:
             duration(self.freshness)
         if self.freshness_strict and self.freshness is None:
-            raise InterfaceError("freshness_strict needs freshness")
+            raise InterfaceError("freshness_strict requires the freshness option")
         if self.password is not None and self.user is None and self.target is None:
-            raise InterfaceError("a password needs a user")
+            raise InterfaceError("a password was given without a user: set the user option")
         if self.name is not None and not is_database_name(self.name):
-            raise InterfaceError("the name of a database has only letters, digits, _ and -")
+            raise InterfaceError("a database name may contain only letters, digits, _ and -")
         if self.max_request_bytes < 1:
-            raise InterfaceError("max_request_bytes is a number of bytes, 1 at the least")
+            raise InterfaceError("max_request_bytes must be at least 1")
         make_selector(self.read_from)
 
     def _check_types(self) -> None:
@@ -337,40 +337,43 @@ class Options(Generic[R]):
         is_word = isinstance(self.replica, str | int)
         if is_word and str(self.replica).lower() in (*_TRUE, *_FALSE, "none", "auto", ":memory:"):
             raise InterfaceError(
-                "replica needs the path of a file, as in replica='app.db', or ?replica=app.db in a URL. "
-                "For no replica, leave it out"
+                "replica must be a file path, such as replica='app.db', or ?replica=app.db in a "
+                "URL. Omit the option to disable the replica"
             )
         for name, classes, wanted in _type_checks():
             if not isinstance(value := getattr(self, name), classes):
                 # The value may be a password.
-                raise InterfaceError(f"{name} has to be {wanted}, not {type(value).__name__}")
+                raise InterfaceError(f"{name} must be {wanted}, not {type(value).__name__}")
         if self.ssl_context is not None and not hasattr(self.ssl_context, "wrap_socket"):
             raise InterfaceError(
-                "ssl_context has to be an ssl.SSLContext. For TLS alone, write https"
+                "ssl_context must be an ssl.SSLContext. To use TLS with the default settings, "
+                "connect with https instead"
             )
         if self.session is not None and not hasattr(self.session, "request"):
-            raise InterfaceError("session has to be a requests.Session")
+            raise InterfaceError("session must be a requests.Session")
 
     def _check_address(self) -> None:
         # Never quote the address in a message: any part of a malformed address could be a password.
         if not isinstance(self.target, str | None):
             raise InterfaceError(
-                f"the target has to be a str: a URL, :memory: or file:PATH. {_SEVERAL_IN_URL}"
+                f"the target must be a str: a URL, :memory: or file:PATH. {_SEVERAL_IN_URL}"
             )
         if not isinstance(self.host, str):
-            raise InterfaceError(f"the host has to be a str. {SEVERAL_NODES}")
+            raise InterfaceError(f"the host must be a str. {SEVERAL_NODES}")
         if self.scheme not in (None, "http", "https"):
-            raise InterfaceError("the scheme is not one of http, https")
+            raise InterfaceError("the scheme must be http or https")
         if self.embedded_path == "":
-            raise InterfaceError("file: needs the path of a file, as in file:app.db")
+            raise InterfaceError("a file: target must include a path, such as file:app.db")
         if _URL_IN_PATH.search(self.embedded_path or ""):
             raise InterfaceError(
-                "the path of the database looks like a URL, so no file is opened. For a cluster, give "
-                f"http://host:4001 as a str: pathlib and os.path turn a URL into a path. {_SEVERAL_IN_URL}"
+                "the database path looks like a URL, so it was not opened as a file. To connect "
+                "to a cluster, pass http://host:4001 as a str, without using pathlib or os.path. "
+                f"{_SEVERAL_IN_URL}"
             )
         if self.scheme == "http" and self._tls_options and not self.is_embedded:
             raise InterfaceError(
-                f"{self._tls_options[0]} is for TLS, but http sends everything in clear text: write https"
+                f"{self._tls_options[0]} is a TLS option, but http sends everything in clear "
+                "text: use https"
             )
         self.nodes()
 
@@ -469,14 +472,14 @@ def resolve(options: Options, keywords: Collection[str] = ()) -> Options:
         is_given = given != f.default or (f.name in keywords and given is not None)
         if is_given and _normalize(f.name, found.get(f.name, given)) != _normalize(f.name, given):
             raise InterfaceError(
-                f"the URL and the keyword {f.name} have different values: leave one of them out"
+                f"the URL and the keyword {f.name} have different values: set only one of them"
             )
     merged = dataclasses.replace(options, target=None, **found)
     is_manual = merged.autocommit == 0 and ("autocommit" in keywords or "autocommit" in found)
     level = _normalize("isolation_level", merged.isolation_level)
     if is_manual and level == "AUTOCOMMIT" and found.keys() & {"autocommit", "isolation_level"}:
         raise InterfaceError(
-            "autocommit=False contradicts isolation_level=AUTOCOMMIT: leave one of them out"
+            "autocommit=False contradicts isolation_level=AUTOCOMMIT: set only one of them"
         )
     return merged
 
@@ -509,8 +512,8 @@ def _from_url(url: str) -> Mapping[str, Any]:
     scheme = scheme.lower()
     if not separator or scheme not in ("http", "https"):
         raise InterfaceError(
-            "the target is not an address: write http://host:4001, https://host:4001, :memory: or file:PATH. "
-            f"{_SEVERAL_IN_URL}"
+            "invalid connection target: expected http://host:4001, https://host:4001, :memory: "
+            f"or file:PATH. {_SEVERAL_IN_URL}"
         )
     credentials, _, place = rest.partition("?")[0].rpartition("@")
     query = rest.partition("?")[2]
@@ -518,12 +521,13 @@ def _from_url(url: str) -> Mapping[str, Any]:
         raise InterfaceError(f"the target has more than one URL. {_SEVERAL_IN_URL}")
     if "@" in query:
         raise InterfaceError(
-            "an @ or ? in the URL's user, password or options has to be percent-encoded"
+            "an @ or ? in the URL's user, password or options must be percent-encoded"
         )
     hosts = place.rstrip("/")
     if not hosts or "/" in hosts:
         raise InterfaceError(
-            f"the URL has a path, or no host: write http://host:4001/?option=value. {_SEVERAL_IN_URL}"
+            "the URL must have a host and no path, as in http://host:4001/?option=value. "
+            f"{_SEVERAL_IN_URL}"
         )
     Options(host=hosts)  # validate first: with no host, the query may be part of a password
     found: dict[str, Any] = {"scheme": scheme, "host": hosts}
@@ -572,14 +576,18 @@ def option_from_text(key: str, text: str) -> Any:
     }
     if key not in known:
         # A key that does not look like an option name may be part of a password.
-        shown = repr(key) if key.isidentifier() and text and "@" not in text else "a word after ?"
+        shown = (
+            repr(key) if key.isidentifier() and text and "@" not in text else "a query parameter"
+        )
         if key in Options.__dataclass_fields__:
-            raise InterfaceError(f"{key!r} is not an option of a URL: give it as a keyword")
-        raise InterfaceError(f"{shown} is not an option of a URL. {suggest(key, sorted(known))}")
+            raise InterfaceError(
+                f"{key!r} is not a valid URL option: pass it as a keyword argument"
+            )
+        raise InterfaceError(f"{shown} is not a valid URL option. {suggest(key, sorted(known))}")
     with suppress(ValueError):  # the ValueError would quote the value
         return known[key](text)
     doc = Options.__dataclass_fields__[key].metadata["doc"]
-    raise InterfaceError(f"the option {key} of the URL has a value that is not valid. {doc}")
+    raise InterfaceError(f"invalid value for the URL option {key}. Help for this option: {doc}")
 
 
 def _node(scheme: str, address: str, port: int) -> Node:
@@ -588,7 +596,7 @@ def _node(scheme: str, address: str, port: int) -> Node:
     except ValueError as error:
         raise InterfaceError(f"{error}. {SEVERAL_NODES}") from None
     if not isinstance(port, int) or not 0 < (named or port) < 65536:
-        raise InterfaceError("a port is a number from 1 to 65535")
+        raise InterfaceError("port must be a number from 1 to 65535")
     return Node(scheme, host, named or port)
 
 
@@ -597,12 +605,13 @@ def duration(value: str | float) -> str:
     if isinstance(value, str):
         if not _DURATION.fullmatch(value) or not re.search("[1-9]", value):
             raise InterfaceError(
-                f"{value!r} is not a duration: write 1.5s, 300ms or a number of seconds"
+                f"{value!r} is not a valid duration: pass a positive number of seconds, or a "
+                "string such as '1.5s' or '300ms'"
             )
         return value
     nanoseconds = round(value * 1e9) if math.isfinite(value) else 0
     if nanoseconds < 1:
-        raise InterfaceError(f"{value} is not a duration: give seconds, more than 0")
+        raise InterfaceError(f"{value} is not a valid duration: pass a positive number of seconds")
     return f"{nanoseconds}ns"
 
 
@@ -618,7 +627,8 @@ def check_timeout(name: str, seconds: float | None) -> None:
         return
     if not isinstance(seconds, (int, float)) or not 0 < seconds <= threading.TIMEOUT_MAX:
         raise InterfaceError(
-            f"{name}={seconds!r} is not a time to wait: give seconds, or None to wait forever"
+            f"{name}={seconds!r} is not a valid timeout: pass a positive number of seconds, or "
+            "None to wait forever"
         )
 
 
@@ -633,9 +643,10 @@ def check_policy(name: str, policy: object) -> None:
         return
     if isinstance(policy, tenacity.AsyncRetrying):
         raise InterfaceError(
-            f"{name} is a tenacity.AsyncRetrying: give a tenacity.Retrying, which also works with asyncio"
+            f"{name} cannot be a tenacity.AsyncRetrying: pass a tenacity.Retrying, which also "
+            "works with asyncio"
         )
-    raise InterfaceError(f"{name}={policy!r} is not a policy: give a tenacity.Retrying")
+    raise InterfaceError(f"{name}={policy!r} is not a retry policy: pass a tenacity.Retrying")
 
 
 def describe() -> str:

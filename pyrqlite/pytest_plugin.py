@@ -20,6 +20,6 @@ def rqlite_cluster() -> Iterator[LocalCluster]:
     from pyrqlite.local_cluster import LocalCluster, find_rqlited, how_to_install
 
     if find_rqlited() is None:
-        pytest.skip(f"there is no rqlited on PATH. Install it: {how_to_install()}")
+        pytest.skip(f"rqlited was not found on PATH. Install it: {how_to_install()}")
     with LocalCluster() as cluster:
         yield cluster

@@ -101,5 +101,6 @@ def make_selector(chosen: str | NodeSelector) -> NodeSelector:
         return SELECTORS[str(chosen)]()
     except KeyError:
         raise InterfaceError(
-            f"read_from={chosen!r} is none of {', '.join(SELECTORS)}, nor an object with a method select"
+            f"read_from={chosen!r} is invalid: pass one of {', '.join(SELECTORS)}, or an object "
+            "with a select() method"
         ) from None

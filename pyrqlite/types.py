@@ -159,7 +159,7 @@ def adapt(value: object) -> Value:
     try:
         return bytes(memoryview(value))  # type: ignore[arg-type]
     except TypeError:
-        advice = "convert it, or teach the driver with register_adapter()"
+        advice = "convert the value, or call register_adapter() for its type"
         if isinstance(value, (list, tuple, set, frozenset, range)):
             advice += f". {IN_LIST_ADVICE}"
         raise ProgrammingError(

@@ -18,8 +18,8 @@ _joined: ContextVar[tuple[Block, ...]] = ContextVar("pyrqlite_blocks", default=(
 def other_task_error() -> ProgrammingError:
     """Return the error for a task that would interfere with another task's transaction."""
     return ProgrammingError(
-        "another task is using this connection, and a transaction, a TEMP table or a Python function "
-        "belongs to one task: open a connection for each task; they share their sockets"
+        "another task is using this connection. Tasks cannot share a connection that has a "
+        "transaction, a TEMP table or a Python function: open a connection for each task"
     )
 
 
@@ -56,7 +56,7 @@ class OpenBlocks(list[Block]):
         if any(block.is_orphaned and block in _joined.get() for block in self):
             # Otherwise the rest of the block would run outside any transaction.
             raise OperationalError(
-                "another task has ended the transaction block around this one: wait for child tasks "
+                "another task has ended the enclosing transaction block: wait for child tasks "
                 "before leaving a block"
             )
         if not self.admit_current_task():

@@ -72,7 +72,8 @@ def acquire(options: Options, cluster: Cluster) -> AsyncTransport:
         return AsyncEmbeddedTransport(cluster.transport)
     if options.session is not None:
         raise InterfaceError(
-            "a requests.Session would stop the event loop: leave the option session out"
+            "the session option is not supported with asyncio, because a requests.Session would "
+            "block the event loop"
         )
     return _of_running_loop().acquire(cluster, lambda: AsyncioTransport(cluster.transport_options))
 
@@ -139,7 +140,7 @@ class AsyncEmbeddedTransport:
             return await asyncio.wrap_future(call)
         except asyncio.CancelledError as error:
             if call.cancel():
-                raise error from NotSent("it was cancelled before it began")
+                raise error from NotSent("the request was cancelled before it started")
             raise
 
     async def close(self) -> None:

@@ -420,7 +420,8 @@ class AsyncConnection(BaseConnection[R]):
         self._blocks.check()
         if value > 0 and self.in_transaction:
             raise ProgrammingError(
-                "a transaction is open: await set_autocommit(True), which commits it"
+                "cannot enable autocommit while a transaction is open: await "
+                "set_autocommit(True) to commit the transaction and switch modes"
             )
         self._session.mode = self._mode.with_autocommit(value)
         if value > 0 and self._transaction is not None:
@@ -574,13 +575,15 @@ class Connecting(Generic[R]):
 
         def __getattr__(self, name: str) -> Any:
             raise AttributeError(
-                f"the connection is not open yet, and has no {name!r}: write `connection = await connect(...)`, or "
-                "`async with connect(...) as connection`"
+                f"cannot access {name!r} because connect() was not awaited: use `connection = "
+                "await connect(...)` or `async with connect(...) as connection`"
             )
 
     async def __aenter__(self) -> AsyncConnection[R]:
         if self._connection is not None:
-            raise ProgrammingError("this connection is open already: call connect() again")
+            raise ProgrammingError(
+                "this connection is already open: call connect() again for a new connection"
+            )
         self._connection = await self._open()
         return self._connection
 

@@ -264,8 +264,8 @@ class Executing(Coroutine[Any, Any, AsyncCursor[R]]):
             if name.startswith(("cr_", "__")):  # asyncio and AnyIO inspect a task's coroutine
                 return getattr(self._coroutine, name)
             raise AttributeError(
-                f"the statement has not run yet, and has no {name!r}: write "
-                "`cursor = await connection.execute(...)`, or `async with connection.execute(...) as cursor`"
+                f"cannot access {name!r} because the statement was not awaited: use `cursor = "
+                "await connection.execute(...)` or `async with connection.execute(...) as cursor`"
             )
 
 

@@ -108,7 +108,8 @@ class RqliteConnection(HarlequinConnection):
             return running.result()
         except CancelledError:
             raise HarlequinQueryError(
-                "You have cancelled it. A write may have been applied all the same.", title="rqlite"
+                "The statement was cancelled. If it was a write, it may have been applied.",
+                title="rqlite",
             ) from None
         except (Error, OverflowError, UnicodeError) as error:
             raise HarlequinQueryError(
@@ -200,7 +201,7 @@ class RqliteAdapter(HarlequinAdapter):
 
     IMPLEMENTS_CANCEL = True
     IMPLEMENTS_READ_ONLY = True
-    ADAPTER_DETAILS = "Options of the driver are part of the URL: `http://host:4001/?level=strong`."
+    ADAPTER_DETAILS = "Pass driver options in the URL: `http://host:4001/?level=strong`."
 
     def __init__(self, conn_str: Sequence[str], read_only: bool = False, **options: Any) -> None:
         self._url = next(iter(conn_str), os.environ.get("RQLITE_URL", "http://localhost:4001"))

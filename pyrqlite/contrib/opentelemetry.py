@@ -93,13 +93,13 @@ class _Metrics:
         self._lock_wait = meter.create_histogram(
             "rqlite.client.lock.wait_time",
             "s",
-            "Time that a call took to get its locks, or to give up.",
+            "Time that a call spent waiting for locks.",
             explicit_bucket_boundaries_advisory=_BUCKETS,
         )
         self._conflicts = meter.create_counter(
             "rqlite.client.conflicts",
             "{conflict}",
-            "Changes by other clients to what a transaction uses.",
+            "Transaction conflicts with other clients.",
         )
         self._retries = meter.create_counter(
             "rqlite.client.retries", "{retry}", "Retries after a failure, an election or a restart."
@@ -107,7 +107,7 @@ class _Metrics:
         self._leader_changes = meter.create_counter(
             "rqlite.client.leader_changes",
             "{change}",
-            "Changes of leader that the driver has seen.",
+            "Leader changes observed by the driver.",
         )
         meter.create_observable_gauge(
             "rqlite.client.replica.age",

@@ -13,7 +13,7 @@ from pyrqlite.aio import AsyncConnection
 from tests.aio.test_cancellation import stored
 
 INSERT = "INSERT INTO t VALUES (?, 0)"
-REFUSED = "belongs to one task"
+REFUSED = "another task is using"
 CALLS: list[Callable[[AsyncConnection], Awaitable[object]]] = [
     lambda connection: connection.execute(INSERT, [9]),
     lambda connection: connection.executemany(INSERT, [[9]]),

@@ -77,7 +77,7 @@ class TestOpening:
         async def main() -> None:
             connecting = aio.connect(url)
             async with connecting as connection:
-                with pytest.raises(ProgrammingError, match="open already"):
+                with pytest.raises(ProgrammingError, match="already open"):
                     await connecting.__aenter__()
             async with connecting as again:
                 assert (connection.closed, again.closed) == (True, False)
@@ -210,7 +210,7 @@ class TestUse:
                 )
                 assert isinstance(first, AsyncCursor)
                 assert isinstance(second, ProgrammingError)
-                assert "belongs to one task" in str(second)
+                assert "another task is using" in str(second)
                 assert await first.fetchall() == [(1,)]
                 assert await count(connection) == 1
 

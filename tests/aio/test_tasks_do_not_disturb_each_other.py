@@ -237,7 +237,7 @@ def test_same_connection_in_many_tasks(url: str) -> None:
             running = asyncio.ensure_future(asked())
             while not connection._running:
                 await asyncio.sleep(0)
-            with pytest.raises(pyrqlite.ProgrammingError, match="belongs to one task"):
+            with pytest.raises(pyrqlite.ProgrammingError, match="another task is using"):
                 await connection.transaction().__aenter__()
             assert await running == [(number,) for number in range(50)]
             async with connection.transaction():
@@ -259,7 +259,7 @@ def test_block_that_ends_while_another_task_works_in_it(url: str) -> None:
                     others.append(asyncio.ensure_future(insert))
                     await asyncio.sleep(0)
 
-            with pytest.raises(pyrqlite.ProgrammingError, match="belongs to one task"):
+            with pytest.raises(pyrqlite.ProgrammingError, match="another task is using"):
                 await block()
             assert not connection.in_transaction
             with pytest.raises(pyrqlite.OperationalError, match="it has no effect"):

@@ -202,9 +202,9 @@ def test_options_of_tls_mean_tls(
             pytest.raises(pyrqlite.OperationalError),
         ):
             connection.execute("SELECT 1")
-        with pytest.raises(InterfaceError, match=f"{name} is for TLS"):
+        with pytest.raises(InterfaceError, match=f"{name} is a TLS option"):
             connect(f"http://{host}", **option)
-        with pytest.raises(InterfaceError, match=f"{name} is for TLS"):
+        with pytest.raises(InterfaceError, match=f"{name} is a TLS option"):
             connect(scheme="http", host=host, **option)
     for dialect in ("rqlite", "sqlite+rqlite"):
         with pytest.raises(sqlalchemy.exc.OperationalError):

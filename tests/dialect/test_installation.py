@@ -41,7 +41,7 @@ def test_files_of_the_older_distribution_are_refused(tmp_path: Path) -> None:
     package.mkdir()
     (package / "__init__.py").write_text("")
     said = run(tmp_path, "import sqlalchemy_rqlite\nfrom pyrqlite import dbapi2")
-    assert "ImportError: the files of sqlalchemy-rqlite 2 stand in the place" in said
+    assert "ImportError: sqlalchemy-rqlite 2 has replaced" in said
 
 
 def test_old_and_new_import_together(tmp_path: Path) -> None:

@@ -102,7 +102,7 @@ def test_in_process() -> None:
         ("rqlite://db/:memory:", "one database"),
         ("rqlite:///app.db?host=db", "one database"),
         ("rqlite://db/?levle=none", "levle"),
-        ("rqlite://db/?timeout=soon", "option timeout .* not valid"),
+        ("rqlite://db/?timeout=soon", "invalid value for the URL option timeout"),
         ("rqlite://db/?timeout=1&timeout=2", "twice"),
         ("rqlite://db/?password=x", "password"),
     ],

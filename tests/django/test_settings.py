@@ -43,9 +43,9 @@ def parameters(**given: Any) -> dict[str, Any]:
 @pytest.mark.parametrize(
     ("given", "advice"),
     [
-        ({"HOST": "a", "OPTIONS": {"replica": True}}, "replica needs the path"),
+        ({"HOST": "a", "OPTIONS": {"replica": True}}, "replica must be a file path"),
         ({"HOST": "a", "OPTIONS": {"insecure": "False"}}, "True or False"),
-        ({"NAME": ":memory:", "OPTIONS": {"embedded": True}}, "has to be a dict"),
+        ({"NAME": ":memory:", "OPTIONS": {"embedded": True}}, "must be a dict"),
         ({"NAME": ["http://a", "http://b"]}, "NAME has to be a str"),
     ],
 )

@@ -85,7 +85,7 @@ def test_listener_that_fails(caplog: pytest.LogCaptureFixture) -> None:
             assert connection.execute("SELECT 1").fetchone() == (1,)
     finally:
         events.listeners.remove(fail)
-    assert "a listener of pyrqlite.events has failed" in caplog.text
+    assert "a pyrqlite.events listener raised an exception" in caplog.text
 
 
 @pytest.mark.parametrize(("sql", "is_shown"), [(False, False), (True, True)])

@@ -155,6 +155,6 @@ def test_telling_is_interrupted_itself() -> None:
             happened = interrupting.happened
             said = said or told(connection)
             assert said is not None, number
-            assert "a write was interrupted before its answer came, and was applied" in str(said)
+            assert "a write was interrupted, but it was applied" in str(said)
             number, times = number + STEP, times + 1
         assert count(connection) == times + 2

@@ -22,7 +22,7 @@ def test_options_of_connections() -> None:
         connect(username="ann")
     with pytest.raises(pyrqlite.InterfaceError, match="Did you mean 'timeout'"):
         connect("http://a/?timout=1")
-    with pytest.raises(pyrqlite.InterfaceError, match="give it as a keyword"):
+    with pytest.raises(pyrqlite.InterfaceError, match="pass it as a keyword"):
         connect("http://a/?port=1")
     with pytest.raises(ArgumentError, match="Did you mean 'level'"):
         create_engine("rqlite://a/?levle=none")

@@ -21,7 +21,7 @@ def test_disagreement_raises() -> None:
         ("timeout=5", {"timeout": 60}),
     ]
     for query, keywords in cases:
-        with pytest.raises(pyrqlite.InterfaceError, match="leave one of them out"):
+        with pytest.raises(pyrqlite.InterfaceError, match="set only one of them"):
             pyrqlite.connect(f"https://a/?{query}", **keywords)
 
 

@@ -382,7 +382,7 @@ class TestChecks:
             options(**awaited)
         for nonsense in (3, "x", tenacity.Retrying, tenacity.retry(reraise=True)):
             given: dict[str, Any] = {name: nonsense}
-            with pytest.raises(InterfaceError, match=f"{name}=.* is not a policy"):
+            with pytest.raises(InterfaceError, match=f"{name}=.* is not a retry policy"):
                 options(**given)
 
     def test_unknown_keyword(self) -> None:

@@ -242,5 +242,5 @@ def test_a_datetime_keeps_its_meaning(server: RunningServer, text: str) -> None:
 
 
 def test_a_port_that_is_no_number_is_not_shown() -> None:
-    with pytest.raises(dbapi2.InterfaceError, match=r"^a port is a number from 1 to 65535$"):
+    with pytest.raises(dbapi2.InterfaceError, match=r"^port must be a number from 1 to 65535$"):
         dbapi2.connect(host="bob", port="secret@db")

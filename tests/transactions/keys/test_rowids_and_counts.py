@@ -170,7 +170,7 @@ def test_rowid_that_was_told_is_validated(
 ) -> None:
     cursor = one.execute(sql, ("a",))
     if io_mode is not SYNC:
-        with pytest.raises(NotSupportedError, match="cannot wait"):
+        with pytest.raises(NotSupportedError, match="not known yet"):
             _ = cursor.lastrowid
         one.execute("SELECT last_insert_rowid()")
     assert cursor.lastrowid == 1

@@ -222,7 +222,7 @@ class TestModes:
     def test_lost_writes_of_one_who_never_committed_are_warned_of(self, connect: Connect) -> None:
         unaware = connect()
         unaware.execute("INSERT INTO t(id) VALUES (1)")
-        with pytest.warns(UncommittedWarning, match="1 writes"):
+        with pytest.warns(UncommittedWarning, match="1 uncommitted write"):
             unaware.close()
 
     def test_lost_writes_of_one_who_has_committed_too(self, connect: Connect) -> None:
@@ -231,7 +231,7 @@ class TestModes:
         aware.execute("INSERT INTO t(id) VALUES (1)")
         aware.commit()
         aware.execute("INSERT INTO t(id) VALUES (2)")
-        with pytest.warns(UncommittedWarning, match="1 writes"):
+        with pytest.warns(UncommittedWarning, match="1 uncommitted write"):
             aware.close()
 
     def test_queued_writes_and_vacuum_are_refused(self, one: Connection) -> None:
@@ -411,7 +411,7 @@ class TestRunTransaction:
 
     def test_needs_a_transaction_of_its_own(self, one: Connection, io_mode: IOMode) -> None:
         query(one, "SELECT * FROM t")
-        with pytest.raises(ProgrammingError, match="of its own"):
+        with pytest.raises(ProgrammingError, match="its own transaction"):
             io_mode.run_transaction(one, lambda connection: None)
 
     def test_policy_that_would_have_to_be_awaited(self, one: Connection, io_mode: IOMode) -> None:

@@ -47,7 +47,7 @@ def test_dropped(url: str, connect: Callable[[str], Any]) -> None:
     held = [connect(url)]
     if not held[0].in_transaction:
         held[0].execute(INSERT)
-    with pytest.warns(UncommittedWarning, match="was dropped, and 1 writes"):
+    with pytest.warns(UncommittedWarning, match="was dropped with 1 uncommitted"):
         held.clear()
 
 
