@@ -88,9 +88,7 @@ def _estimate(values: Any, shared: list[SharedObject]) -> int:
             size += _estimate(value, shared)
         elif isinstance(value, SharedObject):
             shared.append(value)
-            size += (
-                value.estimated_bytes // 8
-            )  # an allowance for derived data, such as a plan
+            size += value.estimated_bytes // 8  # an allowance for derived data, such as a plan
         elif isinstance(value, type) and issubclass(value, tuple):  # a namedtuple class
             size += 4000 + 300 * len(vars(value))
     return size

@@ -1,6 +1,6 @@
-"""`connection.admin` of asyncio connections: nodes, tracking, backups and loading.
+"""The `connection.admin` interface for asyncio connections.
 
-It awaits the operations of `pyrqlite.admin`, and uses threads for work on files that would block the event loop.
+It awaits the flows in `pyrqlite.admin`, and runs file I/O in threads to avoid blocking the loop.
 """
 
 from __future__ import annotations
@@ -35,10 +35,10 @@ T = TypeVar("T")
 
 
 class AsyncAdmin:
-    """Administration of a cluster, as `connection.admin`.
+    """Cluster administration for asyncio, available as `connection.admin`.
 
-    The methods are those of `pyrqlite.admin.Admin`, as coroutines. Threads open, read and write the files,
-    and call `progress`.
+    The methods are coroutine versions of the `pyrqlite.admin.Admin` methods. See that class for the
+    exceptions that any method can raise. File I/O and `progress` callbacks run in worker threads.
     """
 
     def __init__(self, connection: AsyncConnection) -> None:
@@ -46,25 +46,48 @@ class AsyncAdmin:
         self._session = connection._session
 
     async def nodes(self, *, wait: float = 5.0, timeout: float | None = DEFAULT) -> list[NodeInfo]:
-        """Return all nodes, voters or not.
+        """Return all cluster members, including non-voting read replicas.
 
-        The arguments, units and errors are those of :meth:`pyrqlite.admin.Admin.nodes`.
+        See rqlite's `monitoring guide <https://rqlite.io/docs/guides/monitoring-rqlite/>`__.
+
+        Args:
+            wait: Seconds that the server waits for each member before reporting it as unreachable.
+            timeout: The request timeout in seconds. Defaults to the connection's timeout.
+
+        Raises:
+            ~pyrqlite.OperationalError: No node responded.
         """
         return await self._run(_node_operations.nodes(self._session, wait, timeout))
 
     async def leader(self, *, wait: float = 5.0, timeout: float | None = DEFAULT) -> NodeInfo:
-        """Return the leader.
+        """Return the current leader.
 
-        The arguments, units and errors are those of :meth:`pyrqlite.admin.Admin.leader`.
+        Args:
+            wait: Seconds that the contacted node waits for the leader to respond.
+            timeout: The request timeout in seconds. Defaults to the connection's timeout.
+
+        Raises:
+            ~pyrqlite.NoLeaderError: The cluster has no leader.
         """
         return await self._run(_node_operations.leader(self._session, wait, timeout))
 
     async def status(
         self, key: str | None = None, *, node: NodeChoice = None, timeout: float | None = DEFAULT
     ) -> Any:
-        """Return what a node reports about itself, or the part of it at a path.
+        """Return a node's diagnostic information from the `/status` endpoint.
 
-        The arguments, units and errors are those of :meth:`pyrqlite.admin.Admin.status`.
+        See rqlite's `monitoring guide <https://rqlite.io/docs/guides/monitoring-rqlite/>`__.
+
+        Args:
+            key: A dotted path, such as `store.raft.state`, that selects part of the status.
+            node: The node to contact, as a URL or a :class:`NodeInfo`. Defaults to any node.
+            timeout: The request timeout in seconds. Defaults to the connection's timeout.
+
+        Returns:
+            The decoded JSON value, or an empty dictionary if `key` does not exist.
+
+        Raises:
+            ~pyrqlite.OperationalError: The node did not respond.
         """
         return await self._run(_node_operations.status(self._session, node, key, timeout))
 
@@ -76,52 +99,105 @@ class AsyncAdmin:
         wait: float = 5.0,
         timeout: float | None = DEFAULT,
     ) -> Readiness:
-        """Return whether a node serves requests, and with `sync` has applied what the leader had committed.
+        """Check whether a node is ready to serve requests, using the `/readyz` endpoint.
 
-        The arguments, units and errors are those of :meth:`pyrqlite.admin.Admin.ready`.
+        See rqlite's `monitoring guide <https://rqlite.io/docs/guides/monitoring-rqlite/>`__.
+
+        Args:
+            sync: Also require the node to have applied everything the leader had committed.
+            node: The node to contact, as a URL or a :class:`NodeInfo`. Defaults to any node.
+            wait: Seconds that the node may wait for the leader or to catch up.
+            timeout: The request timeout in seconds. Defaults to the connection's timeout.
+
+        Returns:
+            A result that is truthy if the node is ready. Its `checks` attribute has the details.
+
+        Raises:
+            ~pyrqlite.OperationalError: The node did not respond.
         """
         return await self._run(_node_operations.ready(self._session, node, sync, wait, timeout))
 
     async def step_down(
         self, to: str | None = None, *, wait: bool = True, timeout: float | None = DEFAULT
     ) -> None:
-        """Transfer the leadership to the node with the id `to`, or to any, and with `wait` wait for it.
+        """Transfer leadership to another node.
 
-        The arguments, units and errors are those of :meth:`pyrqlite.admin.Admin.step_down`.
+        Args:
+            to: The ID of the new leader. Defaults to any other voter.
+            wait: Whether to wait until the transfer completes.
+            timeout: The request timeout in seconds. Defaults to the connection's timeout.
+
+        Raises:
+            ~pyrqlite.ProgrammingError: The node `to` is unknown, is already the leader, or is a
+                read replica.
+            ~pyrqlite.OperationalError: There is no other voter.
+            ~pyrqlite.OutcomeUnknownError: The response was lost. Call :meth:`leader` before
+                retrying.
         """
         await self._run(_node_operations.step_down(self._session, to, wait, timeout))
 
     async def remove_node(
         self, id: str, *, wait: float = 5.0, timeout: float | None = DEFAULT
     ) -> None:
-        """Remove a node from the cluster. It keeps running, and answers reads with its old data.
+        """Remove a node from the cluster.
 
-        The arguments, units and errors are those of :meth:`pyrqlite.admin.Admin.remove_node`.
+        The removed node keeps running and can serve stale reads until you stop it.
+
+        Args:
+            id: The node ID, as reported by :meth:`nodes`.
+            wait: Seconds to wait for each member while looking up the ID.
+            timeout: The request timeout in seconds. Defaults to the connection's timeout.
+
+        Raises:
+            ~pyrqlite.ProgrammingError: No node has this ID.
         """
         await self._run(_node_operations.remove_node(self._session, id, wait, timeout))
 
     async def snapshot(
         self, *, trailing_logs: int = 0, node: NodeChoice = None, timeout: float | None = DEFAULT
     ) -> bool:
-        """Make a node take a snapshot and keep so many log entries; return False if nothing is new.
+        """Trigger a Raft snapshot on a node.
 
-        The arguments, units and errors are those of :meth:`pyrqlite.admin.Admin.snapshot`.
+        Args:
+            trailing_logs: The number of Raft log entries to keep. 0 uses the server's default.
+            node: The node to contact, as a URL or a :class:`NodeInfo`. Defaults to any node.
+            timeout: The request timeout in seconds. Defaults to the connection's timeout.
+
+        Returns:
+            True if a snapshot was taken, or False if there was nothing new to snapshot.
+
+        Raises:
+            ~pyrqlite.InterfaceError: `trailing_logs` is negative.
+            ~pyrqlite.OperationalError: The node did not respond.
         """
         return await self._run(
             _node_operations.snapshot(self._session, node, trailing_logs, timeout)
         )
 
     async def track(self, table: str | None = None) -> None:
-        """Add triggers that log the changes of a table; without a name, of all tables, also of later ones.
+        """Install triggers that log changes to a table.
 
-        The arguments, units and errors are those of :meth:`pyrqlite.admin.Admin.track`.
+        With tracking, transactions also detect conflicting writes from programs that do not use
+        this driver. Change feeds and local replicas require tracking.
+
+        Args:
+            table: The table name. Defaults to all current and future tables.
+
+        Raises:
+            ~pyrqlite.ProgrammingError: The table does not exist or is a view or virtual table, or a
+                transaction is open.
+            ~pyrqlite.AccessDeniedError: The user lacks the `query` or `execute` permission.
         """
         await self._run(_node_operations.track(self._session, table))
 
     async def untrack(self, table: str | None = None) -> None:
-        """Remove the triggers of `track` from a table; without a name, from all.
+        """Remove the triggers installed by :meth:`track`.
 
-        The arguments, units and errors are those of :meth:`pyrqlite.admin.Admin.untrack`.
+        Args:
+            table: The table name. Defaults to all tables.
+
+        Raises:
+            ~pyrqlite.ProgrammingError: A transaction is open.
         """
         await self._run(_node_operations.track(self._session, table, stop=True))
 
@@ -136,9 +212,31 @@ class AsyncAdmin:
         node: NodeChoice = None,
         timeout: float | None = DEFAULT,
     ) -> int:
-        """Copy the database to a file, and return the number of bytes.
+        """Back up the database to a file.
 
-        The arguments, units and errors are those of :meth:`pyrqlite.admin.Admin.backup`.
+        See rqlite's `backup guide <https://rqlite.io/docs/guides/backup/>`__.
+
+        Args:
+            file: A path or a binary file object. An existing file at the path is replaced only once
+                the backup is complete, and its `-wal`, `-shm` and `-journal` files are removed.
+            fmt: `binary` for a SQLite file, `delete` for a SQLite file that is not in WAL mode, or
+                `sql` for a SQL dump.
+            compress: Whether to compress the backup with gzip.
+            tables: The names of the tables to dump. Requires `fmt="sql"`. Defaults to all tables.
+            progress: Called as `progress(bytes_written, total_bytes)`. The total is None if
+                unknown.
+            node: Back up this node instead of the leader. Its data may be stale.
+            timeout: The request timeout in seconds. Defaults to the connection's timeout.
+
+        Returns:
+            The number of bytes written.
+
+        Raises:
+            ~pyrqlite.OperationalError: The backup is incomplete.
+            ~pyrqlite.ProgrammingError: A table in `tables` does not exist, or another program is
+                using the destination file.
+            ~pyrqlite.NotSupportedError: A SQL dump could not restore this database. Use a binary
+                backup.
         """
         form = backup_and_load.BackupFormat(fmt, compress, tables)
         async with _in_thread(open_target(file)) as target:
@@ -161,9 +259,24 @@ class AsyncAdmin:
         progress: Progress | None = None,
         timeout: float | None = DEFAULT,
     ) -> None:
-        """Replace the complete database by a SQLite file, or run a file of SQL.
+        """Replace the entire database with a SQLite file, or run a SQL script.
 
-        The arguments, units and errors are those of :meth:`pyrqlite.admin.Admin.load`.
+        See rqlite's `backup guide <https://rqlite.io/docs/guides/backup/>`__.
+
+        Args:
+            file: A path or a binary file object, optionally gzip-compressed.
+            check: Whether to check a SQLite file for corruption first. Loading a corrupt file stops
+                every node.
+            progress: Called as `progress(bytes_sent, total_bytes)`.
+            timeout: The request timeout in seconds. Defaults to the connection's timeout.
+
+        Raises:
+            ~pyrqlite.ProgrammingError: A transaction is open, or the file is not a complete SQLite
+                database or SQL script. Nothing was sent.
+            ~pyrqlite.NotSupportedError: The script would permanently change the server's connection
+                state. Nothing was sent.
+            ~pyrqlite.OutcomeUnknownError: The response was lost. The message describes the possible
+                outcomes.
         """
         _node_operations.check_no_transaction(self._session, "the database is replaced")
         async with _in_thread(open_source(file, check=check)) as source:
@@ -180,9 +293,24 @@ class AsyncAdmin:
         node: NodeChoice = None,
         timeout: float | None = DEFAULT,
     ) -> None:
-        """Replace the database of a single node by a SQLite file of any size. Nodes that join later copy it.
+        """Replace a single-node cluster's database with a SQLite file of any size.
 
-        The arguments, units and errors are those of :meth:`pyrqlite.admin.Admin.boot`.
+        Unlike :meth:`load`, this bypasses the Raft log. Nodes that join later receive a copy of the
+        data. See rqlite's `backup guide <https://rqlite.io/docs/guides/backup/>`__.
+
+        Args:
+            file: A path or a binary file object, optionally gzip-compressed.
+            check: Whether to check a SQLite file for corruption first. Loading a corrupt file stops
+                every node.
+            progress: Called as `progress(bytes_sent, total_bytes)`.
+            node: The node to boot. Required if the connection URL lists several nodes.
+            timeout: The request timeout in seconds. Defaults to the connection's timeout.
+
+        Raises:
+            ~pyrqlite.ProgrammingError: A transaction is open, or the file is not a complete SQLite
+                database. Nothing was sent.
+            ~pyrqlite.OperationalError: The node is not the leader of a single-node cluster.
+            ~pyrqlite.OutcomeUnknownError: The node may have either the old or the new data.
         """
         _node_operations.check_no_transaction(self._session, "the database is replaced")
         async with _in_thread(open_source(file, check=check)) as source:
@@ -192,7 +320,7 @@ class AsyncAdmin:
 
 
 async def _write_in_thread(write: Callable[[Progress], int], progress: Progress | None) -> int:
-    """Call `write` in a thread. A cancellation ends it when it next reports its progress."""
+    """Run `write` in a thread. If cancelled, stop it at its next progress report."""
     is_abandoned = False
 
     def report(done: int, total: int | None) -> None:
@@ -211,7 +339,7 @@ async def _write_in_thread(write: Callable[[Progress], int], progress: Progress 
 
 @asynccontextmanager
 async def _in_thread(context: AbstractContextManager[T]) -> AsyncIterator[T]:
-    """Enter and leave a context in a thread, so that the event loop goes on."""
+    """Enter and exit a context manager in a thread, to avoid blocking the event loop."""
     entering = asyncio.ensure_future(asyncio.to_thread(context.__enter__))
     try:
         entered = await asyncio.shield(entering)
