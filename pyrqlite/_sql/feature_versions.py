@@ -1,10 +1,11 @@
-"""The SQL features that some supported servers lack, each with the first rqlite whose SQLite has it.
+"""The minimum rqlite version for each SQL feature that older supported servers lack.
 
-Each node executes a write itself. In a cluster of mixed versions, a write with a newer feature would succeed on
-some nodes and fail on others. `_database/writes/feature_gate.py` uses this list to prevent that.
+Every node executes each write independently. In a mixed-version cluster, a write that uses a newer
+feature would succeed on some nodes and fail on others. `_database/writes/feature_gate.py` uses
+this list to reject such writes.
 
-A static list needs no request, so it also works if the oldest node is down or behind a load balancer. And it finds
-a function in a trigger or a view, which any SQLite accepts until it is used.
+Unlike a probe, a static list works when the oldest node is down or behind a load balancer. It also
+catches functions in triggers and views, which SQLite does not check until they are used.
 """
 
 from __future__ import annotations
@@ -16,14 +17,14 @@ from pyrqlite._sql import tree
 
 
 class RqliteRelease(NamedTuple):
-    """The first rqlite with a version of SQLite."""
+    """An SQLite version and the first rqlite release that included it."""
 
     rqlite: tuple[int, ...]
     sqlite: tuple[int, ...]
 
 
 class Feature(NamedTuple):
-    """A part of SQL, and the release that has brought it."""
+    """An SQL feature and the release that introduced it."""
 
     since: RqliteRelease
     name: str
@@ -46,7 +47,7 @@ _KINDS = (tree.FunctionCall, tree.TableRef, tree.Raise)
 
 
 def newest_feature(root: tree.AstNode, text: str) -> Feature | None:
-    """Return the newest feature in the tree of this text; None if all supported servers can compile it."""
+    """Return the newest feature a statement uses, or None if all supported servers accept it."""
     inner = (node for node in root.walk(tree.AstNode) if isinstance(node, _KINDS))
     found = (_feature_of(node, text) for node in (root, *inner))
     return max(filter(None, found), default=None)

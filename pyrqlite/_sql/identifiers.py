@@ -1,7 +1,7 @@
-"""Compare and quote names as SQLite does.
+"""Compare and quote identifiers the way SQLite does.
 
-SQLite ignores the case of ASCII letters only. With `str.lower`, the different tables "Ä" and "ä" would be one. So
-the driver compares names, and keys its dictionaries, in the form that `fold` returns.
+SQLite ignores case only for ASCII letters, so `str.lower` would confuse the distinct tables "Ä" and
+"ä". The driver therefore applies `fold` before comparing names or using them as dictionary keys.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ _UPPER = re.compile("[A-Z]+")
 
 
 def fold(name: str) -> str:
-    """Return `name` in the form in which SQLite compares names: only ASCII letters have two cases."""
+    """Lowercase only the ASCII letters in `name`, as SQLite does when it compares identifiers."""
     if name.isascii():
         return name.lower()
     return _UPPER.sub(lambda match: match.group().lower(), name)
@@ -24,7 +24,7 @@ def quote_name(name: str) -> str:
 
 
 def quote_string(text: str) -> str:
-    """Return `text` as an SQL string literal. SQL text cannot contain a NUL: the caller binds such values."""
+    """Return `text` as an SQL string literal. A string containing NUL must be bound instead."""
     return "'" + text.replace("'", "''") + "'"
 
 

@@ -1,13 +1,13 @@
-"""Pad `IN (?, ?, ...)` with its last value, so that lists of similar length share one text and one plan.
+"""Pad `IN (?, ?, ...)` with its last value so that lists of similar length share one plan.
 
-    rule                                              without it
-    the padding repeats a value; it is not NULL       NOT IN would match no row
-    the length keeps its four leading bits, which     SQLite could choose another index, and return rows
-      are all that SQLite's query planner uses          in another order
-    a list in an unnamed result column is kept        the column name would change
-    the tree confirms what the pattern has found      a string or a comment could be taken for a list
+    rule                                            without it
+    pad with a repeated value, not NULL             NOT IN would match no rows
+    preserve the length's four leading bits, the    SQLite could choose another index and return
+      only bits that SQLite's query planner uses      rows in a different order
+    don't pad a list in an unaliased result column  the column name would change
+    verify each regex match in the syntax tree      a string or comment could be mistaken for a list
 
-Source of the planner's precision: `sqlite3LogEst` in https://www.sqlite.org/src/file/src/util.c
+For the planner's precision, see `sqlite3LogEst` in https://www.sqlite.org/src/file/src/util.c
 """
 
 from __future__ import annotations
@@ -18,12 +18,12 @@ from pyrqlite._sql.statement import Statement, parse
 
 MIN_PADDED_LENGTH = 16
 _MAX_PARAMETERS = 8192  # well below SQLite's limit, which padding must not exceed
-_MAX_REPEATED_SIZE = 1024  # of a string or blob
+_MAX_REPEATED_SIZE = 1024  # the longest string or blob that is used as padding
 _LIST = re.compile(rf"[Ii][Nn]\s*\(\s*\?(?:,\s*+\?){{{MIN_PADDED_LENGTH - 1},}}+(?=\s*\))")
 
 
 def pad_lists(sql: str, parameters: object) -> tuple[Statement, list[object]] | None:
-    """Return an equivalent statement with padded lists, and its values; None if `sql` must run as it is.
+    """Return the statement and parameters with IN lists padded, or None if padding does not apply.
 
     >>> statement, values = pad_lists(f"SELECT a FROM t WHERE a IN ({', '.join('?' * 32)})", [*range(32)])
     >>> statement.placeholders.count, values[30:]
@@ -47,13 +47,13 @@ def pad_lists(sql: str, parameters: object) -> tuple[Statement, list[object]] | 
 
 
 def parse_padded(sql: str) -> Statement:
-    """Parse `sql` for a caller that only inspects the statement. It may have more placeholders than `sql`."""
+    """Parse `sql` for inspection only. The result may have extra placeholders from padding."""
     padded = _pad_text(sql)
     return padded[0] if padded else parse(sql)
 
 
 def _pad_text(sql: str) -> tuple[Statement, list[tuple[int, int]]] | None:
-    """Return the padded statement, and the position and number of the values to insert, from left to right."""
+    """Return the padded statement and a (parameter position, padding count) pair for each list."""
     if not MIN_PADDED_LENGTH <= sql.count("?") <= _MAX_PARAMETERS:
         return None
     parts, insertions, start, position = list[str](), list[tuple[int, int]](), 0, 0
@@ -61,7 +61,7 @@ def _pad_text(sql: str) -> tuple[Statement, list[tuple[int, int]]] | None:
         length = found[0].count("?")
         count = ~length % (1 << (length.bit_length() - 4))
         position += sql.count("?", start, found.end())
-        # The list's own separator gives each length the same text.
+        # Reuse the list's separator so that different lengths pad to identical SQL.
         item = sql[sql.rindex(",", 0, found.end()) : found.end()]
         parts += sql[start : found.end()], item * count
         insertions.append((position, count))

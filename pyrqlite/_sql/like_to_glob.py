@@ -1,9 +1,11 @@
 """Emulate `PRAGMA case_sensitive_like` by rewriting LIKE as GLOB.
 
-The PRAGMA itself would reach only one connection of one node. GLOB is always case-sensitive, but has other
-wildcards. The pattern may be computed, so SQL translates it:
+The real PRAGMA would affect only one connection on one node. GLOB is always case-sensitive but uses
+different wildcards. Because the pattern can be any expression, it is translated in SQL:
 
-    name LIKE 'a%'    becomes    name GLOB replace(replace(... 'a%', '%', '*'), '_', '?')
+>>> print(with_case_sensitive_like(parse("SELECT id FROM users WHERE name LIKE 'A%'")).text)
+SELECT id FROM users WHERE name GLOB replace(replace(replace(replace(replace('A%',
+    '[', '[[]'), '*', '[*]'), '?', '[?]'), '%', '*'), '_', '?')
 """
 
 from __future__ import annotations
@@ -17,7 +19,7 @@ from pyrqlite._sql.statement import Statement, StatementKind, parse
 from pyrqlite._sql.text_edits import Edit, splice
 from pyrqlite.errors import NotSupportedError
 
-# First escape the wildcards of GLOB, then translate those of LIKE.
+# Escape GLOB's wildcards first, then translate LIKE's wildcards.
 _SIGNS = [("[", "[[]"), ("*", "[*]"), ("?", "[?]"), ("%", "*"), ("_", "?")]
 _LETTER = re.compile("[A-Za-z]")
 
@@ -28,7 +30,7 @@ def with_case_sensitive_like(statement: Statement) -> Statement:
 
 
 def depends_on_case(definition: tree.AstNode) -> bool:
-    """Return whether a definition has a LIKE whose pattern may contain an ASCII letter; only these have a case."""
+    """Return whether DDL has a LIKE pattern that may contain ASCII letters, so case matters."""
     for node in definition.walk(tree.AstNode):
         match node:
             case tree.Like(_, _, "LIKE", pattern) | tree.FunctionCall(
@@ -52,7 +54,7 @@ _rewrite_cached = sized_cache(_rewrite)
 
 
 def _edits(node: tree.AstNode) -> list[Edit]:
-    """Return the changes for one node, without those for the nodes inside it."""
+    """Return the edits for one node, excluding its descendants."""
     match node:
         case tree.Like(operand, is_negated, "LIKE", pattern, escape):
             before, after = _around_pattern(escape)
@@ -76,7 +78,7 @@ def _edits(node: tree.AstNode) -> list[Edit]:
 
 
 def _around_pattern(escape: tree.Expression | None) -> tuple[str, str]:
-    """Return the SQL before and after a pattern of LIKE that makes it one of GLOB."""
+    """Return the SQL prefix and suffix that convert a LIKE pattern to a GLOB pattern."""
     signs = [(quote_string(sign), quote_string(other)) for sign, other in _SIGNS]
     match escape:
         case tree.Literal(str(character)):
@@ -89,9 +91,10 @@ def _around_pattern(escape: tree.Expression | None) -> tuple[str, str]:
 
 
 def _with_escape(escape: str, signs: list[tuple[str, str]]) -> list[tuple[str, str]]:
-    """Return the replacements for a pattern with ESCAPE: control characters stand in for escaped wildcards.
+    """Return the replacements for a pattern that has an ESCAPE clause.
 
-    An escape character at the end of the pattern is dropped. In SQLite, such a pattern matches nothing.
+    Escaped wildcards are temporarily replaced with control characters. A trailing escape character
+    is dropped, whereas in SQLite such a pattern matches nothing.
     """
     kept = [
         (quote_string(escape + sign), f"char({n})") for n, sign in enumerate((escape, "%", "_"), 1)

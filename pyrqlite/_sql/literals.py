@@ -1,6 +1,6 @@
-"""Write floats and texts as SQL that every version of SQLite reads back exactly, as dumps need it.
+"""Format floats and strings for dumps, as SQL that every SQLite version reads back exactly.
 
-With plain `repr` and quotes, a float could change in its last digit, and a text would end at a NUL.
+With plain `repr` and quoting, a float's last digit could change and a NUL would truncate a string.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ _SCALE = 1 << 62
 
 
 def real_literal(value: float) -> str:
-    """Return SQL for a float that is not NaN."""
+    """Return an SQL expression for `value`, which must not be NaN."""
     if math.isinf(value):
         return "9e999" if value > 0 else "-9e999"
     # SQLite may misread the last digit if the exponent is large. Scaling by a power of two is exact.
@@ -30,7 +30,7 @@ def real_literal(value: float) -> str:
 
 
 def string_literal(text: str) -> str:
-    """Return SQL for a text. The SQL contains no NUL, which would end it, and no CR, which shells drop."""
+    """Return an SQL expression for `text`, escaping NUL (ends the SQL) and CR (shells drop it)."""
     for special in "\0\r":
         if special in text:
             unused = next(c for c in map(chr, itertools.count(0xE000)) if c not in text)

@@ -1,6 +1,13 @@
-"""Cut `FOR [NO KEY] UPDATE [OF table, ...] [SKIP LOCKED | NOWAIT]` out of a statement: SQLite does not know it.
+"""Parse and remove `FOR [NO KEY] UPDATE [OF table, ...] [SKIP LOCKED | NOWAIT]`.
 
-As in PostgreSQL, the clause stands at the end of a query, or before its LIMIT.
+SQLite does not support this clause, so the driver implements it. As in PostgreSQL, it can appear at
+the end of a query or before LIMIT.
+
+>>> from pyrqlite._sql.tokenizer import significant
+>>> sql = "SELECT id FROM jobs LIMIT 1 FOR UPDATE SKIP LOCKED"
+>>> text, clause = cut_locking_clauses(sql, significant(sql), is_query=True)
+>>> text, clause.wait_policy
+('SELECT id FROM jobs LIMIT 1', 'SKIP LOCKED')
 """
 
 from __future__ import annotations
@@ -16,11 +23,11 @@ SKIP_LOCKED, NOWAIT = "SKIP LOCKED", "NOWAIT"
 
 
 class LockingClause(NamedTuple):
-    """What a query locks. The default stands for a query without the clause."""
+    """A parsed FOR UPDATE clause. The default values represent a query without the clause."""
 
-    text: str = ""  # as it was written, after a blank
+    text: str = ""  # the original SQL, with a leading space
     tables: tuple[str, ...] = ()  # the folded names or aliases after OF
-    wait_policy: str = ""  # SKIP_LOCKED or NOWAIT; empty if it waits
+    wait_policy: str = ""  # SKIP_LOCKED, NOWAIT, or "" to wait for locks
 
 
 NO_CLAUSE = LockingClause()
@@ -29,7 +36,7 @@ NO_CLAUSE = LockingClause()
 def cut_locking_clauses(
     text: str, tokens: Sequence[Token], *, is_query: bool
 ) -> tuple[str, LockingClause]:
-    """Return the text without these clauses, and that of the outermost query. Those of subqueries are dropped."""
+    """Remove all locking clauses. Return the remaining SQL and the outermost query's clause."""
     edits, outer, depth = [], NO_CLAUSE, 0
     for start, token in enumerate(tokens):
         depth += (token.text == "(") - (token.text == ")")
@@ -42,7 +49,7 @@ def cut_locking_clauses(
 
 
 def _clause_at(text: str, tokens: Sequence[Token], start: int) -> tuple[LockingClause, int] | None:
-    """Return the clause that begins at this token, and its end in the text; None if there is none."""
+    """Return the locking clause at token index `start` and its end offset, or None."""
     place = start
 
     def accept(phrase: str) -> bool:

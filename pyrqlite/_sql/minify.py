@@ -1,4 +1,4 @@
-"""Shorten the driver's own SQL, so that it can be indented and commented in the source at no cost in requests."""
+"""Minify the driver's own SQL so that indentation and comments do not enlarge requests."""
 
 from __future__ import annotations
 
@@ -6,7 +6,14 @@ from pyrqlite._sql.tokenizer import significant
 
 
 def one_line(sql: str) -> str:
-    """Return SQL without its comments, line breaks and indentation. Quoted names and texts stay as they are."""
+    """Remove comments, line breaks and indentation. Quoted names and strings are preserved.
+
+    >>> one_line('''
+    ...     SELECT id  -- the primary key
+    ...     FROM users
+    ... ''')
+    'SELECT id FROM users'
+    """
     fragments: list[str] = []
     end = 0
     for token in significant(sql):

@@ -1,13 +1,18 @@
-"""Number the placeholders of a statement, and check and adapt the values for them.
+"""Number a statement's placeholders, and validate and adapt its parameter values.
 
-The driver always sends values by position, in the order of SQLite's numbers, whatever style the program uses.
+Values are always sent positionally, whichever placeholder style the application uses.
 
-    rule                                              without it
-    a text such as "x'00'" gets a prefix, which       rqlite would store a blob
-      the SQL removes
-    infinity is sent as 1 or -1, times 9e999          JSON could not hold it
-    NaN, huge integers and lone surrogates            a deferred write would fail only at the commit,
-      are refused at once                               or store another value
+    rule                                            without it
+    a string such as "x'00'" is sent with a prefix  rqlite would store it as a blob
+      that the SQL strips off
+    infinity is sent as 1 or -1, times 9e999        JSON could not represent it
+    NaN, integers over 64 bits and lone surrogates  a deferred write would not fail until commit,
+      are rejected immediately                        or would store a different value
+
+>>> from pyrqlite._sql.statement import parse
+>>> bound = parse("INSERT INTO t VALUES (?, ?)").bind(["x'00'", math.inf])
+>>> bound.statement.text, bound.values
+('INSERT INTO t VALUES (substr(?,2), (?*9e999))', ["_x'00'", 1])
 """
 
 from __future__ import annotations
@@ -25,29 +30,29 @@ from pyrqlite.types import IN_LIST_ADVICE, NATIVE_TYPES, Value
 Parameters = Sequence[object] | Mapping[str, object]
 Adapt = Callable[[object], Value]
 
-# rqlite takes a text of this shape for a blob, and trims it first.
+# rqlite treats a string in this format as a blob, ignoring surrounding whitespace.
 _BLOB_LOOKALIKE = re.compile(r"\s*[xX]'(?:[0-9a-fA-F]{2})*'\s*")
 _INT_MIN, _INT_MAX = -(2**63), 2**63 - 1
 
 
 class Placeholder(NamedTuple):
-    """One placeholder in the text of a statement. It is known even if the grammar does not know the statement."""
+    """A placeholder and its position. The tokenizer finds it even if parsing fails."""
 
-    number: int  # as SQLite numbers it, from 1
-    text: str  # as it was written
+    number: int  # SQLite's parameter number, starting at 1
+    text: str  # as written in the SQL
     start: int
     stop: int
 
 
 class Placeholders:
-    """The placeholders of one statement, numbered as SQLite numbers them, from the start and text of each."""
+    """A statement's placeholders, numbered by SQLite's rules. Built from (offset, text) pairs."""
 
-    all: list[Placeholder]  # in the order of the text
-    count: int  # how many values SQLite wants
-    names: tuple[str | None, ...]  # of each value, without the prefix
+    all: list[Placeholder]  # in source order
+    count: int  # the number of values that SQLite expects
+    names: tuple[str | None, ...]  # each parameter's name, without its prefix character
 
     def __init__(self, written: Iterable[tuple[int, str]], sql: str = "") -> None:
-        self._sql = sql  # for advice in errors
+        self._sql = sql  # for hints in error messages
         numbers: dict[str, int] = {}
         count = 0
         self.all = []
@@ -69,13 +74,13 @@ class Placeholders:
         self.names = tuple(map(named.get, range(1, count + 1)))
         self.has_names = bool(named)
         self._is_positional = not numbers
-        # As PEP 249 has them: `:1`, `:2`.
+        # PEP 249's numeric style: `:1`, `:2`.
         self._is_numeric = not self._is_positional and all(
             each.text.isascii() and each.text[1:].isdecimal() for each in self.all
         )
 
     def arrange(self, parameters: Parameters | None) -> Sequence[object]:
-        """Return the values in the order of their numbers. Raises ProgrammingError if they do not fit."""
+        """Return the values ordered by parameter number. Raise ProgrammingError on a mismatch."""
         if parameters is None:
             parameters = ()
         if not isinstance(parameters, (tuple, list)):
@@ -95,7 +100,7 @@ class Placeholders:
         return parameters
 
     def arrange_all(self, rows: Sequence[Parameters]) -> Sequence[Sequence[object]]:
-        """Return the values of each row in the order of their numbers. Raises ProgrammingError for a misfit."""
+        """Apply `arrange` to each set of parameters in `rows`."""
         if (
             self._is_positional
             and {*map(type, rows)} <= {tuple, list}
@@ -156,23 +161,23 @@ def _wrong_count(wanted: int, supplied: int, sql: str) -> ProgrammingError:
 
 @dataclass(slots=True)
 class BoundParameters:
-    """The values of one statement, adapted and checked, and how their placeholders have to be written.
+    """A statement's adapted and validated parameter values.
 
-    `templates` maps the number of a placeholder to the SQL that must replace it, for values that
-    JSON or the server would change on their way.
+    Values that JSON or the server would alter are sent in an encoded form. `templates` maps their
+    parameter numbers to the SQL expressions that decode them.
     """
 
     values: list[Value]
     templates: dict[int, str]
 
 
-# A text that looks like a blob travels with one more character in front.
+# A string that looks like a blob literal is sent with a one-character prefix.
 _AS_TEXT = "substr({},2)"
 _TIMES_INFINITY = "({}*9e999)"
 
 
 def are_bound(values: Sequence[Any]) -> bool:
-    """Return True if `bind` would leave all values unchanged. It is a shortcut: False means "call `bind`"."""
+    """Quickly check whether `bind` can be skipped because it would leave all values unchanged."""
     for value in values:
         kind = type(value)
         if kind is int:
@@ -189,10 +194,13 @@ def are_bound(values: Sequence[Any]) -> bool:
 
 
 def bind(values: Sequence[object], adapt: Adapt) -> BoundParameters:
-    """Adapt and check `values`, given in the order of their numbers.
+    """Adapt and validate `values`, which are ordered by parameter number.
 
-    Raises OverflowError for an int beyond 64 bits, DataError for NaN, ProgrammingError for a type without
-    an adapter, UnicodeEncodeError for lone surrogates.
+    Raises:
+        OverflowError: An integer does not fit in 64 bits.
+        DataError: A value is NaN.
+        ProgrammingError: A value's type has no adapter.
+        UnicodeEncodeError: A string contains a lone surrogate.
     """
     bound: list[Value] = []
     templates: dict[int, str] = {}
@@ -215,7 +223,7 @@ def bind(values: Sequence[object], adapt: Adapt) -> BoundParameters:
 
 
 def bind_stored(values: Sequence[Value]) -> BoundParameters:
-    """Bind values that came from the database: no adapter of the application changes them."""
+    """Bind values that were read from the database, bypassing the application's adapters."""
     return bind(values, _unchanged)
 
 
@@ -224,7 +232,7 @@ def _unchanged(value: object) -> Value:
 
 
 def checked(value: object, adapt: Adapt) -> Value:
-    """Return `value` as one of SQLite's types. Raises DataError for NaN, which SQLite does not have."""
+    """Adapt `value` to an SQLite type. Raise DataError for NaN, which SQLite cannot store."""
     fit: Value = value if type(value) in NATIVE_TYPES else adapt(value)  # type: ignore[assignment]
     if fit != fit:
         raise DataError("SQLite cannot store NaN: bind None for NULL")
@@ -232,12 +240,12 @@ def checked(value: object, adapt: Adapt) -> Value:
 
 
 def int_too_large() -> OverflowError:
-    """Return the error that `sqlite3` raises too: SQLite's integers have 64 bits."""
+    """Return the error that `sqlite3` raises for an integer that does not fit in 64 bits."""
     return OverflowError("Python int too large to convert to SQLite INTEGER")
 
 
 def apply_templates(text: str, placeholders: Placeholders, templates: Mapping[int, str]) -> str:
-    """Return `text` with the placeholders of these numbers rewritten."""
+    """Wrap each placeholder whose number is in `templates` in the corresponding SQL expression."""
     if not templates:
         return text
     edits = [

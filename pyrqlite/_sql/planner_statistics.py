@@ -1,7 +1,7 @@
 """The statistics that ANALYZE has stored on a node: https://sqlite.org/fileformat2.html#stat1tab.
 
-They decide which index a query uses, and therefore the order of rows that tie. A sandbox needs a copy, or the pages
-that it returns would overlap those from the server.
+Statistics determine which index a query uses, and therefore the order of tied rows. A sandbox needs
+a copy, or paginated results from the sandbox and from the server could overlap.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from pyrqlite._fork_safety import cached_property
 from pyrqlite._sql.identifiers import fold
 
-# Each query fails on a node that lacks its table. rqlited ignores the sqlite_stat4 of an imported file.
+# Each query fails if its table does not exist. rqlited ignores sqlite_stat4 in an imported file.
 STATISTICS_QUERIES = (
     "SELECT json_group_array(json_array(tbl, idx, stat)) FROM main.sqlite_stat1",
     "SELECT json_group_array(json_array(tbl, idx, neq, nlt, ndlt, hex(sample)))"
@@ -34,7 +34,7 @@ class Statistics:
     stat4: str = "[]"
 
     def inserts(self, table: str, *, has_stat4: bool) -> Iterator[tuple[str, list[str]]]:
-        """Yield the statements, with their values, that copy the statistics of a table (folded)."""
+        """Yield (SQL, parameters) pairs that copy the statistics for `table`, a folded name."""
         for target, row in self._rows_by_table.get(table, ()):
             if has_stat4 or target == "sqlite_stat1":
                 yield _INSERTS[target], row

@@ -1,8 +1,9 @@
-"""Classify PRAGMAs, and refuse statements that would change only one connection of one node.
+"""Classify PRAGMAs, and reject statements that would affect only one connection on one node.
 
-A client has no SQLite connection of its own on the server. A setting, an attached database or a TEMP object would
-be missing on other nodes and after a restart, and could affect other clients. So a PRAGMA that sets something is
-refused unless this module knows that it is stored in the file, only tunes performance, or is emulated.
+Clients share the server's SQLite connections. A setting, attached database or TEMP object would be
+missing on other nodes, would be lost on restart, and could affect other clients. Setting a PRAGMA
+is therefore allowed only if it is stored in the database file, only tunes performance, or is
+emulated by the driver.
 """
 
 from __future__ import annotations
@@ -16,16 +17,16 @@ from pyrqlite.errors import InvalidStatementError, NotSupportedError
 
 
 class PragmaKind(enum.Enum):
-    """What a PRAGMA does."""
+    """The effect of a PRAGMA."""
 
     READ = "read"
-    WRITE = "write"  # changes the database file, the same on every node
-    TUNING = "tuning"  # changes speed or durability, which rqlited takes care of, and no answer
+    WRITE = "write"  # changes the database file identically on every node
+    TUNING = "tuning"  # affects only speed or durability, which rqlited manages
     TRANSACTION = "transaction"  # SQLite resets it at the end of the transaction
-    CONNECTION = "connection"  # changes one of the server's connections, and is lost
+    CONNECTION = "connection"  # affects a single server connection and does not persist
 
 
-# A PRAGMA that is not listed is a READ without an argument, and changes the CONNECTION with one.
+# An unlisted PRAGMA is classified as CONNECTION if it has an argument, and as READ otherwise.
 _WITHOUT_ARGUMENT = {
     **dict.fromkeys(("optimize", "incremental_vacuum"), PragmaKind.WRITE),
     **dict.fromkeys(("shrink_memory", "wal_checkpoint"), PragmaKind.TUNING),
@@ -56,7 +57,7 @@ _WITH_ARGUMENT = {
     ),
     "defer_foreign_keys": PragmaKind.TRANSACTION,
 }
-# SQLite answers these with the value that holds, also when they set one.
+# These PRAGMAs return the current value even when they set it.
 _ANSWERING = words(
     "journal_mode journal_size_limit locking_mode mmap_size secure_delete wal_autocheckpoint"
 )
@@ -70,24 +71,24 @@ _SHOWING_SCHEMA = words(
     application_id foreign_key_list index_info index_list index_xinfo table_info table_list table_xinfo user_version
     """
 )
-# Settings that change answers. All of a server's connections have the same, by rqlited's flags or by SQLite.
+# Settings that affect results. rqlited's flags or SQLite's defaults fix them for the whole server.
 _SHARED = words(
     """
     count_changes encoding foreign_keys full_column_names ignore_check_constraints reverse_unordered_selects
     short_column_names trusted_schema writable_schema
     """
 )
-# Settings that the driver emulates for each of its connections.
+# Settings that the driver emulates per connection.
 _OWN = words("case_sensitive_like legacy_alter_table query_only recursive_triggers")
 _SHOWN = {"on": "1", "yes": "1", "true": "1", "off": "0", "no": "0", "false": "0", "utf8": "utf-8"}
 
 
 def _pragma(statement: Statement) -> tree.Pragma | None:
-    """Return the tree of a PRAGMA; None for other statements. Raises an error for wrong syntax."""
+    """Return a PRAGMA's syntax tree, or None for other statements. Raise on a syntax error."""
     if statement.kind is not StatementKind.PRAGMA:
         return None
     if isinstance(statement.tree, tree.Unknown):
-        # The server must not see it: SQLite applies a PRAGMA while it reads it.
+        # Never send a malformed PRAGMA: SQLite may apply it before reaching the syntax error.
         reason = statement.tree.reason
         if shared := _SHARED.intersection(name.folded for name in statement.tree.names):
             raise NotSupportedError(f"PRAGMA {min(shared)} cannot be set over rqlite ({reason})")
@@ -97,12 +98,12 @@ def _pragma(statement: Statement) -> tree.Pragma | None:
 
 
 def is_pragma(text: str) -> bool:
-    """Return whether the text of a `Statement` is a PRAGMA, without the cost of parsing it."""
+    """Return whether `Statement.text` is a PRAGMA, without parsing it."""
     return text[:6].upper() == "PRAGMA"
 
 
 def pragma_name(statement: Statement) -> str:
-    """Return the PRAGMA's name in lower case; an empty text for other statements."""
+    """Return the PRAGMA's lowercase name, or "" for other statements."""
     pragma = _pragma(statement)
     return "" if pragma is None else pragma.name.folded
 
@@ -113,7 +114,7 @@ def _argument(statement: Statement) -> str | None:
 
 
 def pragma_kind(statement: Statement) -> PragmaKind:
-    """Return what this PRAGMA does, by its name and by whether it has an argument."""
+    """Classify a PRAGMA by its name and by whether it has an argument."""
     name = pragma_name(statement)
     if _argument(statement) is None:
         return _WITHOUT_ARGUMENT.get(name, PragmaKind.READ)
@@ -121,22 +122,22 @@ def pragma_kind(statement: Statement) -> PragmaKind:
 
 
 def requested_setting(statement: Statement) -> str | None:
-    """Return the value that a PRAGMA wants a setting of all connections to have, as SQLite shows it.
+    """Return the value that a PRAGMA assigns to a server-wide setting, or None for other PRAGMAs.
 
-    Return None for other PRAGMAs. If the setting has this value already, there is nothing to do.
+    The value is normalized to SQLite's output format, for comparison with the current setting.
     """
     value = _argument(statement) if pragma_name(statement) in _SHARED else None
     return None if value is None else _SHOWN.get(value, value)
 
 
 def own_setting(statement: Statement) -> tuple[str, bool] | None:
-    """Return the name and value that a PRAGMA sets, if the driver emulates that setting; else None."""
+    """Return (name, value) if the PRAGMA changes a setting that the driver emulates, or None."""
     name, value = pragma_name(statement), boolean_argument(statement)
     return None if value is None or name not in _OWN else (name, value)
 
 
 def boolean_argument(statement: Statement) -> bool | None:
-    """Return the argument of a PRAGMA as a boolean; None if it has no argument."""
+    """Return the PRAGMA's argument as a boolean, or None if it has no argument."""
     value = _argument(statement)
     return None if value is None else _integer(_SHOWN.get(value, value)) > 0
 
@@ -147,47 +148,47 @@ def reads_own_setting(statement: Statement) -> bool:
 
 
 def _integer(value: str) -> int:
-    """Return the number without its fraction, as SQLite does; 0 for other texts."""
+    """Parse an unsigned number and truncate it, as SQLite does. Return 0 for any other string."""
     digits = value.partition(".")[0]
     return int(digits) if digits.isdecimal() else 0
 
 
 def busy_timeout(statement: Statement) -> float | None:
-    """Return how many seconds PRAGMA busy_timeout sets; None if it only asks."""
+    """Return the argument of PRAGMA busy_timeout in seconds, or None if there is no argument."""
     value = _argument(statement)
     return None if value is None else _integer(value) / 1000
 
 
 def returns_row_when_set(statement: Statement) -> bool:
-    """Return whether SQLite answers this PRAGMA with a row even if it sets a value."""
+    """Return whether this PRAGMA produces a result row even when it sets a value."""
     return pragma_name(statement) in _ANSWERING
 
 
 def shows_schema(statement: Statement) -> bool:
-    """Return whether this PRAGMA shows a part of the schema, or a number that the application keeps with it."""
+    """Return whether this PRAGMA reports schema information, user_version or application_id."""
     return pragma_name(statement) in _SHOWING_SCHEMA
 
 
 def shows_connection(table: str) -> bool:
-    """Return whether a table-valued function describes a connection or its file, and not the data."""
+    """Return whether a table-valued function reports connection or file state rather than data."""
     if table.startswith("pragma_"):
         return table not in CHECKING_TABLES and table.removeprefix("pragma_") not in _SHOWING_SCHEMA
     return table == "dbstat"
 
 
 def sees_writes(statement: Statement) -> bool:
-    """Return whether this is a PRAGMA whose answer depends on what the transaction has done."""
+    """Return whether this is a PRAGMA whose result depends on the transaction's pending changes."""
     return pragma_name(statement) in _SEEING_WRITES
 
 
 def is_maintenance(statement: Statement) -> bool:
-    """Return whether the statement only tidies the file or its statistics, and changes no data."""
+    """Return whether the statement only reorganizes storage or updates planner statistics."""
     name = pragma_name(statement)
     return statement.kind is StatementKind.MAINTENANCE or name in ("optimize", "incremental_vacuum")
 
 
 def refuse(statement: Statement) -> None:
-    """Raise NotSupportedError, with what to do instead, for what changes only one connection."""
+    """Raise NotSupportedError if the statement's effect would be local to a connection or node."""
     if statement.kind is StatementKind.ATTACHMENT:
         raise NotSupportedError(
             "ATTACH and DETACH change one connection of a node, and rqlite has one database: "

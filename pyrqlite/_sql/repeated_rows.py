@@ -21,9 +21,10 @@ _ROWS = re.compile(
 
 
 def first_row(sql: str, parameters: Any) -> Statement | None:
-    """Return an INSERT of at least 16 rows of placeholders, reduced to one row; None for other statements.
+    """Reduce an INSERT with 16 or more rows of placeholders to its first row.
 
-    The INSERT must have no conflict clause, and may return only plain columns.
+    Return None for other statements, and for an INSERT that has a conflict clause or returns
+    anything but plain columns.
 
     >>> rows = ", ".join(["(?, ?)"] * 50)
     >>> first_row(f"INSERT INTO t(a, b) VALUES {rows} RETURNING id", [0] * 100).text
@@ -34,7 +35,7 @@ def first_row(sql: str, parameters: Any) -> Statement | None:
     if len(parameters) != sql.count("?") or not (found := _ROWS.fullmatch(sql)):
         return None
     statement = parse(found["head"] + found["row"] + found["tail"])
-    # Only the tree proves that the pattern has matched a row, and not a comment or a string.
+    # Use the syntax tree to confirm that the regex did not match inside a comment or string.
     match statement.tree:
         case tree.Insert(with_=None, rows=[row], upserts=[], returning=returning) as insert:
             if insert.resolution or statement.text_of(row) != found["row"]:

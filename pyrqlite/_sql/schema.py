@@ -1,11 +1,11 @@
-"""A model of the database's schema: tables, columns, indexes, views and triggers. `schema_queries.py` builds it.
+"""The schema model: tables, columns, indexes, views and triggers. Built by `schema_queries.py`.
 
-The text of a statement does not tell what it does: DEFAULTs, triggers, foreign keys and unique indexes take part.
-The planner looks these up here, without a request.
+A statement's effects also depend on defaults, triggers, foreign keys and unique indexes. The
+planner looks them up here instead of querying the server.
 
-A `Schema` is a snapshot: after DDL there is a new one, which shares the unchanged objects. Definitions are parsed
-on first use, since a schema may have thousands. If the grammar does not know one, the properties assume the worst.
-A "folded" name is in lower case, as `identifiers.fold` returns it.
+A `Schema` is a snapshot. DDL produces a new snapshot that shares the unchanged objects. Definitions
+are parsed lazily, since a schema may have thousands. If a definition cannot be parsed, the derived
+properties assume the worst case. A "folded" name has been lowercased by `identifiers.fold`.
 """
 
 from __future__ import annotations
@@ -28,9 +28,9 @@ from pyrqlite._sql.volatile_functions import Volatility, sources_of
 T = TypeVar("T")
 N = TypeVar("N", bound=tree.AstNode)
 
-# What the driver itself keeps in the user's database: its tables, and the triggers of tracked tables.
+# The name prefix for the tables and tracking triggers that the driver adds to the database.
 INTERNAL_PREFIX = "_pyrqlite_"
-# The application_id of the file that stands at a redirected path, and has no data.
+# The application_id of the empty placeholder file created at a redirected database path.
 PLACEHOLDER_ID = int.from_bytes(b"pyrq")
 ROWID_NAMES = ("rowid", "_rowid_", "oid")
 _AFFINITIES = (
@@ -42,7 +42,7 @@ _AFFINITIES = (
 
 
 def affinity_of(declared_type: str) -> str:
-    """Return INTEGER, TEXT, BLOB, REAL or NUMERIC for a declared type, by the rules of SQLite."""
+    """Return the SQLite affinity for a declared type: INTEGER, TEXT, BLOB, REAL or NUMERIC."""
     declared = declared_type.upper()
     for parts, affinity in _AFFINITIES:
         if any(part in declared for part in parts):
@@ -51,7 +51,7 @@ def affinity_of(declared_type: str) -> str:
 
 
 def reachable(start: Iterable[T], neighbours: Callable[[T], Iterable[T]]) -> list[T]:
-    """Return these objects, their neighbours, the neighbours of those, and so on; each once."""
+    """Return every object reachable from `start` via `neighbours`, including `start` itself."""
     found: list[T] = []
     waiting = list(start)
     while waiting:
@@ -71,85 +71,85 @@ class SchemaObject:
 
     kind: str  # table, index, view, trigger
     name: str
-    table: str  # to which it belongs; for a table or view its own name
+    table: str  # the owning table; for a table or view, its own name
     sql: str | None
-    place: int = field(compare=False)  # its rowid, which nodes may count differently
-    # A checksum over all objects of its table and their rowids. Only the server computes it.
+    place: int = field(compare=False)  # the rowid, which may differ between nodes
+    # Computed by the server over the DDL and rowids of all objects that belong to `table`.
     checksum: int | None = field(default=None, compare=False)
 
 
-Objects = Mapping[str, Sequence[SchemaObject]]  # by the folded name of their table or view
+Objects = Mapping[str, Sequence[SchemaObject]]  # keyed by folded table or view name
 
 
 @dataclass(frozen=True)
 class Column:
-    """A column of a table."""
+    """A table column, as reported by `PRAGMA table_xinfo`."""
 
     name: str
     declared_type: str
     not_null: bool
-    default_sql: str | None  # the text of its DEFAULT, without parentheses around it
-    primary_key: int  # its place in the primary key, from 1; else 0
-    hidden: int  # 2 for a virtual generated column, 3 for a stored one; else 0
+    default_sql: str | None  # the DEFAULT expression, without outer parentheses
+    primary_key: int  # 1-based position in the primary key, or 0
+    hidden: int  # 2 for a virtual generated column, 3 for a stored generated column, otherwise 0
 
     @cached_property
     def default(self) -> tree.Expression | tree.Unknown | None:
-        """The tree of `default_sql`."""
+        """The parsed DEFAULT expression."""
         return None if self.default_sql is None else parse_default(self.default_sql)
 
     @property
     def generated(self) -> bool:
-        """Whether its value is computed and cannot be given."""
+        """Whether this is a generated column, either virtual or stored."""
         return self.hidden in (2, 3)
 
     @cached_property
     def affinity(self) -> str:
-        """INTEGER, TEXT, BLOB, REAL or NUMERIC, by the rules of SQLite."""
+        """The column's type affinity: INTEGER, TEXT, BLOB, REAL or NUMERIC."""
         return affinity_of(self.declared_type)
 
     @cached_property
     def default_source(self) -> Volatility:
-        """The volatile inputs of its DEFAULT, such as the clock."""
+        """The volatile inputs, such as the clock, that the DEFAULT expression uses."""
         return sources_of(self.default) if self.default is not None else Volatility.NONE
 
 
 @dataclass(frozen=True)
 class ForeignKey:
-    """A REFERENCES clause. Its names are folded."""
+    """A foreign key constraint. Table and column names are folded."""
 
-    columns: tuple[str, ...]  # those that refer
+    columns: tuple[str, ...]  # the referencing columns
     parent: str
-    is_deferred: bool  # it is only enforced at the end of a transaction
-    parent_columns: tuple[str, ...] = ()  # none for its primary key
-    on_delete: str = ""  # as in `tree.ForeignKeyClause`; empty if it is not known
+    is_deferred: bool  # checked only at commit
+    parent_columns: tuple[str, ...] = ()  # empty for the parent's primary key
+    on_delete: str = ""  # as in `tree.ForeignKeyClause`; empty if unknown
     on_update: str = ""
 
     @property
     def has_action(self) -> bool:
-        """Whether a change of the parent may be refused at once, or change the children."""
+        """Whether ON DELETE or ON UPDATE may be anything other than NO ACTION."""
         return {self.on_delete, self.on_update} != {"NO ACTION"}
 
 
 @dataclass(frozen=True)
 class Index:
-    """An index of a table, from CREATE INDEX or from a constraint."""
+    """An index, created explicitly or by a UNIQUE or PRIMARY KEY constraint."""
 
     name: str
     unique: bool
     origin: str  # c for CREATE INDEX, u for UNIQUE, pk for PRIMARY KEY
     partial: bool
-    columns: tuple[str | None, ...]  # of its key; None for an expression
-    collations: tuple[str, ...]  # of these columns
-    sql: str  # empty for the index of a constraint
+    columns: tuple[str | None, ...]  # the key columns; None for an expression
+    collations: tuple[str, ...]  # one per key column
+    sql: str  # empty if a constraint created the index
 
     @cached_property
     def definition(self) -> tree.CreateIndex | tree.Unknown | None:
-        """The tree of `sql`; None for the index of a constraint."""
+        """The parsed CREATE INDEX statement, or None if a constraint created the index."""
         return parse_definition(self.sql, tree.CreateIndex) if self.sql else None
 
     @cached_property
     def can_refuse_values(self) -> bool:
-        """Whether an error in one of its expressions can refuse a row: a function's, or of malformed JSON."""
+        """Whether a function call or JSON operator in the index can make a write fail."""
         for node in () if self.definition is None else self.definition.walk(tree.AstNode):
             match node:
                 case tree.FunctionCall() | tree.Binary(operator="->" | "->>") | tree.Unknown():
@@ -167,68 +167,68 @@ class Trigger:
 
     @cached_property
     def definition(self) -> tree.CreateTrigger | tree.Unknown:
-        """The tree of `sql`."""
+        """The parsed CREATE TRIGGER statement."""
         return parse_definition(self.sql, tree.CreateTrigger)
 
     def fires_on(self, event: str) -> bool:
-        """Return whether an INSERT, UPDATE or DELETE may fire it."""
+        """Return whether `event` ("INSERT", "UPDATE" or "DELETE") may fire the trigger."""
         return isinstance(self.definition, tree.Unknown) or self.definition.event == event
 
     @property
     def fires_after(self) -> bool:
-        """Whether it may run after its row was written."""
+        """Whether this may be an AFTER trigger."""
         return isinstance(self.definition, tree.Unknown) or self.definition.timing == "AFTER"
 
     @cached_property
     def writes(self) -> frozenset[str]:
-        """The tables and views, folded, that its body may write."""
+        """The folded names of the tables and views that the trigger may write to."""
         if isinstance(self.definition, tree.Unknown):
             return _names_in(self.definition)
         return frozenset(target.name.folded for target in self.definition.walk(tree.Target))
 
     @cached_property
     def inserts(self) -> frozenset[str]:
-        """The tables and views, folded, into which its body may insert."""
+        """The folded names of the tables and views that the trigger may insert into."""
         if isinstance(self.definition, tree.Unknown):
             return self.writes
         return frozenset(each.target.name.folded for each in self.definition.walk(tree.Insert))
 
     @cached_property
     def ignores(self) -> bool:
-        """Whether it may skip a row with RAISE(IGNORE)."""
+        """Whether the trigger may skip a row with RAISE(IGNORE)."""
         if isinstance(self.definition, tree.Unknown):
             return True
         return any(each.resolution == "IGNORE" for each in self.definition.walk(tree.Raise))
 
     @cached_property
     def sources(self) -> Volatility:
-        """The volatile inputs of its definition, such as the clock."""
+        """The volatile inputs, such as the clock, that the trigger uses."""
         return sources_of(self.definition)
 
 
 @dataclass(frozen=True, eq=False)
 class View:
-    """A view."""
+    """A view in the main database."""
 
     name: str
     sql: str
 
     @cached_property
     def definition(self) -> tree.CreateView | tree.Unknown:
-        """The tree of `sql`."""
+        """The parsed CREATE VIEW statement."""
         return parse_definition(self.sql, tree.CreateView)
 
     @cached_property
     def sources(self) -> Volatility:
-        """The volatile inputs of its query, such as the clock."""
+        """The volatile inputs, such as the clock, that the view uses."""
         return sources_of(self.definition)
 
 
 @dataclass(frozen=True, eq=False)
 class Table:
-    """A table of the main database.
+    """A table in the main database.
 
-    `kind` is "table", "virtual" or "shadow". The schema has columns and indexes only for the first kind.
+    `kind` is "table", "virtual" or "shadow". Columns and indexes are loaded only for "table".
     """
 
     name: str
@@ -239,23 +239,23 @@ class Table:
     columns: tuple[Column, ...]
     indexes: tuple[Index, ...]
     triggers: tuple[Trigger, ...]
-    has_other_nocase: bool = False  # an extension has replaced this collation
+    has_other_nocase: bool = False  # a server extension has overridden the NOCASE collation
 
     @cached_property
     def definition(self) -> tree.CreateTable | tree.CreateVirtualTable | tree.Unknown:
-        """The tree of `sql`."""
+        """The parsed CREATE TABLE or CREATE VIRTUAL TABLE statement."""
         if self.kind == "virtual":
             return parse_definition(self.sql, tree.CreateVirtualTable)
         return parse_definition(self.sql, tree.CreateTable)
 
     @cached_property
     def lower_sql(self) -> str:
-        """`sql`, folded. A search in it saves the parsing of most tables."""
+        """The lowercased DDL. Searching it for a keyword first avoids parsing most tables."""
         return fold(self.sql)
 
     @cached_property
     def key_clauses(self) -> Sequence[tree.ForeignKeyClause]:
-        """The trees of its REFERENCES clauses."""
+        """The table's parsed REFERENCES clauses."""
         return (
             [*self.definition.walk(tree.ForeignKeyClause)] if "references" in self.lower_sql else ()
         )
@@ -265,23 +265,23 @@ class Table:
         return {fold(column.name): column for column in self.columns}
 
     def column(self, name: str) -> Column | None:
-        """Return the column of this name, in any case."""
+        """Look up a column by name, ignoring case."""
         return self._columns.get(fold(name))
 
     def _of_columns(self, kind: type[N]) -> Iterator[tuple[str, N]]:
-        """Yield the constraints of this class on columns, each after the folded name of its column."""
+        """Yield (folded column name, constraint) for each column constraint of type `kind`."""
         for column in self.definition.walk(tree.ColumnDefinition):
             for constraint in column.constraints:
                 if isinstance(constraint, kind):
                     yield column.name.folded, constraint
 
     def _may_hide(self, keyword: str) -> bool:
-        """Return whether the definition could not be parsed, and contains this keyword."""
+        """Return whether the table's DDL failed to parse and contains `keyword`."""
         return isinstance(self.definition, tree.Unknown) and keyword in _names_in(self.definition)
 
     @cached_property
     def autoincrement(self) -> bool:
-        """Whether its keys are never used again."""
+        """Whether the primary key uses AUTOINCREMENT, so that rowids are never reused."""
         if "autoincrement" not in self.lower_sql:
             return False
         keys = self.definition.walk(tree.PrimaryKey)
@@ -289,14 +289,14 @@ class Table:
 
     @cached_property
     def checks(self) -> Sequence[tree.Check | tree.Unknown]:
-        """Its CHECK constraints; the whole definition if the grammar does not know it."""
+        """The table's CHECK constraints, or the whole definition if it cannot be parsed."""
         if isinstance(self.definition, tree.Unknown):
             return [self.definition]
         return [*self.definition.walk(tree.Check)]
 
     @cached_property
     def resolves_conflicts(self) -> bool:
-        """Whether a constraint may have an ON CONFLICT clause of its own."""
+        """Whether any constraint may have an ON CONFLICT clause."""
         return self._may_hide("conflict") or any(
             isinstance(each, tree.PrimaryKey | tree.Unique | tree.NotNull) and each.resolution
             for each in self.definition.walk(tree.Constraint)
@@ -304,7 +304,7 @@ class Table:
 
     @cached_property
     def foreign_keys(self) -> list[ForeignKey]:
-        """Its REFERENCES clauses. If the grammar does not know the definition, each has all its columns."""
+        """The table's foreign keys. If the DDL cannot be parsed, each key lists every column."""
         if "references" not in self.lower_sql:
             return []
         if isinstance(self.definition, tree.Unknown):
@@ -333,13 +333,13 @@ class Table:
         return {name: each.name.text.upper() for name, each in self._of_columns(tree.Collation)}
 
     def collation(self, column: Column) -> str:
-        """Return the collation that comparisons of the column use, in upper case; empty if it is not known."""
+        """Return the column's collation name in uppercase, or "" if it is unknown."""
         name = self._collations.get(fold(column.name), "BINARY")
         return "" if self.has_other_nocase and name == "NOCASE" else name
 
     @cached_property
     def _generated_from(self) -> Mapping[str, frozenset[str]]:
-        """The names in the expression of each generated column; all are folded."""
+        """A mapping from each generated column to the names in its expression, all folded."""
         if isinstance(self.definition, tree.Unknown):
             generated = (name for name, column in self._columns.items() if column.generated)
             return dict.fromkeys(generated, frozenset(self._columns))
@@ -347,15 +347,15 @@ class Table:
 
     @cached_property
     def primary_key(self) -> tuple[Column, ...]:
-        """The columns of the primary key in their order there."""
+        """The primary key columns, in key order."""
         key = [column for column in self.columns if column.primary_key]
         return tuple(sorted(key, key=lambda column: column.primary_key))
 
     @cached_property
     def rowid_column(self) -> Column | None:
-        """The INTEGER PRIMARY KEY that is the rowid, or None.
+        """The INTEGER PRIMARY KEY column that aliases the rowid, or None.
 
-        `INTEGER PRIMARY KEY DESC` is not: it has an index of origin pk.
+        `INTEGER PRIMARY KEY DESC` is not a rowid alias. It has a separate index with origin "pk".
         """
         key = self.primary_key
         if (
@@ -369,13 +369,13 @@ class Table:
 
     @property
     def rowid_name(self) -> str | None:
-        """A name of the rowid, or None if columns have taken all of them."""
+        """A column name that selects the rowid, or None if the rowid is absent or shadowed."""
         if self.rowid_column is not None:
             return self.rowid_column.name
         return next(filter(self.is_rowid, ROWID_NAMES), None)
 
     def is_rowid(self, name: str) -> bool:
-        """Return whether the name means the rowid: it is one of its three, and no column has it."""
+        """Return whether `name` is a built-in rowid alias that no real column shadows."""
         return (
             fold(name) in ROWID_NAMES
             and self.kind == "table"
@@ -385,7 +385,7 @@ class Table:
 
     @cached_property
     def check_sources(self) -> Volatility:
-        """The volatile inputs of its CHECKs, such as the clock."""
+        """The volatile inputs, such as the clock, that the CHECK constraints use."""
         found = Volatility.NONE
         for check in self.checks:
             found |= sources_of(check)
@@ -393,18 +393,17 @@ class Table:
 
     @cached_property
     def pure_functions(self) -> frozenset[str]:
-        """The functions in its CHECKs, generated columns and indexes, where SQLite does not allow 'now'."""
+        """The functions used in CHECKs, generated columns and indexes, where 'now' is forbidden."""
         indexes = filter(None, (index.definition for index in self.indexes))
         nodes = (*self.checks, *self.definition.walk(tree.Generated), *indexes)
         return frozenset(call.function for node in nodes for call in node.walk(tree.FunctionCall))
 
     @cached_property
     def unique_indexes(self) -> tuple[Index, ...]:
-        """The indexes that allow no duplicates."""
         return tuple(index for index in self.indexes if index.unique)
 
     def depends_on(self, index: Index) -> frozenset[str]:
-        """Return the columns, folded, on which the entries of an index of this table depend; perhaps more."""
+        """Return the folded names of all columns that `index` may depend on."""
         named = {fold(name) for name in index.columns if name is not None}
         if index.definition is not None:
             named |= _names_in(index.definition)
@@ -413,13 +412,17 @@ class Table:
 
     @cached_property
     def unique_columns(self) -> frozenset[str]:
-        """The columns, folded, on which the primary key and the unique indexes depend; perhaps more."""
+        """The folded names of all columns that the primary key or a unique index may depend on."""
         key = frozenset(fold(column.name) for column in self.primary_key)
         return key.union(*map(self.depends_on, self.unique_indexes))
 
     @cached_property
     def keys(self) -> tuple[tuple[Column, ...], ...]:
-        """The unique keys whose columns are NOT NULL and indexed in their own collations. The rowid comes first."""
+        """The keys that identify a row, starting with the rowid alias if there is one.
+
+        A unique index qualifies if it is not partial, and all its columns are NOT NULL and indexed
+        with their declared collations.
+        """
         found: list[tuple[Column, ...]] = (
             [(self.rowid_column,)] if self.rowid_column is not None else []
         )
@@ -434,19 +437,19 @@ class Table:
 
     @property
     def insertable(self) -> tuple[Column, ...]:
-        """The columns that an INSERT without a list of columns fills."""
+        """The columns that an INSERT fills when it has no column list."""
         return tuple(column for column in self.columns if not column.hidden)
 
 
 @dataclass(frozen=True, eq=False)
 class Schema:
-    """The tables, views and triggers of the main database by folded names, and whether foreign keys are enforced.
+    """A snapshot of the main database's tables, views and triggers, keyed by folded name.
 
-    `tracked` maps each table that has triggers of the driver to the SQL of these, by their names. They record the
-    writes of other programs, and are not among `triggers`.
+    `tracked` maps each tracked table to {trigger name: DDL} for the driver's triggers, which record
+    writes by other drivers. These triggers are not included in `triggers`.
 
-    `version` is SQLite's schema cookie, which nodes may count differently. Schemas are compared by identity, so
-    that they can be keys of caches.
+    `version` is SQLite's schema cookie, which may differ between nodes. Schemas compare by identity
+    so that they can be used as cache keys.
     """
 
     version: int
@@ -457,26 +460,26 @@ class Schema:
     tracked: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     objects: Objects = field(default_factory=dict, repr=False)
     size_of_tables: int = 0  # the result of SIZE_OF_TABLES
-    # Views and virtual tables with their columns, once the server has described them; None if broken.
+    # Columns of views and virtual tables, fetched on demand. None marks a broken object.
     described: dict[View | Table, Table | None] = field(default_factory=dict, repr=False)
-    # True in the copy of a schema that plans writes under PRAGMA recursive_triggers.
+    # True in the schema copy used to plan writes under PRAGMA recursive_triggers.
     has_recursion: bool = False
 
     @cached_property
     def keep(self) -> Callable[..., Any]:
-        """`keep(function, *arguments)` calls a pure function through a cache that dies with this schema."""
+        """A per-schema cache: `keep(function, *arguments)` memoizes a call to a pure function."""
         return sized_cache(call)
 
     def drop_plans(self) -> None:
-        """Free the cache of `keep` now. Its cycle with the schema would wait for the garbage collector."""
+        """Free the `keep` cache now. A reference cycle would keep it alive until the next GC."""
         vars(self).pop("keep", None)
 
     def table(self, name: str) -> Table | None:
-        """Return the table of this name, in any case."""
+        """Look up a table by name, ignoring case."""
         return self.tables.get(fold(name))
 
     def view(self, name: str) -> View | None:
-        """Return the view of this name, in any case."""
+        """Look up a view by name, ignoring case."""
         return self.views.get(fold(name))
 
     @cached_property
@@ -485,22 +488,22 @@ class Schema:
 
     @cached_property
     def user_objects(self) -> Objects:
-        """`objects` without the tables of SQLite and of the driver."""
+        """The schema objects, excluding SQLite's and the driver's internal tables."""
         return filter_user_objects(self.objects)
 
     @cached_property
     def owners(self) -> Mapping[str, str]:
-        """The table or view of each index and trigger. Names are folded."""
+        """A mapping from each index and trigger to its table or view. Names are folded."""
         return {fold(each.name): name for name, own in self.objects.items() for each in own[1:]}
 
     def has_same_objects(self, other: Schema | None) -> bool:
-        """Return whether another schema differs at most in the tables of SQLite and of the driver."""
+        """Return whether `other` has the same schema objects, ignoring internal tables."""
         return other is self or (other is not None and other.user_objects == self.user_objects)
 
     def texts_of(self, name: str) -> Sequence[str]:
-        """Return the sorted SQL of a table or view (folded), and of its indexes and triggers.
+        """Return the sorted DDL statements for a table or view and its indexes and triggers.
 
-        For an object of the driver, the name stands in place of the SQL.
+        `name` must be folded. The driver's internal objects are listed by name instead of by DDL.
         """
         if name not in self._texts and name in self.objects:
             self._texts[name] = sorted(
@@ -512,11 +515,11 @@ class Schema:
 
     @cached_property
     def references(self) -> Mapping[str, Sequence[tuple[str, tree.ForeignKeyClause]]]:
-        """For each parent table, the foreign keys that refer to it, with their tables. Names are folded."""
+        """A mapping from each parent table to its (child table, foreign key) pairs, all folded."""
         return _References(self.tables)
 
     def children_of(self, parent: str) -> list[str]:
-        """Return the tables that have a foreign key to this one. Names are folded."""
+        """Return the tables that have a foreign key to `parent`. Names are folded."""
         named = _naming(self.tables, parent)
         return [
             name for name, table in named if any(key.parent == parent for key in table.foreign_keys)
@@ -528,13 +531,13 @@ class Schema:
 
 
 def _naming(tables: Mapping[str, Table], name: str) -> Iterator[tuple[str, Table]]:
-    """Yield the tables whose texts may have a folded name. The others need not be parsed."""
-    word = max(re.split("[\"'`]", name), key=len)  # this part is the same in all quotes
+    """Yield the tables whose DDL may mention the folded `name`, without parsing any DDL."""
+    word = max(re.split("[\"'`]", name), key=len)  # this part is unaffected by the quoting style
     return (each for each in tables.items() if word in each[1].lower_sql)
 
 
 class _References(Mapping[str, Sequence[tuple[str, tree.ForeignKeyClause]]]):
-    """`Schema.references`. It looks for the keys of a parent when they are first asked for."""
+    """The lazy mapping behind `Schema.references`. Each parent is resolved on first access."""
 
     def __init__(self, tables: Mapping[str, Table]) -> None:
         self._tables = tables
@@ -547,7 +550,7 @@ class _References(Mapping[str, Sequence[tuple[str, tree.ForeignKeyClause]]]):
             named = _naming(self._tables, parent)
             keys = ((name, key) for name, table in named for key in table.key_clauses)
             found = [each for each in keys if each[1].parent.folded == parent]
-            if parent in self._tables:  # a program may name any number of others
+            if parent in self._tables:  # caching unknown names could grow without limit
                 self._found[parent] = found
         if not found:
             raise KeyError(parent)
@@ -569,13 +572,13 @@ class _References(Mapping[str, Sequence[tuple[str, tree.ForeignKeyClause]]]):
 
 
 def written_table(statement: Statement, schema: Schema | None) -> Table | None:
-    """Return the table that an INSERT, UPDATE or DELETE names; None if it is not known."""
+    """Return the target table of an INSERT, UPDATE or DELETE, or None if it is unknown."""
     if schema is None or not isinstance(statement.tree, tree.Write):
         return None
     return schema.tables.get(statement.tree.target.name.folded)
 
 
 def filter_user_objects(objects: Objects) -> Objects:
-    """Return the objects of all tables and views but those of SQLite and of the driver."""
+    """Return `objects` without SQLite's and the driver's internal tables."""
     own = (INTERNAL_PREFIX, "sqlite_")
     return {name: each for name, each in objects.items() if not name.startswith(own)}

@@ -1,8 +1,8 @@
-"""The queries that describe a schema, and the code that builds a `Schema` from their results.
+"""Schema introspection queries, and the code that builds a `Schema` from their results.
 
-`SCHEMA_QUERIES` fetch everything. `SchemaDiffQuery` sends a checksum for each table that the
-driver knows, and gets only
-the tables that differ. Without it, each step of a migration would transfer and parse the whole schema again.
+`SCHEMA_QUERIES` fetch the whole schema. `SchemaDiffQuery` sends a checksum for each cached table
+and fetches only the tables that have changed. Otherwise, every migration step would transfer and
+parse the whole schema again.
 """
 
 from __future__ import annotations
@@ -30,44 +30,46 @@ from pyrqlite._sql.schema import (
 
 T = TypeVar("T")
 
-# Search the texts of tables for foreign keys with actions. The server has to do that, and it has no tree.
-
 _WORD = re.compile("[a-z0-9_]*")
 _ACTIONS = ("cascade", "set")
 _MAX_SEARCHED_PARENTS = 20
 
 
 class ActionSearch:
-    """A text search for foreign keys with CASCADE or SET that refer to one of these parents (folded).
+    """A DDL text search for foreign keys to `parents` that have a CASCADE or SET action.
 
-    It is for the server, which has only the texts of the tables and no syntax tree. It may have false positives.
+    The search runs on the server, where no syntax tree is available, so it may have false
+    positives. Parent names must be folded.
     """
 
     def __init__(self, parents: Iterable[str]) -> None:
-        # This part of a name is the same in all quotes.
+        # The longest word in a name is unaffected by the quoting style.
         words = sorted({max(_WORD.findall(name), key=len) for name in parents})
         if len(words) > _MAX_SEARCHED_PARENTS:
             # Match any parent: each pattern deepens the expression, and is tried on every table.
             words = [""]
-        # The patterns for GLOB, of which one matches such a text in lower case.
+        # GLOB patterns for lowercased DDL. A match on any pattern counts.
         self.globs = [f"*references*{word}*{action}*" for word in words for action in _ACTIONS]
         self._pattern = re.compile(
             f"(?>.*?references).*(?:{'|'.join(words)}).*(?:{'|'.join(_ACTIONS)})", re.DOTALL
         )
 
     def may_find(self, definition: str) -> bool:
-        """Return whether the server may find a text. An extension may change what lower() does beyond ASCII."""
+        """Return whether the server's search may match `definition`.
+
+        Non-ASCII DDL always counts as a match, because an extension may have overridden lower().
+        """
         return bool(self._pattern.match(definition.lower())) or not definition.isascii()
 
 
-# The bytes of the definitions of the user's tables. A node may create sqlite_stat1 at any time.
+# Total DDL size in bytes, for user tables only: a node may create sqlite_stat1 at any time.
 SIZE_OF_TABLES = (
     "SELECT coalesce(sum(length(CAST(sql AS BLOB))), 0) FROM main.sqlite_schema"
     f" WHERE type = 'table' AND name NOT GLOB 'sqlite_*' AND name NOT GLOB '{INTERNAL_PREFIX}*'"
 )
-# One JSON text each, for the {objects} and the {tables} that are asked for.
-# Keep the query of sqlite_schema first: it makes a connection with an old schema load the new one.
-# The pragmas leave out virtual tables and views, because a broken one would fail them all.
+# Each query returns one JSON string for the selected {objects} or {tables}.
+# Keep the sqlite_schema query first: it makes a server connection reload a stale schema.
+# The column and index queries skip virtual tables and views, since a broken object would fail them.
 _QUERIES = (
     "SELECT json_group_array(json_array(type, name, tbl_name, sql, s.rowid{more})) FROM {objects}",
     f"SELECT json_array(schema_version, foreign_keys, ({SIZE_OF_TABLES}))"
@@ -86,9 +88,11 @@ SCHEMA_QUERIES = tuple(
     for each in _QUERIES
 )
 
-# SQLite has no hash function. This one takes 7 bytes of a text as a number, which JSON5 reads in hexadecimal.
+# SQLite has no hash function, so compute a polynomial hash over 7-byte groups. Each group is
+# converted to an integer by parsing it as a JSON5 hexadecimal number.
 _PRIME, _FACTOR, _BYTES_PER_CHUNK = 2**47 - 115, 46_337, 56
-# Each step copies the rest of the text. So the checksum is only of its start, and a longer text is always sent.
+# Each recursion step copies the remaining DDL, so only a prefix is hashed. Longer DDL is always
+# fetched again.
 _MAX_BYTES = 32_768
 
 
@@ -136,12 +140,12 @@ def _changes_query() -> str:
 
 # For a small schema, describing all tables and views is faster than computing their checksums.
 _MAX_SMALL_SCHEMA = 16
-# It reports all checksums that it was given as missing.
+# Echoing ?1 reports every cached checksum as stale, so no cached table is kept.
 _FULL_QUERY = f"SELECT {', '.join(f'({each})' for each in SCHEMA_QUERIES)}, ?1"
 
 
 class SchemaDiffQuery:
-    """A query for the tables and views that differ from a `known` schema, with their indexes and triggers."""
+    """A query that fetches only the schema objects that have changed since the `known` schema."""
 
     def __init__(self, known: Schema | None) -> None:
         self._known = known
@@ -155,12 +159,12 @@ class SchemaDiffQuery:
 
     @property
     def wire_statement(self) -> list[str]:
-        """The text and its parameter."""
+        """The SQL, followed by its parameter: a JSON array of the cached checksums."""
         query = _FULL_QUERY if self._is_small else _changes_query()
         return [query, json.dumps([*self._checksums.values()], separators=(",", ":"))]
 
     def schema(self, row: Sequence[str]) -> Schema:
-        """Return the schema from the one row of the answer. If nothing has changed, that is the known one."""
+        """Build the schema from the result row. Return the known schema if nothing has changed."""
         *schema_texts, missed = row
         gone = {*json.loads(missed)}
         kept = (name for name, checksum in self._checksums.items() if checksum not in gone)
@@ -168,9 +172,9 @@ class SchemaDiffQuery:
 
 
 def objects_in(schema_text: str) -> dict[str, Sequence[SchemaObject]]:
-    """Return the objects in the answer to the first of SCHEMA_QUERIES, by the folded name of their table or view.
+    """Parse the result of `SCHEMA_QUERIES[0]` and group the objects by folded table or view name.
 
-    The table or view itself is the first in its list, before its indexes and triggers.
+    Each list starts with the table or view itself, followed by its indexes and triggers.
     """
     found: dict[str, list[SchemaObject]] = {}
     for each in sorted(starmap(SchemaObject, json.loads(schema_text)), key=_order):
@@ -179,23 +183,24 @@ def objects_in(schema_text: str) -> dict[str, Sequence[SchemaObject]]:
 
 
 def describes(objects: str, header: str, schema: Schema) -> bool:
-    """Return whether the answers to the first two of SCHEMA_QUERIES are those of this schema."""
+    """Return whether the results of the first two `SCHEMA_QUERIES` match `schema`."""
     expected = [schema.version, schema.enforces_foreign_keys, schema.size_of_tables]
     return json.loads(header) == expected and objects_in(objects) == schema.objects
 
 
 def _order(found: SchemaObject) -> tuple[int, int]:
-    """Sort as VACUUM does, so that all nodes agree."""
+    """Return a sort key that orders schema objects as VACUUM does, so that all nodes agree."""
     return {"table": 0, "view": 0, "index": 1}.get(found.kind, 2), found.place
 
 
 def schema_from_rows(
     schema_texts: Sequence[str], previous: Schema | None = None, kept: Iterable[str] = ()
 ) -> Schema:
-    """Return the schema that the answers to SCHEMA_QUERIES describe, one JSON text for each query.
+    """Build a schema from the results of `SCHEMA_QUERIES`, given as one JSON string per query.
 
-    The answers may leave out the tables and views that are `kept` from the `previous` schema. Unchanged objects are
-    shared with `previous`, so they are not parsed again. If nothing has changed, return `previous` itself.
+    The results may omit the tables and views named in `kept`, which are taken from `previous`.
+    Unchanged objects are shared with `previous` to avoid parsing them again. If nothing has
+    changed, return `previous` itself.
     """
     old = previous or Schema(0, False, {}, {}, {})
     [version, enforces, size], *of_tables = map(json.loads, schema_texts[1:])
@@ -224,7 +229,7 @@ def _only(found: Mapping[str, T], names: set[str]) -> dict[str, T]:
 def _views_and_triggers(
     objects: Objects,
 ) -> tuple[dict[str, View], dict[str, Sequence[Trigger]], dict[str, Mapping[str, str]]]:
-    """Return the `views`, `triggers` and `tracked` of a `Schema` that has these objects."""
+    """Build a schema's `views`, `triggers` and `tracked` mappings from `objects`."""
     views: dict[str, View] = {}
     triggers: dict[str, Sequence[Trigger]] = {}
     tracked: dict[str, Mapping[str, str]] = {}
@@ -246,7 +251,7 @@ def _tables(
     triggers: Mapping[str, Sequence[Trigger]],
     unchanged: Mapping[str, Table],
 ) -> dict[str, Table]:
-    """Return the tables in the decoded answers to the last three SCHEMA_QUERIES, reusing the `unchanged` ones."""
+    """Build tables from the last three `SCHEMA_QUERIES` results, reusing `unchanged` tables."""
     listed, columns, indexes = schema_texts
     texts = {
         each.name: each.sql or ""

@@ -1,10 +1,10 @@
-"""Check a file of SQL, such as a dump, before a server runs it.
+"""Validate an SQL file, such as a dump, before sending it to the server.
 
-The file runs on the connection through which each node writes. If it was truncated, it would leave a transaction
-open there; if it sets a PRAGMA, the setting would stay for all clients. So this module finds out whether a file is
-complete, which statements to skip, and which settings to restore.
+The file runs on each node's shared write connection. A truncated file would leave a transaction
+open there, and a PRAGMA would stay in effect for all clients. This module determines whether a file
+is complete, which statements to skip, and which settings to restore afterwards.
 
-Files may be large. They are mapped into memory, and only the statements that matter here are parsed.
+Files can be large, so they are memory-mapped and only the relevant statements are parsed.
 """
 
 from __future__ import annotations
@@ -25,8 +25,8 @@ from pyrqlite.errors import ProgrammingError
 
 _MIB = 1 << 20
 _STRINGS = rb"""'[^']*'|"[^"]*"|`[^`]*`|\[[^\]]*\]|--[^\n]*|/\*.*?(?:\*/|\Z)"""
-# Matches up to the next semicolon outside of strings and comments, or up to a string that is never closed. SQLite
-# allows a comment that is never closed. The number of repetitions is limited, since the matcher remembers each.
+# Match up to the next semicolon outside strings and comments, or up to an unterminated string.
+# SQLite allows unterminated comments. Repetitions are capped to bound the regex engine's memory.
 _PARTS = re.compile(rb"""(?:[^;'"`\[/-]+|%s|[/-]){0,1000}(;)?""" % _STRINGS, re.DOTALL)
 _LEAD = re.compile(
     rb"""(?:\s|--[^\n]*\n|/\*.*?(?:\*/|\Z)|\xef\xbb\xbf)*(\w+(?:\s+\w+){0,2})?""", re.DOTALL
@@ -40,7 +40,7 @@ _ABOUT_OWN_TABLE = re.compile(
 _INSERT = re.compile(rb"""\s*INSERT\s+INTO\s+(?:(?:"[^"]*")+|\w+)(?=[\s(])""", re.IGNORECASE)
 _UPSERT = re.compile(rb"CONFLICT", re.IGNORECASE)
 _DUMP_VERBS = ("ANALYZE", "CREATE", "DELETE", "INSERT")
-# The settings that a file may change while it runs. On a server they are off, except foreign keys with -fk.
+# Settings that a file may change temporarily. All default to off, except foreign_keys with -fk.
 _RESTORABLE = words(
     """
     case_sensitive_like defer_foreign_keys foreign_keys ignore_check_constraints legacy_alter_table
@@ -51,14 +51,16 @@ _RESTORABLE = words(
 
 @dataclass
 class ScriptFile:
-    """What a file of SQL does.
+    """The result of analyzing an SQL file.
 
-    `tables`: the tables that it creates without IF NOT EXISTS.
-    `settings`: the PRAGMAs that it sets.
-    `skipped`: the byte ranges that must not reach a server. These are statements that change no data, such as
-    `PRAGMA journal_mode = OFF`, and those that create and fill the driver's tables: the database keeps its own.
-    `children`: its tables with foreign keys, if it is a dump that needs them off and does not say so. Its own BEGIN
-    and COMMIT are then skipped too.
+    Attributes:
+        tables: The tables that the file creates without IF NOT EXISTS.
+        settings: The PRAGMAs that the file sets.
+        skipped: Byte ranges that must not be sent. They cover statements that change no data, such
+            as `PRAGMA journal_mode = OFF`, and statements that create or fill the driver's internal
+            tables, since the target database has its own.
+        children: The tables that have foreign keys. Set only for a dump that needs foreign keys
+            disabled but does not disable them. The dump's BEGIN and COMMIT are then skipped too.
     """
 
     has_transactions: bool = False
@@ -69,8 +71,8 @@ class ScriptFile:
     children: list[str] = field(default_factory=list)
 
     def cleanup(self) -> list[str]:
-        """Return the statements that restore a server's settings after the file has run, but for foreign keys."""
-        # RESET also reads the schema again, to which the file may have added virtual tables.
+        """Return the PRAGMAs that undo the file's settings, except for foreign_keys."""
+        # RESET also reloads the schema, in case the file added virtual tables.
         names = sorted(self.settings - {"foreign_keys"})
         return [
             f"PRAGMA {name}={'RESET' if name == 'writable_schema' else 'OFF'}" for name in names
@@ -78,12 +80,16 @@ class ScriptFile:
 
 
 def with_semicolon(sql: str) -> str:
-    """Return a statement of `sqlite_schema` with its semicolon. The statement may end inside of a comment."""
+    """Append a semicolon to DDL from `sqlite_schema`, closing any trailing comment first."""
     return next(sql + end for end in (";", "\n;", "*/;") if _is_complete(sql + end))
 
 
 def with_if_not_exists(sql: str) -> str:
-    """Return a CREATE TABLE of `sqlite_schema` with IF NOT EXISTS. SQLite stores the first words in one form."""
+    """Add IF NOT EXISTS to table DDL from `sqlite_schema`, where the prefix is normalized.
+
+    >>> with_if_not_exists("CREATE TABLE t (a)")
+    'CREATE TABLE IF NOT EXISTS t (a)'
+    """
     return "CREATE TABLE IF NOT EXISTS" + sql.removeprefix("CREATE TABLE")
 
 
@@ -94,10 +100,11 @@ def _is_complete(sql: str) -> bool:
 
 
 def check_script(file: BinaryIO, name: str) -> ScriptFile:
-    """Return what the SQL in this file does. `file` must be a real file, and not empty.
+    """Validate and analyze an SQL file. `file` must be a non-empty file on disk.
 
-    Raises ProgrammingError if the SQL is not complete, and NotSupportedError if it would change the server's
-    connection for good.
+    Raises:
+        ProgrammingError: The file is incomplete or is not UTF-8 text.
+        NotSupportedError: The file would permanently change the server's connection state.
     """
     with _mapped(file) as text:
         if text.find(b"\0") >= 0:
@@ -107,9 +114,9 @@ def check_script(file: BinaryIO, name: str) -> ScriptFile:
 
 
 def outline(file: BinaryIO, name: str) -> tuple[list[Statement], list[range]]:
-    """Return the statements of a dump without their rows, and the places of BEGIN and COMMIT.
+    """Return a dump's statements without row data, and the byte ranges of BEGIN and COMMIT.
 
-    PRAGMAs are left out. If the file has other statements than dumps have, both lists are empty.
+    PRAGMAs are omitted. Both lists are empty if the file has a statement that dumps never contain.
     """
     statements, places, end = [], [], 0
     with _mapped(file) as text:
@@ -128,7 +135,7 @@ def outline(file: BinaryIO, name: str) -> tuple[list[Statement], list[range]]:
 
 
 def _mapped(file: BinaryIO) -> mmap.mmap:
-    """Map a file, and keep its position. Windows moves that, and a buffered file would then read other bytes."""
+    """Memory-map a file, preserving its offset. Windows moves it, which breaks buffered reads."""
     position = os.lseek(file.fileno(), 0, os.SEEK_CUR)
     text = mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ)
     os.lseek(file.fileno(), position, os.SEEK_SET)
@@ -154,7 +161,7 @@ def _check_statements(text: mmap.mmap, name: str) -> ScriptFile:
     while position < len(text):
         start = position
         verb, position = _statement(text, start, name)
-        if verb == "EXPLAIN":  # SQLite applies some PRAGMAs even if it only explains them
+        if verb == "EXPLAIN":  # some PRAGMAs take effect even under EXPLAIN
             script.skipped.append(range(start, position))
         elif verb in ("ATTACH", "CREATE", "PRAGMA"):
             _record(script, text[start:position].decode(), range(start, position))
@@ -178,9 +185,9 @@ def _check_statements(text: mmap.mmap, name: str) -> ScriptFile:
 
 
 def _open_after(opened: list[str | None], sql: str) -> list[str | None]:
-    """Return the savepoints that are open after this statement, the newest first. None stands for BEGIN."""
+    """Return the savepoint stack after `sql` has run, newest first. None represents BEGIN."""
     match parse(sql).tree:
-        case tree.Begin() | tree.Unknown():  # a statement that was cut ends nothing
+        case tree.Begin() | tree.Unknown():  # a truncated statement cannot end the transaction
             return [None, *opened]
         case tree.Savepoint(name):
             return [name.folded, *opened]
@@ -211,7 +218,7 @@ def _record(script: ScriptFile, sql: str, place: range) -> None:
 
 
 def _statement(text: mmap.mmap, start: int, name: str) -> tuple[str, int]:
-    """Return the first word of the statement that starts here, in upper case, and the position after it."""
+    """Return the uppercase first word and the end offset of the statement at offset `start`."""
     end = _part_end(text, start, name)
     lead = _LEAD.match(text, start, end)
     if lead is None or lead[1] is None:
@@ -223,7 +230,7 @@ def _statement(text: mmap.mmap, start: int, name: str) -> tuple[str, int]:
 
 
 def _part_end(text: mmap.mmap, start: int, name: str) -> int:
-    """Return the position after the next semicolon, or the end of the text."""
+    """Return the offset just past the next semicolon, or the end of the file."""
     end = start
     while end < len(text):
         parts = _PARTS.match(text, end)

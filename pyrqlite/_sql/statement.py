@@ -1,9 +1,9 @@
-"""Turn a text into a `Statement`: its kind, its placeholders and, on first use, its syntax tree.
+"""Parse SQL text into a `Statement`, with its kind, placeholders and lazily built syntax tree.
 
-The kind decides the route of a statement: a write that was taken for a read would bypass the Raft log. So all but
-the tree comes from the tokens, and is known even if the grammar does not know the statement.
+The kind determines routing: a write mistaken for a read would bypass the Raft log. The kind and the
+placeholders are therefore derived from tokens, and are available even if the parser fails.
 
-`parse` caches by text, so a program that repeats a statement pays for this once.
+`parse` caches its results, so a repeated statement is parsed only once.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from pyrqlite._sql.writing_functions import is_writing_function
 from pyrqlite.errors import ProgrammingError
 from pyrqlite.types import Value, adapt
 
-# `may_write` also gets statements for other kinds of databases, so it uses these patterns and not the grammar.
+# `may_write` also receives SQL for other databases, so it uses regexes instead of the parser.
 
 _READ = re.compile(
     r"[\s(]*(SELECT|VALUES|SHOW|PRAGMA|SET|BEGIN|SAVEPOINT|RELEASE|ROLLBACK)\b", re.I
@@ -40,12 +40,12 @@ _WRITE = re.compile(r"\b(INSERT|UPDATE|DELETE|REPLACE|MERGE)\b", re.I)
 
 
 def may_write(sql: str) -> bool:
-    """Return whether a statement may change data. One that is not recognized counts as a write."""
+    """Return whether a statement may change data. Unrecognized statements count as writes."""
     return bool(_WRITE.search(sql)) if _WITH.match(sql) else not _READ.match(sql)
 
 
 class StatementKind(enum.Enum):
-    """How a statement has to be treated."""
+    """The category of a statement, which determines how the driver executes it."""
 
     EMPTY = "empty"
     READ = "read"  # SELECT, VALUES
@@ -56,7 +56,7 @@ class StatementKind(enum.Enum):
     EXPLAIN = "explain"
     CONTROL = "control"  # BEGIN, COMMIT, END, ROLLBACK, SAVEPOINT, RELEASE
     ATTACHMENT = "attachment"  # ATTACH, DETACH
-    UNKNOWN = "unknown"  # not SQL as SQLite knows it: the server says what is wrong
+    UNKNOWN = "unknown"  # not an SQLite statement; the server reports the error
 
 
 _KINDS = {
@@ -71,68 +71,68 @@ _KINDS = {
     ),
     **dict.fromkeys(("ATTACH", "DETACH"), StatementKind.ATTACHMENT),
 }
-# The results of these functions depend on what a connection has done before.
+# These functions depend on the connection's earlier writes.
 STATE_FUNCTIONS = frozenset({"last_insert_rowid", "changes", "total_changes"})
 _BEFORE_TRIGGER = ("EXPLAIN", "QUERY", "PLAN", "CREATE", "TEMP", "TEMPORARY")
 _TEMPORARY = {("create", "temp"), ("create", "temporary"), ("temp", ".")}
 _STATISTICS = frozenset({"sqlite_stat1", "sqlite_stat2", "sqlite_stat3", "sqlite_stat4"})
-# A larger statement is not cached: with its rewritten forms, it would displace all others.
+# Larger statements are not cached, because they and their rewrites would evict everything else.
 _MAX_CACHED_BYTES = MAX_BYTES // 2
-# A text up to this length is always below that limit.
+# SQL text up to this length always fits within _MAX_CACHED_BYTES.
 _CACHED_LENGTH = 16_384
 
 
-@dataclass(frozen=True, eq=False)  # compared by identity: parse() gives one object for one text
+@dataclass(frozen=True, eq=False)  # compared by identity, since parse() caches its results
 class Statement(SharedObject):
-    """One SQL statement, without the blanks, comments and semicolons around it."""
+    """A single SQL statement, stripped of surrounding whitespace, comments and semicolons."""
 
     text: str
-    tokens: tuple[Token, ...]  # without blanks and comments; only for this package
-    verb: str  # the first keyword, or the one after a WITH clause
+    tokens: tuple[Token, ...]  # excludes whitespace and comments; private to this package
+    verb: str  # the first keyword, skipping any WITH clause
     kind: StatementKind
     placeholders: Placeholders
-    without_returning: str  # the text before the RETURNING of a write; else all of it
-    locks: bool = False  # FOR UPDATE was at its end; SQLite does not know that, so it is cut off
-    locking: LockingClause = NO_CLAUSE  # the details of that clause
-    is_stateless: bool = False  # a query with none of `locks`, `calls_state` and `may_write`
-    recurs: bool = False  # the text is likely to come back, so its plan is worth keeping
-    is_dml: bool = False  # its kind is WRITE
-    calls_state: bool = False  # it may call one of the STATE_FUNCTIONS
-    may_write: bool = False  # a query that may call a function that is known to write
+    without_returning: str  # `text` without any RETURNING clause
+    locks: bool = False  # the query had a FOR UPDATE clause, which is removed from `text`
+    locking: LockingClause = NO_CLAUSE  # the parsed FOR UPDATE clause
+    is_stateless: bool = False  # a query for which `locks`, `calls_state` and `may_write` are false
+    recurs: bool = False  # likely to be executed again, so its plan is worth caching
+    is_dml: bool = False  # `kind` is WRITE
+    calls_state: bool = False  # may call one of the STATE_FUNCTIONS
+    may_write: bool = False  # a query that may call a function known to write
     is_legacy_alter: bool = False  # an ALTER TABLE that runs with PRAGMA legacy_alter_table
-    estimated_bytes: int = 0  # with its tree and the rewritten texts of its plan
+    estimated_bytes: int = 0  # memory use, including the syntax tree and the plan's rewritten SQL
 
     @cached_property
     def tree(self) -> AstNode:
-        """Its syntax tree, with spans in `text`; `tree.Unknown` if the grammar does not know it."""
+        """The syntax tree, or `tree.Unknown` if parsing fails. Spans are offsets into `text`."""
         numbers = {each.start: each.number for each in self.placeholders.all}
         return parse_tokens(self.text, self.tokens, numbers)
 
     @cached_property
     def is_temporary(self) -> bool:
-        """Whether it makes, changes or copies something of the TEMP database."""
+        """Whether this is DML or DDL that explicitly refers to the TEMP database."""
         return _is_temporary(self)
 
     @cached_property
     def feature(self) -> Feature | None:
-        """The newest SQL in it that some supported servers lack."""
+        """The newest SQL feature used, or None if all supported servers accept the statement."""
         return newest_feature(self.tree, self.text)
 
     @cached_property
     def statistics(self) -> frozenset[str]:
-        """SQLite's tables of statistics that it names."""
-        if "sqlite_stat" not in self.text.lower():  # it saves a walk through a long VALUES
+        """The sqlite_stat tables that the statement mentions."""
+        if "sqlite_stat" not in self.text.lower():  # avoid walking a long VALUES list
             return frozenset()
         return _STATISTICS.intersection(name.folded for name in self.tree.walk(tree.Name))
 
     @cached_property
     def is_version_independent(self) -> bool:
-        """Whether every node can compile it if one can."""
+        """Whether the statement is certain to compile either on all nodes or on none."""
         return not (self.feature or self.statistics or isinstance(self.tree, tree.Unknown))
 
     @cached_property
     def paddable_lists(self) -> frozenset[int]:
-        """The number of the last placeholder of each IN list that `in_lists` may extend."""
+        """The parameter numbers that end an IN list that is safe to pad. See `in_lists`."""
         if self.placeholders.has_names or not isinstance(self.tree, tree.Query | tree.Write):
             return frozenset()
         if any(not each.alias and each.has(tree.In) for each in self.tree.walk(tree.ResultColumn)):
@@ -145,15 +145,15 @@ class Statement(SharedObject):
         return frozenset(numbers)
 
     def variant(self, text: str) -> Statement:
-        """Parse a rewritten form of this statement. It is cached only if this statement `recurs`."""
+        """Parse a rewritten form of this statement, caching it only if `recurs` is true."""
         return parse(text) if self.recurs else parse_once(text)
 
     def text_of(self, node: AstNode) -> str:
-        """Return a node of the tree as it was written."""
+        """Return the original SQL text for a syntax tree node."""
         return self.text[node.start : node.stop]
 
     def bind(self, values: Sequence[object]) -> ParameterizedStatement:
-        """Return the statement with these values, which are in the order of their numbers."""
+        """Bind `values`, ordered by parameter number, to the statement."""
         if are_bound(values):
             return ParameterizedStatement(self, self, [*values])  # type: ignore[list-item]
         bound = bind(values, adapt)
@@ -164,11 +164,11 @@ class Statement(SharedObject):
 
     @cached_property
     def has_returning(self) -> bool:
-        """Whether it is a write with a RETURNING clause."""
+        """Whether the statement is a write with a RETURNING clause."""
         return len(self.without_returning) < len(self.text)
 
     def numbered(self, start: int, stop: int) -> str:
-        """Return a part of the text with a number after each `?`, so that it can be repeated."""
+        """Return `text[start:stop]` with each `?` as `?N`, so that the fragment can be repeated."""
         numbers = [
             Edit(each.start - start, each.stop - start, f"?{each.number}")
             for each in self.placeholders.all
@@ -179,10 +179,10 @@ class Statement(SharedObject):
 
 @dataclass(slots=True)
 class ParameterizedStatement:
-    """A statement with its values.
+    """A statement and its bound parameter values.
 
-    `statement` has its placeholders in the form that `values` need. `original` has them as they were written, which
-    shows in the names of columns.
+    In `statement`, placeholders may be wrapped in SQL that decodes `values`. `original` is the
+    unmodified statement, which determines the result column names.
     """
 
     original: Statement
@@ -191,9 +191,11 @@ class ParameterizedStatement:
 
 
 def parse(sql: str) -> Statement:
-    """Read the one statement in `sql`.
+    """Parse a single SQL statement, using the cache.
 
-    Raises ProgrammingError if there are two, or a NUL character; UnicodeEncodeError for lone surrogates.
+    Raises:
+        ProgrammingError: `sql` contains multiple statements or a NUL character.
+        UnicodeEncodeError: `sql` contains a lone surrogate.
     """
     if len(sql) <= _CACHED_LENGTH:
         return _parse_cached(sql)
@@ -204,7 +206,7 @@ def parse(sql: str) -> Statement:
 
 
 def split(script: str) -> list[str]:
-    """Return the statements of a script, each without the blanks, comments and semicolons around it."""
+    """Split a script into statements, stripping surrounding whitespace, comments and semicolons."""
     _check_text(script)
     return [_text_of(script, tokens) for tokens in _statements(script)]
 
@@ -217,11 +219,11 @@ def _check_text(sql: str) -> None:
     if "\0" in sql:
         raise ProgrammingError("the query contains a null character")
     if not sql.isascii():
-        sql.encode()  # raises UnicodeEncodeError for lone surrogates, as the standard library's sqlite3 does
+        sql.encode()  # like sqlite3, raise UnicodeEncodeError for lone surrogates
 
 
 def parse_once(sql: str) -> Statement:
-    """Read the one statement in `sql` without caching it, for a one-off text. Raises as `parse` does."""
+    """Like `parse`, but without caching. Use it for SQL that is unlikely to be repeated."""
     return _parse(sql, recurs=False)
 
 
@@ -236,13 +238,13 @@ def _parse(sql: str, recurs: bool = True) -> Statement:
         return Statement("", (), "", StatementKind.EMPTY, Placeholders(()), "")
     tokens = tuple(statements[0])
     text = _text_of(sql, tokens)
-    if recurs and text != sql:  # a tracing comment differs each time, but the plan does not
+    if recurs and text != sql:  # statements that differ only in a tracing comment share a plan
         return parse(text)
     if offset := tokens[0].start:
         tokens = tuple(Token(token.kind, token.text, token.start - offset) for token in tokens)
     verb = _verb(tokens)
     kind = _KINDS.get(verb, StatementKind.UNKNOWN)
-    lower = text.lower()  # quicker than the tokens of a long VALUES
+    lower = text.lower()  # searching the text is faster than scanning a long VALUES list's tokens
     locking, is_query = NO_CLAUSE, kind in (StatementKind.READ, StatementKind.EXPLAIN)
     if "for" in lower and "update" in lower and (is_query or kind is StatementKind.WRITE):
         cut, locking = cut_locking_clauses(text, tokens, is_query=is_query)
@@ -257,7 +259,7 @@ def _parse(sql: str, recurs: bool = True) -> Statement:
         and "(" in text
         and any(map(is_writing_function, _called(tokens)))
     )
-    parameter = TokenKind.PARAMETER  # looked up once, for a long VALUES
+    parameter = TokenKind.PARAMETER  # hoisted out of the loop for speed
     placeholders = Placeholders(
         ((token.start, token.text) for token in tokens if token.kind is parameter), text
     )
@@ -288,16 +290,16 @@ _long_statements: WeakValueDictionary[str, Statement] = WeakValueDictionary()
 
 @sized_cache
 def _keep_alive(sql: str, statement: Statement) -> None:
-    """Keep a long statement and its text in the cache, as the key of this call."""
+    """Keep a long statement alive. The cache holds a reference to this function's arguments."""
 
 
 def _called(tokens: Sequence[Token]) -> Iterator[str]:
-    """Yield what stands before each opening parenthesis, in lower case: all functions are among it."""
+    """Yield candidate function names: each token before an opening parenthesis, in lowercase."""
     return (token.name.lower() for token, following in pairwise(tokens) if following.text == "(")
 
 
 def _statements(sql: str) -> list[list[Token]]:
-    """Cut at semicolons, but not at those in the body of a trigger, which ends with `; END`."""
+    """Split tokens at semicolons, except inside a trigger body, which ends with `; END`."""
     tokens = significant(sql)
     if ";" not in sql:
         return [tokens] if tokens else []
@@ -331,15 +333,15 @@ def _body_ended(statement: Sequence[Token]) -> bool:
 
 
 def _before_returning(text: str, tokens: Sequence[Token]) -> str:
-    """Return a write without its RETURNING clause. The word is reserved, so it can mean nothing else."""
-    if "returning" not in text.lower():  # quicker than the tokens of a long VALUES
+    """Strip the RETURNING clause from a write. The keyword is reserved, so it is unambiguous."""
+    if "returning" not in text.lower():  # avoid scanning a long VALUES list's tokens
         return text
     starts = (token.start for token in reversed(tokens) if token.keyword == "RETURNING")
     return text[: next(starts, None)]
 
 
 def _verb(tokens: Sequence[Token]) -> str:
-    """Return the first keyword, or the one after a WITH clause."""
+    """Return the statement's first keyword, skipping any WITH clause."""
     if tokens[0].keyword != "WITH":
         return tokens[0].keyword
     depth = 0
@@ -351,15 +353,14 @@ def _verb(tokens: Sequence[Token]) -> str:
 
 
 def _is_temporary(statement: Statement) -> bool:
-    """Return whether the statement makes, changes or copies something of the TEMP database."""
     if statement.kind not in (StatementKind.WRITE, StatementKind.DDL):
         return False
-    if "temp" not in statement.text.lower():  # it saves a walk through a long VALUES
+    if "temp" not in statement.text.lower():  # avoid walking a long VALUES list
         return False
     match statement.tree:
         case tree.Create(is_temporary=True):
             return True
-        case tree.Unknown():  # `temp.x` may be a column, but nothing says so
+        case tree.Unknown():  # `temp.x` could also be a column, but assume that it is a table
             names = [fold(token.name) for token in statement.tokens]
             return not _TEMPORARY.isdisjoint(pairwise(names))
     functions = {table.name for table in statement.tree.walk(tree.TableRef) if table.arguments}

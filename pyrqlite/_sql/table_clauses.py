@@ -16,7 +16,7 @@ class TableClauses:
         autoincrement: Whether the primary key has AUTOINCREMENT.
         collations: The collation of each column that declares one.
         unique: The columns of each UNIQUE constraint.
-        foreign_keys: Each foreign key, by its columns and its lowercase parent table.
+        foreign_keys: The foreign keys, keyed by (columns, lowercase parent table name).
         others: The SQL of constraints that have their own ON CONFLICT or COLLATE.
     """
 

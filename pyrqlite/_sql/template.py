@@ -1,6 +1,7 @@
-"""Template strings (`t"SELECT ... {name}"`, Python 3.14) as SQL with placeholders, by the conventions of psycopg.
+"""Convert Python 3.14 template strings (`t"SELECT ... {name}"`) to parameterized SQL.
 
-It is a safety boundary: no value ever becomes part of the text, and a name only as one complete identifier.
+The format specifiers follow psycopg. To prevent SQL injection, values are never interpolated into
+the SQL text, and a name is inserted only as a complete quoted identifier.
 """
 
 from __future__ import annotations
@@ -14,27 +15,30 @@ from pyrqlite.errors import ProgrammingError
 
 
 class Template(Protocol):
-    """What the driver needs of a `string.templatelib.Template`."""
+    """The subset of `string.templatelib.Template` that the driver uses."""
 
     @property
     def strings(self) -> tuple[str, ...]:
-        """The texts around the interpolations."""
+        """The literal strings around the interpolations."""
 
     @property
     def interpolations(self) -> tuple[Any, ...]:
-        """What stands in braces, with `value`, `expression`, `conversion` and `format_spec`."""
+        """The `{...}` fields, each with `value`, `expression`, `conversion` and `format_spec`."""
 
 
 def is_template(operation: object) -> bool:
-    """Return whether this is a template string. Older Pythons have none."""
+    """Return whether `operation` is a template string, by duck typing for Python before 3.14."""
     return hasattr(operation, "interpolations") and hasattr(operation, "strings")
 
 
 def bind_template(template: Template, parameters: object = None) -> tuple[str, list[object]]:
-    """Return the SQL of a template, with a `?` for each value, and the values.
+    """Convert a template string to SQL with `?` placeholders and a list of parameter values.
 
-    `{value}` is a value, `{name:i}` an identifier, `{part:q}` another template. Raises ProgrammingError for other
-    formats, for what is in quotes or in a comment, and for parameters, which a template does not need.
+    `{value}` binds a value, `{name:i}` inserts an identifier, and `{part:q}` nests a template.
+
+    Raises:
+        ProgrammingError: A field has an unknown format or is inside quotes or a comment, or
+            `parameters` is not None.
     """
     if not is_template(template):
         raise TypeError(f"a statement is a str, not {type(template).__name__}")
@@ -65,7 +69,7 @@ def bind_template(template: Template, parameters: object = None) -> tuple[str, l
 
 
 def _fragments(template: Template) -> Iterator[tuple[str, str | None, list[object]]]:
-    """Yield the pieces of the SQL, each with the expression that it stands for, if any, and its values."""
+    """Yield (SQL fragment, Python expression or None, bound values) for each part of a template."""
     strings = template.strings
     yield strings[0], None, []
     for each, text in zip(template.interpolations, strings[1:], strict=True):
@@ -85,7 +89,7 @@ def _fragments(template: Template) -> Iterator[tuple[str, str | None, list[objec
                 raise ProgrammingError(
                     f"{written}: an identifier is a str, not {type(value).__name__}"
                 )
-            # In double quotes, SQLite takes the name of an unknown column for a text.
+            # Use backticks: SQLite treats an unknown double-quoted column name as a string.
             yield f"`{value.replace('`', '``')}`", each.expression, []
         elif each.format_spec in ("", "s"):
             yield "?", each.expression, [value]
@@ -98,9 +102,9 @@ def _fragments(template: Template) -> Iterator[tuple[str, str | None, list[objec
 
 @sized_cache
 def _first_misplaced(sql: str, inserted: tuple[tuple[int, str], ...]) -> int | None:
-    """Return the index of the first text that is not a token of its own; None if all are.
+    """Return the index of the first inserted fragment that is not a complete token, or None.
 
-    If there are other placeholders, it is the number of texts.
+    Return `len(inserted)` if the fragments are valid but the SQL has additional placeholders.
     """
     tokens = {token.start: token for token in significant(sql)}
     for index, (start, text) in enumerate(inserted):

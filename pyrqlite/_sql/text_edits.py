@@ -1,7 +1,9 @@
-"""Rewrite SQL by replacing spans of its text. All else stays as the program wrote it.
+"""Rewrite SQL by replacing spans of text, leaving the rest exactly as the application wrote it.
 
-Plain concatenation could fuse a replacement with its neighbour: a 5 for the `?` in `LIMIT?` would give `LIMIT5`.
-`splice` adds a space in such places.
+`splice` inserts a space wherever a replacement would otherwise merge with an adjacent token:
+
+>>> splice("SELECT a FROM t LIMIT?", [Edit(21, 22, "5")])
+'SELECT a FROM t LIMIT 5'
 """
 
 from __future__ import annotations
@@ -11,7 +13,7 @@ from typing import NamedTuple
 
 
 class Edit(NamedTuple):
-    """Put `text` in place of the characters from `start` to `stop`."""
+    """An edit that replaces `sql[start:stop]` with `text`."""
 
     start: int
     stop: int
@@ -19,7 +21,7 @@ class Edit(NamedTuple):
 
 
 def splice(text: str, edits: Iterable[Edit]) -> str:
-    """Return `text` with these edits, which must not overlap; those at one place keep their order."""
+    """Apply non-overlapping edits to `text`. Insertions at the same offset keep their order."""
     fragments: list[str] = []
     end = 0
     for edit in sorted(edits, key=lambda edit: (edit.start, edit.stop)):
@@ -34,5 +36,5 @@ def splice(text: str, edits: Iterable[Edit]) -> str:
 
 
 def _can_join(character: str) -> bool:
-    """Return whether a neighbour could be read as a part of the same token."""
+    """Return whether `character` could merge with an adjacent character into a single token."""
     return character in "'\"`[$_" or character.isalnum() or not character.isascii()

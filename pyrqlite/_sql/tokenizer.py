@@ -1,8 +1,9 @@
-"""A tokenizer that cuts SQL where SQLite cuts it.
+"""A tokenizer that splits SQL exactly as SQLite does.
 
-It is a safety boundary: whatever decides by the text of a statement (its kind, its placeholders, where it
-ends) decides by these tokens, never by a search for substrings.
-Source of the rules: https://www.sqlite.org/src/file/src/tokenize.c
+For safety, a statement's kind, placeholders and boundaries are determined from these tokens, never
+from a substring search.
+
+Reference: https://www.sqlite.org/src/file/src/tokenize.c
 """
 
 from __future__ import annotations
@@ -13,10 +14,10 @@ from typing import NamedTuple
 
 
 class TokenKind(enum.Enum):
-    """What a token is."""
+    """The lexical category of a token."""
 
     WORD = "word"  # a keyword or a bare identifier
-    QUOTED = "quoted"  # "x", `x` or [x]: an identifier, or with double quotes perhaps a string
+    QUOTED = "quoted"  # "x", `x` or [x]: an identifier, although "x" can also be a string
     STRING = "string"  # 'x'
     BLOB = "blob"  # x'00ff'
     NUMBER = "number"
@@ -27,7 +28,7 @@ class TokenKind(enum.Enum):
 
 
 class Token(NamedTuple):
-    """One token: what it is, its text as written, and where in the SQL it starts."""
+    """A token's kind, original text and offset in the SQL."""
 
     kind: TokenKind
     text: str
@@ -35,13 +36,12 @@ class Token(NamedTuple):
 
     @property
     def end(self) -> int:
-        """The index after its last character."""
+        """The offset just past the token's last character."""
         return self.start + len(self.text)
 
     @property
     def keyword(self) -> str:
-        """The word in upper case. Empty for all but bare words, and for words beyond ASCII: SQLite has no such
-        keywords."""
+        """The token in uppercase if it is an unquoted ASCII word, otherwise an empty string."""
         return self.text.upper() if self.kind is TokenKind.WORD and self.text.isascii() else ""
 
     @property
@@ -50,8 +50,8 @@ class Token(NamedTuple):
         return unquote(self.text) if self.kind is not TokenKind.WORD else self.text
 
 
-# SQLite's identifiers: letters, digits, underscore, dollar (not first) and everything beyond ASCII.
-# The sets list the other characters: to compile ranges beyond ASCII would make each import slow.
+# Identifiers consist of letters, digits, "_", "$" (not first) and any non-ASCII character.
+# The character classes are negated because compiling non-ASCII ranges would slow down the import.
 _ID = r"^\x00-#%-/:-@\[-^`{-\x7f"
 _ID_START = _ID + r"0-9$"
 
@@ -76,7 +76,7 @@ _KINDS: dict[str | None, TokenKind] = {kind.name: kind for kind in TokenKind}
 
 def significant(sql: str) -> list[Token]:
     """Return the tokens of `sql` without spaces and comments."""
-    new = tuple.__new__  # twice as quick as Token(), which counts in a long VALUES
+    new = tuple.__new__  # twice as fast as Token(), which matters for a long VALUES list
     return [
         new(Token, (_KINDS[kind], match[0], match.start()))
         for match in _TOKEN.finditer(sql)
@@ -85,7 +85,7 @@ def significant(sql: str) -> list[Token]:
 
 
 def unquote(text: str) -> str:
-    """Return the identifier or string inside quotes of any of SQLite's styles; a bare word as it is."""
+    """Remove any style of SQLite quoting from a token. A bare word is returned unchanged."""
     quote = text[:1]
     if quote == "[":
         return text[1:-1]

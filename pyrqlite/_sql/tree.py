@@ -1,9 +1,9 @@
-"""The syntax tree of a statement. The driver edits SQL in place, so each node knows its span in the text.
+"""Syntax tree nodes. Each node records its span in the SQL text so that it can be edited in place.
 
-A tree is shared by all users of its statement: never change it. The fields of a node are in the order of the
-text. Chains such as `a OR b OR ...` are as deep as they are long, so use `walk` and not recursion.
+Trees are cached and shared, so never modify them. Node fields are declared in source order. A chain
+such as `a OR b OR ...` adds one tree level per term, so traverse with `walk` instead of recursion.
 
-Source of the terms: https://www.sqlite.org/syntaxdiagrams.html
+The terminology follows https://www.sqlite.org/syntaxdiagrams.html
 """
 
 from __future__ import annotations
@@ -19,16 +19,16 @@ CLOCK_KEYWORDS = ("CURRENT_DATE", "CURRENT_TIME", "CURRENT_TIMESTAMP")
 
 
 class AstNode:
-    """A part of a statement: `text[start:stop]`, without the blanks and comments around it."""
+    """A syntax tree node. It spans `text[start:stop]`, excluding outer whitespace and comments."""
 
     __match_args__: ClassVar[tuple[str, ...]]
     start: int
     stop: int
-    # All nodes inside it, cached by the first walk: planning a statement takes dozens of walks.
+    # All descendants, cached by the first walk because planning a statement takes dozens of walks.
     _inner: list[AstNode] | None = None
 
     def children(self) -> list[AstNode]:
-        """Return the nodes directly inside this one."""
+        """Return the node's direct children."""
         found: list[AstNode] = []
         for field in self.__match_args__:
             value = getattr(self, field)
@@ -39,7 +39,7 @@ class AstNode:
         return found
 
     def walk(self, kind: type[N]) -> Iterator[N]:
-        """Yield the nodes of this class in the order of the text: this one, and all inside it."""
+        """Yield every node of type `kind` in this subtree, including the root, in source order."""
         if self._inner is None:
             inner, waiting = [], self.children()[::-1]
             while waiting:
@@ -49,7 +49,7 @@ class AstNode:
         return (node for node in (self, *self._inner) if isinstance(node, kind))
 
     def has(self, kind: type[AstNode]) -> bool:
-        """Return whether this node, or one inside it, is of this class."""
+        """Return whether this node or any descendant is an instance of `kind`."""
         return any(self.walk(kind))
 
     def __repr__(self) -> str:
@@ -59,7 +59,7 @@ class AstNode:
 
 @dataclass_transform(eq_default=False)
 def _node(cls: type[N]) -> type[N]:
-    """Make a class of nodes. They are compared by identity, so that they can be keys."""
+    """Declare a node dataclass. Nodes compare by identity so that they can be dictionary keys."""
     return dataclass(eq=False, repr=False)(cls)
 
 
@@ -71,19 +71,19 @@ class Name(AstNode):
     """An identifier."""
 
     text: str  # without its quotes
-    folded: str  # as SQLite compares it
+    folded: str  # lowercased for comparison
     quote: str  # the opening quote or bracket; empty if there is none
 
 
 @_node
 class NameList(AstNode):
-    """Names of columns in parentheses."""
+    """A parenthesized list of column names."""
 
     names: list[Name]
 
     @property
     def folded(self) -> tuple[str, ...]:
-        """The names as SQLite compares them."""
+        """The names, lowercased for comparison."""
         return tuple(name.folded for name in self.names)
 
 
@@ -96,7 +96,7 @@ class ObjectName(AstNode):
 
     @property
     def folded(self) -> str:
-        """The name without its schema, as SQLite compares it."""
+        """The unqualified name, lowercased for comparison."""
         return self.name.folded
 
 
@@ -111,12 +111,12 @@ class TypeName(AstNode):
 
 
 class Expression(AstNode):
-    """Anything that has a value."""
+    """The base class for expression nodes."""
 
 
 @_node
 class Literal(Expression):
-    """A number, text, blob or NULL. A sign is an operator, and TRUE and FALSE are references."""
+    """A number, string, blob or NULL. Signs parse as `Unary`, and TRUE and FALSE as `Reference`."""
 
     value: int | float | str | bytes | None
 
@@ -125,12 +125,15 @@ class Literal(Expression):
 class Parameter(Expression):
     """A placeholder."""
 
-    number: int  # as SQLite numbers it, from 1
+    number: int  # SQLite's parameter number, starting at 1
 
 
 @_node
 class Reference(Expression):
-    """A column. If there is none of this name, SQLite takes "x" for a text, and TRUE and FALSE for numbers."""
+    """A column reference.
+
+    If no such column exists, SQLite treats "x" as a string, and TRUE and FALSE as integers.
+    """
 
     schema: Name | None
     table: Name | None
@@ -139,11 +142,11 @@ class Reference(Expression):
 
 @_node
 class FunctionCall(Expression):
-    """A call of a function. CURRENT_TIMESTAMP and its like are calls without parentheses."""
+    """A function call. Keywords such as CURRENT_TIMESTAMP also parse as calls."""
 
     function: str  # folded
     is_distinct: bool
-    arguments: list[Expression]  # none for count(*)
+    arguments: list[Expression]  # empty for count(*)
     order: list[OrderingTerm]
     filter: Expression | None
     over: Window | Name | None
@@ -153,7 +156,7 @@ class FunctionCall(Expression):
 class Unary(Expression):
     """An operator with one operand."""
 
-    operator: str  # -, +, ~, NOT; after the operand ISNULL, NOTNULL (also for NOT NULL)
+    operator: str  # prefix -, +, ~, NOT; postfix ISNULL, NOTNULL (also for NOT NULL)
     operand: Expression
 
 
@@ -162,13 +165,13 @@ class Binary(Expression):
     """An operator between two operands."""
 
     left: Expression
-    operator: str  # in upper case; = also for ==, <> also for !=; IS [NOT] [DISTINCT FROM]
+    operator: str  # uppercase, such as IS NOT; == is normalized to =, and != to <>
     right: Expression
 
 
 @_node
 class Like(Expression):
-    """A comparison with a pattern."""
+    """A LIKE, GLOB, REGEXP or MATCH expression."""
 
     operand: Expression
     is_negated: bool
@@ -179,7 +182,7 @@ class Like(Expression):
 
 @_node
 class Between(Expression):
-    """A comparison with a range."""
+    """`operand [NOT] BETWEEN low AND high`."""
 
     operand: Expression
     is_negated: bool
@@ -189,7 +192,7 @@ class Between(Expression):
 
 @_node
 class In(Expression):
-    """A comparison with a list, a query or a table."""
+    """`operand [NOT] IN`, followed by a list, subquery or table."""
 
     operand: Expression
     is_negated: bool
@@ -198,7 +201,7 @@ class In(Expression):
 
 @_node
 class Collate(Expression):
-    """An expression with a collation."""
+    """`operand COLLATE collation`."""
 
     operand: Expression
     collation: Name
@@ -206,7 +209,7 @@ class Collate(Expression):
 
 @_node
 class Cast(Expression):
-    """A conversion."""
+    """`CAST(operand AS type)`."""
 
     operand: Expression
     type: TypeName | None
@@ -214,7 +217,7 @@ class Cast(Expression):
 
 @_node
 class When(AstNode):
-    """A branch of CASE."""
+    """`WHEN condition THEN result` in a CASE expression."""
 
     condition: Expression
     result: Expression
@@ -222,7 +225,7 @@ class When(AstNode):
 
 @_node
 class Case(Expression):
-    """A choice among values."""
+    """`CASE [operand] WHEN ... [ELSE otherwise] END`."""
 
     operand: Expression | None
     branches: list[When]
@@ -231,7 +234,7 @@ class Case(Expression):
 
 @_node
 class Parentheses(Expression):
-    """Expressions in parentheses: a single one, a row, or a list."""
+    """A parenthesized expression, row value or expression list."""
 
     items: list[Expression]
 
@@ -245,7 +248,7 @@ class Subquery(Expression):
 
 @_node
 class Exists(Expression):
-    """A test for rows."""
+    """`EXISTS (subquery)`."""
 
     subquery: Subquery
 
@@ -259,14 +262,14 @@ class Raise(Expression):
 
 
 def unwrap(expression: Expression) -> Expression:
-    """Return the expression without parentheses around it, which mean nothing to SQLite."""
+    """Strip redundant outer parentheses from an expression."""
     while isinstance(expression, Parentheses) and len(expression.items) == 1:
         [expression] = expression.items
     return expression
 
 
 def conjuncts(condition: Expression | None) -> Iterator[Expression]:
-    """Yield the conditions that are joined by AND: each of them holds if `condition` does."""
+    """Yield the top-level AND terms of `condition`."""
     waiting = [] if condition is None else [condition]
     while waiting:
         part = unwrap(waiting.pop())
@@ -281,7 +284,7 @@ def conjuncts(condition: Expression | None) -> Iterator[Expression]:
 
 @_node
 class OrderingTerm(AstNode):
-    """An entry of ORDER BY, or a column of an index."""
+    """An ORDER BY term or an indexed column."""
 
     value: Expression
     direction: str  # ASC, DESC or empty
@@ -290,17 +293,17 @@ class OrderingTerm(AstNode):
 
 @_node
 class Window(AstNode):
-    """The definition of a window, in parentheses."""
+    """A parenthesized window definition."""
 
     base: Name | None
     partition: list[Expression]
     order: list[OrderingTerm]
-    bounds: list[Expression]  # the distances before PRECEDING and FOLLOWING
+    bounds: list[Expression]  # the frame offsets before PRECEDING and FOLLOWING
 
 
 @_node
 class NamedWindow(AstNode):
-    """An entry of WINDOW."""
+    """`name AS (window)` in a WINDOW clause."""
 
     name: Name
     window: Window
@@ -308,23 +311,23 @@ class NamedWindow(AstNode):
 
 @_node
 class Star(AstNode):
-    """All columns, as an entry of SELECT or RETURNING."""
+    """`*` or `table.*` in a SELECT or RETURNING list."""
 
     table: Name | None
 
 
 @_node
 class ResultColumn(AstNode):
-    """An entry of SELECT or RETURNING that is not a `*`."""
+    """An expression in a SELECT or RETURNING list."""
 
     value: Expression
     alias: Name | None
-    label: str  # SQLite's name for an expression without an alias: its text, and comments after it
+    label: str  # SQLite's default column name: the expression's text plus any trailing comments
 
 
 @_node
 class TableRef(AstNode):
-    """A table, view or common table by its name; with arguments, a table-valued function."""
+    """A reference to a table, view or CTE, or a call to a table-valued function."""
 
     name: ObjectName
     arguments: Parentheses | None
@@ -332,14 +335,14 @@ class TableRef(AstNode):
 
 @_node
 class IndexHint(AstNode):
-    """INDEXED BY; without a name, NOT INDEXED."""
+    """`INDEXED BY index`, or `NOT INDEXED` if `index` is None."""
 
     index: Name | None
 
 
 @_node
 class Source(AstNode):
-    """An entry of FROM. Its span begins after the join operator."""
+    """An item in a FROM clause. The span excludes the join operator."""
 
     join: tuple[str, ...]  # such as ("LEFT", "JOIN") or (",",); empty for the first entry
     relation: TableRef | Subquery | From
@@ -351,14 +354,14 @@ class Source(AstNode):
 
 @_node
 class From(AstNode):
-    """A FROM clause with its keyword, or a join with the parentheses around it."""
+    """A FROM clause or a parenthesized join. The span includes the keyword or parentheses."""
 
     sources: list[Source]
 
 
 @_node
 class Select(AstNode):
-    """One SELECT of a query."""
+    """A simple SELECT. WITH, ORDER BY and LIMIT belong to the enclosing `Query`."""
 
     is_distinct: bool
     columns: list[ResultColumn | Star]
@@ -371,14 +374,14 @@ class Select(AstNode):
 
 @_node
 class Values(AstNode):
-    """One VALUES of a query."""
+    """A VALUES clause."""
 
     rows: list[Parentheses]
 
 
 @_node
 class CTE(AstNode):
-    """An entry of WITH."""
+    """A common table expression in a WITH clause."""
 
     name: Name
     columns: NameList | None
@@ -388,21 +391,21 @@ class CTE(AstNode):
 
 @_node
 class With(AstNode):
-    """A WITH clause, with its keyword."""
+    """A WITH clause. The span includes the keyword."""
 
     tables: list[CTE]
 
 
 @_node
 class Limit(AstNode):
-    """A LIMIT clause, with its keyword."""
+    """A LIMIT clause. The span includes the keyword."""
 
     operands: list[Expression]
-    has_comma: bool  # then the offset comes first
+    has_comma: bool  # the `LIMIT offset, count` form
 
     @property
     def count(self) -> Expression:
-        """The most rows."""
+        """The maximum number of rows."""
         return self.operands[1 if self.has_comma else 0]
 
     @property
@@ -423,7 +426,7 @@ class Query(AstNode):
 
     @property
     def select(self) -> Select | None:
-        """Its only SELECT; None for a compound query or VALUES."""
+        """The query's single SELECT, or None for a compound query or VALUES."""
         first = self.cores[0]
         return first if isinstance(first, Select) and not self.operators else None
 
@@ -442,7 +445,7 @@ class Target(AstNode):
 
 @_node
 class Assignment(AstNode):
-    """An entry of SET."""
+    """An assignment in a SET clause."""
 
     columns: list[Name]
     value: Expression
@@ -454,13 +457,13 @@ class Upsert(AstNode):
 
     index: list[OrderingTerm]
     index_where: Expression | None
-    assignments: list[Assignment]  # none for DO NOTHING
+    assignments: list[Assignment]  # empty for DO NOTHING
     where: Expression | None
 
 
 @_node
 class Returning(AstNode):
-    """A RETURNING clause, with its keyword."""
+    """A RETURNING clause. The span includes the keyword."""
 
     columns: list[ResultColumn | Star]
 
@@ -484,7 +487,7 @@ class Insert(AstNode):
 
     @property
     def rows(self) -> list[Parentheses]:
-        """The rows of a plain VALUES; none for any other source."""
+        """The rows of INSERT ... VALUES, or an empty list for other forms of INSERT."""
         match self.source:
             case Query(cores=[Values(rows)]):
                 return rows
@@ -492,12 +495,12 @@ class Insert(AstNode):
 
     @property
     def query(self) -> Query | None:
-        """The source, unless that is a plain VALUES or DEFAULT VALUES."""
+        """The query in INSERT ... SELECT, or None for VALUES and DEFAULT VALUES."""
         return self.source if isinstance(self.source, Query) and not self.rows else None
 
     @property
     def has_update(self) -> bool:
-        """Whether it has a DO UPDATE."""
+        """Whether the statement has an ON CONFLICT DO UPDATE clause."""
         return any(upsert.assignments for upsert in self.upserts)
 
 
@@ -533,16 +536,17 @@ class Delete(AstNode):
 Write = Insert | Update | Delete
 
 
-# Constraints. On a column, their lists of columns are empty. `resolution` is the word after ON CONFLICT, or empty.
+# Constraints. `columns` is empty in a column constraint. `resolution` is the ON CONFLICT algorithm,
+# or "" if none is specified.
 
 
 class Constraint(AstNode):
-    """A clause of a column or a table."""
+    """The base class for column and table constraints."""
 
 
 @_node
 class ConstraintName(Constraint):
-    """CONSTRAINT and a name. SQLite allows it without a constraint after it."""
+    """`CONSTRAINT name`. SQLite allows this clause even if no constraint follows."""
 
     name: Name
 
@@ -581,7 +585,7 @@ class Check(Constraint):
 
 @_node
 class Default(Constraint):
-    """DEFAULT. A bare name there is a text, and a `Literal` here."""
+    """A DEFAULT clause. SQLite treats a bare name here as a string, so it parses as `Literal`."""
 
     value: Expression
 
@@ -603,11 +607,11 @@ class Generated(Constraint):
 
 @_node
 class ForeignKeyClause(Constraint):
-    """REFERENCES, on a table with FOREIGN KEY before it."""
+    """A REFERENCES column constraint or a FOREIGN KEY table constraint."""
 
     columns: list[Name]
     parent: Name
-    parent_columns: list[Name]  # none for its primary key
+    parent_columns: list[Name]  # empty for the parent's primary key
     on_delete: str  # NO ACTION, RESTRICT, CASCADE, SET NULL, SET DEFAULT
     on_update: str
     is_deferred: bool = False
@@ -622,14 +626,14 @@ class ColumnDefinition(AstNode):
     constraints: list[Constraint]
 
 
-# Definitions
+# DDL
 
 
 @_node
 class Create(AstNode):
-    """What all forms of CREATE have."""
+    """The base class for CREATE statements."""
 
-    is_temporary: bool  # by the keyword; the schema in the name may say so too
+    is_temporary: bool  # has the TEMP keyword; a `temp.` qualifier does not set this flag
     kind: str  # as in sqlite_schema: table, index, view, trigger
     if_not_exists: bool
     name: ObjectName
@@ -656,7 +660,7 @@ class CreateVirtualTable(Create):
     """CREATE VIRTUAL TABLE."""
 
     module: Name
-    names: list[Name]  # each word or text in its arguments: only the module knows their syntax
+    names: list[Name]  # all words and strings in the arguments, whose syntax is module-specific
 
 
 @_node
@@ -683,7 +687,7 @@ class CreateTrigger(Create):
 
     timing: str  # BEFORE, AFTER, INSTEAD OF
     event: str  # INSERT, UPDATE, DELETE
-    columns: list[Name]  # of UPDATE OF
+    columns: list[Name]  # the UPDATE OF column list
     table: ObjectName
     when: Expression | None
     body: list[Query | Write]
@@ -730,7 +734,7 @@ class Commit(AstNode):
 
 @_node
 class Rollback(AstNode):
-    """ROLLBACK; with a savepoint, ROLLBACK TO."""
+    """ROLLBACK, or ROLLBACK TO if `savepoint` is set."""
 
     savepoint: Name | None
 
@@ -754,7 +758,7 @@ class Pragma(AstNode):
     """PRAGMA."""
 
     name: ObjectName
-    argument: str | None  # without quotes, with a minus sign
+    argument: str | None  # unquoted; includes any minus sign
 
 
 @_node
@@ -783,9 +787,9 @@ class Explain(AstNode):
 
 @_node
 class Unknown(AstNode):
-    """A statement that is not valid, newer than the grammar, or nested too deeply. The server says which."""
+    """A statement that failed to parse: it is invalid, uses newer syntax, or nests too deeply."""
 
-    reason: str  # in SQLite's words for a syntax error
-    names: list[Name]  # each word or text in it, keywords too: it may use any of them
-    keywords: dict[str, int]  # where each word is first, outside of parentheses; in upper case
-    into: str | None  # the table after INTO, folded
+    reason: str  # the syntax error, worded like SQLite's
+    names: list[Name]  # all words and strings, since any of them could name an object
+    keywords: dict[str, int]  # each uppercased word's first offset outside parentheses
+    into: str | None  # the folded table name after INTO

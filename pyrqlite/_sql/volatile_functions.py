@@ -1,10 +1,11 @@
-"""The SQL functions that are not deterministic, and what a call of one depends on.
+"""Detect calls to non-deterministic SQL functions.
 
-They read a clock, a random source, the state of a connection or the time zone of a node. Each node executes a
-write itself, so a call that this module misses may store different values on different nodes.
-`_plan/determinism` replaces or refuses the calls that are found here.
+These functions depend on the clock, randomness, connection state or the node's time zone. Every
+node executes each write independently, so an undetected call could store different values on
+different nodes. `_plan/determinism` replaces or rejects the calls found here.
 
-For a date function it depends on the arguments: `date('now')` reads the clock, `date('2020-01-01')` does not.
+Date functions are volatile only with certain arguments: `date('now')` reads the clock, but
+`date('2020-01-01')` does not.
 """
 
 from __future__ import annotations
@@ -20,20 +21,20 @@ from pyrqlite.types import Value
 
 
 class Volatility(enum.Flag):
-    """What a value depends on beside the data."""
+    """The non-deterministic inputs that an expression depends on."""
 
     NONE = 0
     CLOCK = enum.auto()
     RANDOM = enum.auto()
-    STATE = enum.auto()  # of the connection
-    ZONE = enum.auto()  # the time zone of the node
+    STATE = enum.auto()  # connection state, such as last_insert_rowid()
+    ZONE = enum.auto()  # the node's time zone
 
 
 class TimeArgument(enum.Enum):
-    """What an argument means to a date function."""
+    """The special meaning, if any, of a date function argument."""
 
     NOW = enum.auto()
-    SUBSECOND = enum.auto()  # as a time: now, shown with milliseconds
+    SUBSECOND = enum.auto()  # as a time value, 'subsec' means now with millisecond precision
     ZONE = enum.auto()
     OTHER = enum.auto()
 
@@ -47,15 +48,15 @@ _MEANINGS = {
     "utc": TimeArgument.ZONE,
 }
 
-# The date functions, and which of their arguments are times. Modifiers follow these.
+# The positions of each date function's time value arguments. Later arguments are modifiers.
 DATE_FUNCTIONS: Mapping[str, slice] = {
     **dict.fromkeys(("date", "time", "datetime", "julianday", "unixepoch"), slice(0, 1)),
     "strftime": slice(1, 2),
     "timediff": slice(0, 2),
 }
-# The table-valued functions that read only their arguments, and that each SQLite has.
+# Table-valued functions that depend only on their arguments and exist in every supported SQLite.
 JSON_TABLES = ("json_each", "json_tree")
-# Functions of well-known extensions, which rqlite can load. The driver cannot compute their values.
+# Functions from common extensions that rqlite can load. The driver cannot evaluate them.
 EXTENSION_RANDOMS = frozenset({"uuid", "uuid4", "uuid7", "gen_random_uuid"})
 EXTENSION_CLOCKS = frozenset({"now", "time_now", "time_since", "time_until"})
 _CLOCKS = frozenset({"current_timestamp", "current_date", "current_time", *DATE_FUNCTIONS})
@@ -68,16 +69,16 @@ _HINT = re.compile(r"(?<!up)date|time|now|julianday|unixepoch|random|insert_rowi
 
 
 def may_have_calls(sql: str) -> bool:
-    """Return False if a text search rules out any volatile function. This saves a walk over the tree."""
+    """Return False if a quick text search shows that `sql` calls no volatile functions."""
     return _HINT.search(sql.lower()) is not None
 
 
 def sources_of(node: tree.AstNode) -> Volatility:
-    """Return all that an expression, a statement or a definition may depend on."""
+    """Return all volatile inputs that an expression or statement may depend on."""
     found = Volatility.NONE
     if isinstance(node, tree.Unknown):
         for name in node.names:
-            if name.quote != "'":  # a text never names a function
+            if name.quote != "'":  # a string literal cannot be a function name
                 found |= _SOURCES.get(name.folded, Volatility.NONE)
     for call in node.walk(tree.FunctionCall):
         found |= source_of_call(call)
@@ -85,7 +86,7 @@ def sources_of(node: tree.AstNode) -> Volatility:
 
 
 def source_of_call(call: tree.FunctionCall) -> Volatility:
-    """Return what one call may depend on, without the calls in its arguments."""
+    """Return the volatile inputs that a function call may depend on, ignoring nested calls."""
     if call.function in DATE_FUNCTIONS:
         is_now = omits_time(call) or any(_may_mean(t, *CURRENT_TIME) for t in times_of(call))
         has_zone = any(_may_mean(modifier, TimeArgument.ZONE) for modifier in modifiers_of(call))
@@ -93,12 +94,12 @@ def source_of_call(call: tree.FunctionCall) -> Volatility:
         return clock | Volatility.ZONE if has_zone else clock
     is_extension = call.function in EXTENSION_RANDOMS or call.function in EXTENSION_CLOCKS
     if not is_extension and len(call.arguments) != (1 if call.function == "randomblob" else 0):
-        return Volatility.NONE  # SQLite refuses the call
+        return Volatility.NONE  # wrong number of arguments, so SQLite rejects the call
     return _SOURCES.get(call.function, Volatility.NONE)
 
 
 def blob_size(call: tree.FunctionCall) -> float | None:
-    """Return how many bytes a call of randomblob asks for; None if that is not a literal."""
+    """Return the size in bytes of a randomblob() call, or None if the size is not a literal."""
     match tree.unwrap(call.arguments[0]):
         case tree.Literal(int(size) | float(size)) | tree.Unary("+", tree.Literal(int(size))):
             return max(1, size)
@@ -107,29 +108,29 @@ def blob_size(call: tree.FunctionCall) -> float | None:
     return None
 
 
-# The arguments of date functions
+# Date function arguments
 
 
 def times_of(call: tree.FunctionCall) -> list[tree.Expression]:
-    """Return the arguments that are times; none for a function that is not a date function."""
+    """Return a date function's time value arguments, or an empty list for other functions."""
     places = DATE_FUNCTIONS.get(call.function)
     return call.arguments[places] if places else []
 
 
 def modifiers_of(call: tree.FunctionCall) -> list[tree.Expression]:
-    """Return the arguments that are modifiers; none for a function that is not a date function."""
+    """Return a date function's modifier arguments, or an empty list for other functions."""
     places = DATE_FUNCTIONS.get(call.function)
     return call.arguments[places.stop :] if places else []
 
 
 def omits_time(call: tree.FunctionCall) -> bool:
-    """Return whether a date function has no time, which means now."""
+    """Return whether a date function call omits the time value, which then defaults to 'now'."""
     places = DATE_FUNCTIONS.get(call.function)
     return places is not None and len(call.arguments) == places.start
 
 
 def bare(argument: tree.Expression) -> tree.Expression:
-    """Return an argument without what leaves its value as it is: parentheses, plus signs and COLLATE."""
+    """Strip parentheses, unary plus and COLLATE, none of which change an argument's value."""
     while True:
         match argument:
             case tree.Parentheses([inner]) | tree.Unary("+", inner) | tree.Collate(inner):
@@ -139,7 +140,7 @@ def bare(argument: tree.Expression) -> tree.Expression:
 
 
 def meaning_of(value: Value) -> TimeArgument:
-    """Return what a value means to a date function. SQLite reads a blob as a text, and both up to the first NUL."""
+    """Classify a date function argument. SQLite reads blobs as text and stops at the first NUL."""
     text = value.decode("latin-1") if isinstance(value, bytes) else value
     if not isinstance(text, str):
         return TimeArgument.OTHER
@@ -147,7 +148,7 @@ def meaning_of(value: Value) -> TimeArgument:
 
 
 def known_meaning(argument: tree.Expression, values: Sequence[Value] = ()) -> TimeArgument:
-    """Return what a literal means, or a placeholder if `values` are given. All else is OTHER."""
+    """Classify a literal or bound date function argument. Any other expression is OTHER."""
     match bare(argument):
         case tree.Literal(value):
             return meaning_of(value)
@@ -159,7 +160,7 @@ def known_meaning(argument: tree.Expression, values: Sequence[Value] = ()) -> Ti
 
 
 def is_computed(argument: tree.Expression) -> bool:
-    """Return whether only the server can tell if an argument is a word such as 'now'."""
+    """Return whether an argument must be evaluated to know if it is a keyword such as 'now'."""
     return not (
         isinstance(bare(argument), (tree.Literal, tree.Parameter))
         or known_meaning(argument) is not TimeArgument.OTHER
@@ -167,11 +168,11 @@ def is_computed(argument: tree.Expression) -> bool:
     )
 
 
-_NUMBER = re.compile(r"[-+0-9]|%[-+.0-9]*[dfHJY]")  # or a format that prints one
+_NUMBER = re.compile(r"[-+0-9]|%[-+.0-9]*[dfHJY]")  # a sign, digit or numeric format specifier
 
 
 def _begins_with_number(expression: tree.Expression) -> bool:
-    """Return whether every value of an expression is NULL or begins with a number, as dates do."""
+    """Return whether an expression's value is always NULL or starts with a number, like a date."""
     first = bare(expression)
     while isinstance(first, tree.Binary) and first.operator == "||":
         first = bare(first.left)
@@ -197,7 +198,10 @@ def _begins_with_number(expression: tree.Expression) -> bool:
 
 
 def _may_mean(argument: tree.Expression, *meanings: TimeArgument) -> bool:
-    """Return whether the SQL or its values may give an argument such a meaning. Stored texts do not count."""
+    """Return whether literals or parameters could give `argument` one of `meanings`.
+
+    Strings stored in table columns are not considered.
+    """
     if not is_computed(argument):
         return isinstance(bare(argument), tree.Parameter) or known_meaning(argument) in meanings
     return not argument.has(tree.Reference) or any(

@@ -1,7 +1,8 @@
-"""The functions of SpatiaLite that write to the database.
+"""The SpatiaLite functions that write to the database.
 
-A node runs a query without the right to write. Other functions then fail, but these return 0, or -1, or NULL.
-SQLite does not tell which functions write, so the driver has to know their names.
+Nodes run queries on a read-only connection. Other functions that try to write raise an error there,
+but these silently return 0, -1 or NULL. SQLite does not report which functions write, so the driver
+recognizes them by name.
 """
 
 from __future__ import annotations
@@ -32,5 +33,5 @@ _WRITES = re.compile(
 
 
 def is_writing_function(name: str) -> bool:
-    """Return whether the function of this name, in lower case, is known to write."""
+    """Return whether the function is known to write to the database. `name` must be lowercase."""
     return _WRITES.fullmatch(name) is not None

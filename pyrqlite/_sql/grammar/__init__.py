@@ -1,6 +1,6 @@
-"""A parser for SQLite's grammar, by recursive descent: one method for each rule.
+"""A recursive descent parser for SQLite's grammar, with one method per rule.
 
-The class in each module inherits the rules of the one above it:
+Each class in this list inherits from the class above it:
 
     token_reader  TokenReader      peek, accept, expect; names
     expressions   ExpressionRules  operators, calls, windows, ORDER BY
@@ -9,11 +9,11 @@ The class in each module inherits the rules of the one above it:
     ddl           DDLRules         CREATE, ALTER, DROP, constraints
     parser        Parser           whole statements, transaction control, PRAGMA; the entry points
 
-For a new clause, add a field to its node in `_sql/tree.py`, and read it in the method of that rule. Pass each new
-node through `TokenReader.span`, since rewrites need its place in the text. `_sql/__init__.py`
-lists the further steps.
+To support a new clause, add a field to its node in `_sql/tree.py` and parse it in the method for
+that rule. Pass every new node through `TokenReader.span`, because rewrites need its position in
+the SQL text. `_sql/__init__.py` lists the remaining steps.
 
-The grammar accepts all that SQLite accepts, and a little more: the server decides whether a statement is valid.
+The parser is slightly more permissive than SQLite. The server decides whether a statement is valid.
 
-Source of the rules: https://www.sqlite.org/lang.html
+Reference: https://www.sqlite.org/lang.html
 """

@@ -1,7 +1,7 @@
-"""The grammar of CREATE, DROP and ALTER.
+"""Grammar rules for CREATE, DROP and ALTER.
 
-It also reads the texts in `sqlite_schema`. Only these tell the CHECKs, the ON CONFLICT clauses and the bodies of
-triggers: no PRAGMA does.
+These rules also parse the DDL stored in `sqlite_schema`, because no PRAGMA exposes CHECK
+constraints, ON CONFLICT clauses or trigger bodies.
 """
 
 from __future__ import annotations
@@ -17,9 +17,9 @@ _Head = tuple[bool, str, bool, tree.ObjectName]
 
 
 class DDLRules(WriteRules):
-    """Reads DDL after its verb. The caller gives a statement its span."""
+    """Parses DDL statements. The caller consumes the first keyword and sets the span."""
 
-    # SQLite applies DEFERRABLE to the latest foreign key of the table, wherever that is.
+    # SQLite applies DEFERRABLE to the most recent foreign key, even if that is on another column.
     _latest_key: tree.ForeignKeyClause | None = None
 
     def create(self) -> tree.Create:
@@ -97,7 +97,7 @@ class DDLRules(WriteRules):
             columns.append(self._column())
         while not self.accept(")"):
             constraints.append(self._table_constraint())
-            self.accept(",")  # SQLite does not need it between constraints
+            self.accept(",")  # commas between table constraints are optional
         self.accept(",")
         options = self.list_of(self._table_option) if self.peek() else []
         return tree.CreateTable(*head, columns, constraints, tuple(options))
@@ -110,7 +110,7 @@ class DDLRules(WriteRules):
         constraints = []
         while self.peek() not in (",", ")", ""):
             start = self.position
-            if self.accept("NULL"):  # it has no effect
+            if self.accept("NULL"):  # a NULL constraint has no effect
                 self._on_conflict()
             elif not self._deferrable():
                 constraints.append(self.span(start, self._column_constraint()))
@@ -143,7 +143,7 @@ class DDLRules(WriteRules):
 
     def default_value(self) -> tree.Expression:
         first, is_boolean = self.position, self.peek() in ("TRUE", "FALSE")
-        if self.peek() in ("CAST", "RAISE"):  # no expression can begin here, so they are names
+        if self.peek() in ("CAST", "RAISE"):  # SQLite treats these keywords as names here
             return self.span(first, tree.Literal(self.name().text))
         value = self.operand()
         if isinstance(value, tree.Reference) and not is_boolean:
@@ -170,7 +170,7 @@ class DDLRules(WriteRules):
                 constraint = tree.Unique(self.enclosed(self.ordering_terms), self._on_conflict())
             case "CHECK":
                 constraint = tree.Check(self.enclosed(self.expression))
-                self._on_conflict()  # SQLite ignores it
+                self._on_conflict()  # SQLite ignores ON CONFLICT on a CHECK
             case _:
                 self.expect("KEY")
                 constraint = self._references(self.name_list().names)
@@ -188,7 +188,7 @@ class DDLRules(WriteRules):
         actions = {"DELETE": "NO ACTION", "UPDATE": "NO ACTION"}
         while word := self.accept("ON", "MATCH"):
             if word == "MATCH":
-                self.name()  # SQLite ignores it, and ON INSERT too
+                self.name()  # SQLite ignores MATCH and ON INSERT
             else:
                 event = self.expect("DELETE", "UPDATE", "INSERT")
                 actions[event] = self._action()
@@ -205,7 +205,7 @@ class DDLRules(WriteRules):
         return "NO ACTION" if self.phrase("NO", "ACTION") else self.expect("CASCADE", "RESTRICT")
 
     def _deferrable(self) -> bool:
-        """Read a DEFERRABLE clause, and return whether there is one."""
+        """Parse an optional DEFERRABLE clause and return whether it was present."""
         is_deferrable = bool(self.accept("DEFERRABLE"))
         if not is_deferrable and not self.phrase("NOT", "DEFERRABLE"):
             return False

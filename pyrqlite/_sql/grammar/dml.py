@@ -1,6 +1,7 @@
-"""The grammar of INSERT, UPDATE and DELETE, with upserts and RETURNING. It also reads the bodies of triggers.
+"""Grammar rules for INSERT, UPDATE and DELETE, including upserts and RETURNING.
 
-Arguments are evaluated from left to right, so those of a node's constructor must be in the order of the clauses.
+These rules also parse trigger bodies. The arguments to a node constructor consume tokens as they
+are evaluated, so they must be written in the same order as the SQL clauses.
 """
 
 from __future__ import annotations
@@ -12,10 +13,10 @@ RESOLUTIONS = ("ROLLBACK", "ABORT", "FAIL", "IGNORE", "REPLACE")
 
 
 class WriteRules(QueryRules):
-    """Reads writes."""
+    """Parses INSERT, UPDATE and DELETE statements."""
 
     def query_or_write(self) -> tree.Query | tree.Write:
-        """Read one of the statements that may begin with WITH."""
+        """Parse a query or a DML statement, with an optional WITH clause."""
         first, with_ = self.position, self.with_clause()
         match self.accept("INSERT", "REPLACE", "UPDATE", "DELETE"):
             case "INSERT":

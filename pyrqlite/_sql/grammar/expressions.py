@@ -1,7 +1,7 @@
-"""The grammar of expressions, with calls, windows and ORDER BY, by precedence climbing.
+"""Grammar rules for expressions, function calls, windows and ORDER BY, using precedence climbing.
 
-The precedences must be SQLite's. The planner takes the operands of AND for conditions that hold for each row, so a
-wrongly nested tree would give it a wrong read set.
+Operator precedence must match SQLite's exactly. The planner assumes that every matching row
+satisfies each operand of a top-level AND, so a wrongly nested tree would produce a wrong read set.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from pyrqlite._sql.tokenizer import TokenKind, unquote
 
 QUERY_START = ("SELECT", "VALUES", "WITH")
 
-# The operators that follow an operand, the weakest first. NOT is that of NOT IN and its like.
+# Infix and postfix operators, lowest precedence first. NOT here starts NOT IN, NOT LIKE and so on.
 _LEVELS = (
     "OR",
     "AND",
@@ -33,14 +33,14 @@ _FRAMES = ("ROWS", "RANGE", "GROUPS")
 
 
 class ExpressionRules(TokenReader, ABC):
-    """Reads expressions."""
+    """Parses expressions."""
 
     @abstractmethod
     def subquery(self) -> tree.Subquery:
-        """Read a query in parentheses."""
+        """Parse a parenthesized query."""
 
     def expression(self, above: int = 0) -> tree.Expression:
-        """Read an expression whose operators have a higher precedence than `above`."""
+        """Parse an expression whose operators have a higher precedence than `above`."""
         first = self.position
         left = self.span(first, self.operand())
         while (level := _PRECEDENCE.get(self.words[self.position], 0)) > above:
@@ -48,7 +48,7 @@ class ExpressionRules(TokenReader, ABC):
         return left
 
     def clause(self, keyword: str) -> tree.Expression | None:
-        """Read a keyword and its expression, if they follow."""
+        """Parse `keyword` followed by an expression. Return None if the keyword is not next."""
         return self.expression() if self.accept(keyword) else None
 
     def _operation(self, left: tree.Expression, level: int) -> tree.Expression:
@@ -83,7 +83,7 @@ class ExpressionRules(TokenReader, ABC):
         return tree.Binary(left, _SYNONYMS.get(operator, operator), right)
 
     def operand(self) -> tree.Expression:
-        """Read what an expression begins with. The caller gives it its span."""
+        """Parse the first operand of an expression. The caller sets the span."""
         if value := self._value():
             self.position += 1
             return value
@@ -97,7 +97,7 @@ class ExpressionRules(TokenReader, ABC):
         return self._call() if self.peek(1) == "(" else self._reference()
 
     def _value(self) -> tree.Literal | tree.Parameter | None:
-        """Return the next token as a value, if it is one, without reading it."""
+        """Return the next token as a literal or parameter node, or None. Do not consume it."""
         kind, text, start = self.tokens[self.position]
         match kind:
             case TokenKind.PARAMETER:
@@ -207,7 +207,7 @@ class ExpressionRules(TokenReader, ABC):
         return condition
 
     def _over(self) -> tree.Window | tree.Name | None:
-        # With anything else after it, OVER is an alias.
+        # OVER is a column alias unless a window name or definition follows.
         if not ((self.peek(1) == "(" or self.is_name(1)) and self.accept("OVER")):
             return None
         return self.window() if self.peek() == "(" else self.name()
@@ -255,7 +255,7 @@ class ExpressionRules(TokenReader, ABC):
 
 
 def _number(text: str) -> int | float:
-    """Return the value of a number: hexadecimal ones have 64 bits with a sign, larger decimal ones are REAL."""
+    """Parse a numeric literal. Hex is signed 64-bit, and a decimal that overflows becomes REAL."""
     if text.isdecimal() and len(text) < 19:
         return int(text)
     text = text.replace("_", "")
@@ -263,6 +263,6 @@ def _number(text: str) -> int | float:
         value = int(text, 16)
         return value - 2**64 if value >= 2**63 else value
     digits = text.lstrip("0") or "0"
-    # Python refuses to convert thousands of digits.
+    # Check the length first: int() rejects strings with thousands of digits.
     is_integer = digits.isdecimal() and len(digits) < 20 and int(digits) < 2**63
     return int(digits) if is_integer else float(text)

@@ -1,7 +1,7 @@
-"""The entry points of the parser, and the grammar of transaction control, PRAGMA and other short statements.
+"""Parser entry points, plus the rules for transaction control, PRAGMA and other short statements.
 
-A syntax error is never raised. The result is then a `tree.Unknown` with the words of the statement, because the
-server may have a newer SQLite that accepts it.
+The entry points never raise a syntax error, because the server may have a newer SQLite that accepts
+the statement. They return a `tree.Unknown` node that lists the statement's words instead.
 """
 
 from __future__ import annotations
@@ -20,9 +20,9 @@ N = TypeVar("N", bound=tree.AstNode)
 
 
 def parse_tokens(text: str, tokens: Sequence[Token], numbers: Mapping[int, int]) -> tree.AstNode:
-    """Return the tree of one statement; `tree.Unknown` if the grammar does not know it.
+    """Return the syntax tree for one statement, or `tree.Unknown` if it cannot be parsed.
 
-    `numbers` has the number of each placeholder by its start in the text.
+    `numbers` maps each placeholder's offset in `text` to its parameter number.
     """
     parser = Parser(text, tokens, numbers)
     try:
@@ -34,9 +34,9 @@ def parse_tokens(text: str, tokens: Sequence[Token], numbers: Mapping[int, int])
 
 
 def parse_definition(sql: str, kind: type[N]) -> N | tree.Unknown:
-    """Return the tree of a text in `sqlite_schema`; `tree.Unknown` unless it is of this class."""
+    """Parse DDL from `sqlite_schema`. Return `tree.Unknown` unless the result is a `kind` node."""
     tokens = significant(sql)
-    # A stored placeholder has no value. Only old versions of SQLite have allowed one.
+    # Old SQLite versions allowed placeholders in stored DDL. They are never bound.
     found = parse_tokens(sql, tokens, defaultdict(int))
     if isinstance(found, kind):
         return found
@@ -44,7 +44,7 @@ def parse_definition(sql: str, kind: type[N]) -> N | tree.Unknown:
 
 
 def parse_default(sql: str) -> tree.Expression | tree.Unknown:
-    """Return the tree of a DEFAULT as `PRAGMA table_info` gives it: without the parentheses around it."""
+    """Parse a column default from `PRAGMA table_info`, which omits the outer parentheses."""
     tokens = significant(sql)
     parser = Parser(sql, tokens, defaultdict(int))
     with suppress(UnknownSyntaxError, RecursionError):
@@ -55,7 +55,7 @@ def parse_default(sql: str) -> tree.Expression | tree.Unknown:
 
 
 class Parser(DDLRules):
-    """Reads any statement."""
+    """Parses a complete statement of any kind."""
 
     def statement(self) -> tree.AstNode:
         first = self.position
@@ -68,7 +68,7 @@ class Parser(DDLRules):
         return found
 
     def unknown(self, reason: str) -> tree.Unknown:
-        """Return a `tree.Unknown` with the words of the whole statement. `reason` says why parsing failed."""
+        """Return a `tree.Unknown` for the whole statement. `reason` says why parsing failed."""
         keywords: dict[str, int] = {}
         into, depth = None, 0
         self.position = 0
@@ -105,7 +105,7 @@ class Parser(DDLRules):
         return tree.Explain(self.statement())
 
     def _transaction_control(self) -> tree.AstNode | None:
-        # The server never sees these statements, so here the grammar takes no more than SQLite.
+        # These statements never reach the server, so the rules must be as strict as SQLite's.
         match self.accept("BEGIN", "COMMIT", "END", "ROLLBACK", "SAVEPOINT", "RELEASE"):
             case "BEGIN":
                 behavior = self.accept("DEFERRED", "IMMEDIATE", "EXCLUSIVE") or "DEFERRED"
@@ -125,7 +125,7 @@ class Parser(DDLRules):
 
     def _transaction_name(self) -> None:
         if self.accept("TRANSACTION") and self.is_name():
-            self.name()  # SQLite ignores it
+            self.name()  # SQLite ignores transaction names
 
     def _savepoint_name(self) -> tree.Name:
         self.accept("SAVEPOINT")

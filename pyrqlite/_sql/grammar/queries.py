@@ -1,7 +1,8 @@
-"""The grammar of queries: SELECT, VALUES, WITH, compound operators, FROM and LIMIT.
+"""Grammar rules for queries: SELECT, VALUES, WITH, compound operators, FROM and LIMIT.
 
-A new clause of SELECT goes into `_core`, or into `query_after` if it applies to a whole compound query. Arguments
-are evaluated from left to right, so those of a node's constructor must be in the order of the clauses.
+Add a new SELECT clause to `_core`, or to `query_after` if it applies to a whole compound query. The
+arguments to a node constructor consume tokens as they are evaluated, so they must be written in the
+same order as the SQL clauses.
 """
 
 from __future__ import annotations
@@ -12,20 +13,20 @@ from pyrqlite._sql.grammar.token_reader import JOIN_WORDS
 
 
 class QueryRules(ExpressionRules):
-    """Reads queries."""
+    """Parses queries."""
 
     def query(self) -> tree.Query:
         first = self.position
         return self.span(first, self.query_after(self.with_clause()))
 
     def query_after(self, with_: tree.With | None) -> tree.Query:
-        """Read the rest of a query. The caller gives it its span."""
+        """Parse the part of a query that follows the WITH clause. The caller sets the span."""
         cores, operators = [self._core()], []
         while operator := self.accept("UNION", "EXCEPT", "INTERSECT"):
             keeps_duplicates = operator == "UNION" and self.accept("ALL")
             operators.append("UNION ALL" if keeps_duplicates else operator)
             cores.append(self._core())
-        if isinstance(cores[-1], tree.Values):  # it takes neither ORDER BY nor LIMIT
+        if isinstance(cores[-1], tree.Values):  # VALUES cannot have ORDER BY or LIMIT
             return tree.Query(with_, cores, tuple(operators), [], None)
         return tree.Query(with_, cores, tuple(operators), self.order_by(), self.limit())
 
@@ -37,7 +38,7 @@ class QueryRules(ExpressionRules):
         first = self.position
         if not self.accept("WITH"):
             return None
-        self.accept("RECURSIVE")  # SQLite does not need the word
+        self.accept("RECURSIVE")  # optional in SQLite
         return self.span(first, tree.With(self.list_of(self._cte)))
 
     def _cte(self) -> tree.CTE:

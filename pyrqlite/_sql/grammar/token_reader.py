@@ -1,6 +1,6 @@
-"""The base of the parser: read tokens in order, and tell names from keywords as SQLite does.
+"""The parser's base class, which consumes tokens and distinguishes identifiers from keywords.
 
-Most of SQLite's keywords are also valid names. A parser that reserved them all would fail on a column `key`.
+Most SQLite keywords are also valid identifiers. Reserving them all would break a column named `key`.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from pyrqlite._sql.tokenizer import Token, TokenKind
 T = TypeVar("T")
 N = TypeVar("N", bound=tree.AstNode)
 
-# Any other keyword is a name wherever the keyword does not fit.
+# All other keywords fall back to identifiers where the grammar does not expect them.
 _RESERVED = words(
     """
     ADD ALL ALTER AND AS AUTOINCREMENT BETWEEN CASE CHECK COLLATE COMMIT CONSTRAINT CREATE DEFAULT
@@ -26,31 +26,31 @@ _RESERVED = words(
 )
 JOIN_WORDS = ("NATURAL", "LEFT", "RIGHT", "FULL", "OUTER", "INNER", "CROSS")
 _NAME_KINDS = (TokenKind.WORD, TokenKind.QUOTED, TokenKind.STRING)
-# No rule looks further ahead than this.
+# End-of-input padding, long enough for the longest lookahead.
 _END = [Token(TokenKind.ILLEGAL, "", 0)] * 4
 
 
 class UnknownSyntaxError(Exception):
-    """No rule fits the next token."""
+    """No grammar rule matches the next token."""
 
 
 class TokenReader:
-    """A position in the tokens of one statement. `numbers` has the number of each placeholder by its start."""
+    """A cursor over a statement's tokens. `numbers` maps placeholder offsets to their numbers."""
 
     def __init__(self, text: str, tokens: Sequence[Token], numbers: Mapping[int, int]) -> None:
         self.text = text
         self.numbers = numbers
         self.tokens = [*tokens, *_END]
-        # What rules compare. Quotes are kept, so only a bare word can equal a keyword.
+        # Rules match against these strings. Quotes are kept, so only bare words match keywords.
         self.words = [word.upper() if word.isascii() else word for _, word, _ in self.tokens]
         self.position = 0
 
     def peek(self, ahead: int = 0) -> str:
-        """Return the text of a token without reading it: in upper case, nothing after the end."""
+        """Return an upcoming token in uppercase without consuming it, or "" at end of input."""
         return self.words[self.position + ahead]
 
     def advance(self) -> Token:
-        """Read any token."""
+        """Consume and return the next token."""
         token = self.tokens[self.position]
         if not token.text:
             raise self.error()
@@ -58,7 +58,7 @@ class TokenReader:
         return token
 
     def accept(self, *choices: str) -> str:
-        """Read the next token if it is one of these, and return it; else an empty text."""
+        """Consume and return the next token if it is in `choices`. Otherwise return ""."""
         word = self.words[self.position]
         if word not in choices:
             return ""
@@ -66,14 +66,14 @@ class TokenReader:
         return word
 
     def expect(self, *choices: str) -> str:
-        """Read one of these tokens."""
+        """Consume and return the next token, which must be in `choices`."""
         word = self.accept(*choices)
         if not word:
             raise self.error()
         return word
 
     def phrase(self, *phrase: str) -> bool:
-        """Read these tokens if all of them follow, and return whether they do."""
+        """Consume the token sequence `phrase` if it comes next. Return whether it matched."""
         stop = self.position + len(phrase)
         if tuple(self.words[self.position : stop]) != phrase:
             return False
@@ -81,18 +81,18 @@ class TokenReader:
         return True
 
     def error(self) -> UnknownSyntaxError:
-        """Return the error for the next token, in SQLite's words."""
+        """Return a syntax error for the next token, worded like SQLite's."""
         text = self.tokens[self.position].text
         return UnknownSyntaxError(f'near "{text}": syntax error' if text else "incomplete input")
 
     def span(self, first: int, node: N) -> N:
-        """Give a node the span from the token at `first` to the last one that was read."""
+        """Set the node's span to run from token index `first` through the last consumed token."""
         last = self.tokens[self.position - 1]
         node.start, node.stop = self.tokens[first].start, last.start + len(last.text)
         return node
 
     def list_of(self, rule: Callable[[], T]) -> list[T]:
-        """Read one or more items by `rule`, separated by commas."""
+        """Parse one or more comma-separated items with `rule`."""
         found = [rule()]
         while self.words[self.position] == ",":
             self.position += 1
@@ -100,7 +100,7 @@ class TokenReader:
         return found
 
     def enclosed(self, rule: Callable[[], T]) -> T:
-        """Read an item in parentheses by `rule`."""
+        """Parse a parenthesized item with `rule`."""
         self.expect("(")
         found = rule()
         self.expect(")")
@@ -109,12 +109,12 @@ class TokenReader:
     # Names
 
     def is_name(self, ahead: int = 0) -> bool:
-        """Return whether a token can be a name. Where only a name fits, a text in single quotes is one."""
+        """Return whether a token can be an identifier. SQLite also accepts string literals."""
         index = self.position + ahead
         return self.tokens[index].kind in _NAME_KINDS and self.words[index] not in _RESERVED
 
     def is_plain_name(self) -> bool:
-        """Return whether the next token can be an alias without AS, or a word of a type."""
+        """Return whether the next token can be an alias without AS, or part of a type name."""
         word = self.peek()
         if word == "WINDOW":
             return not (self.is_name(1) and self.peek(2) == "AS")
@@ -139,7 +139,7 @@ class TokenReader:
         return self.span(first, tree.ObjectName(schema, name))
 
     def remaining_names(self) -> list[tree.Name]:
-        """Read all tokens that are left, and return the words and texts among them."""
+        """Consume all remaining tokens and return the words, quoted names and strings."""
         rest = self.tokens[self.position : -len(_END)]
         self.position += len(rest)
         return [_name_of(token) for token in rest if token.kind in _NAME_KINDS]
