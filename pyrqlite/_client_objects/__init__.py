@@ -1,17 +1,20 @@
-"""What only one connection has: TEMP objects, attached files and functions in Python.
+"""Client objects: a connection's TEMP objects, attached files and Python functions.
 
-The server cannot see them, so a statement that uses one runs in a private SQLite, on rows fetched from the
-cluster. This package is a leaf: the core reaches it only through the protocol `ClientObjects`.
+The server cannot see these objects, so statements that use them run in a private SQLite database,
+the sandbox, on rows fetched from the cluster. A "private" table is in TEMP or in an attached file,
+and a "shared" table is in the cluster.
 
-| modules | what they do |
+This is an optional feature. The core uses it only through the `ClientObjects` protocol.
+
+| modules | purpose |
 |---|---|
-| `routing`, `name_resolution` | decide whether a statement needs the client |
-| `executor`, `split_executor` | run such a statement |
-| `pushdown`, `projection`, `inlined_tables` | leave most of a query to the server |
-| `prefetch_plan`, `constant_folding` | limit the rows that are fetched for it |
-| `client_state`, `connection_sandbox` | keep the objects of a connection |
-| `python_functions`, `attach` | register functions, and open files |
-| `stable_column_names` | rewrite SQL without changing the names of results |
+| `routing`, `name_resolution` | decide whether a statement uses client objects |
+| `executor`, `split_executor` | execute statements that use client objects |
+| `pushdown`, `projection`, `inlined_tables` | push most of a query down to the server |
+| `prefetch_plan`, `constant_folding` | minimize the rows fetched from the cluster |
+| `client_state`, `connection_sandbox` | store a connection's client objects |
+| `python_functions`, `attach` | register functions and attach files |
+| `stable_column_names` | rewrite SQL while preserving result column names |
 """
 
 from __future__ import annotations
@@ -22,7 +25,7 @@ from pyrqlite._client_objects.routing import may_need_client
 
 
 class Client(ClientState):
-    """The `ClientObjects` of the engine."""
+    """The implementation of the engine's `ClientObjects` protocol."""
 
     execute = staticmethod(execute_anywhere)
     may_need = staticmethod(may_need_client)

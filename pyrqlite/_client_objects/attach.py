@@ -1,7 +1,10 @@
-"""Run ATTACH and DETACH of local files in the connection's private SQLite.
+"""Attach and detach local files in the connection's sandbox.
 
-Two kinds of name are refused. One that stands for a cluster would open an unrelated local file. A file in WAL
-mode that another copy of SQLite in this process has open could lose its WAL, since their locks do not conflict.
+Two kinds of target are rejected:
+
+- A cluster URL or redirected path, because SQLite would open an unrelated local file.
+- A WAL-mode file that another copy of the SQLite library has open in this process. The two copies
+  cannot see each other's locks, so the WAL could be lost.
 """
 
 from __future__ import annotations
@@ -28,7 +31,7 @@ _with_files: WeakSet[ConnectionSandbox] = WeakSet()
 def attach(
     client: ClientState, sandbox: ConnectionSandbox, statement: Statement, values: Row
 ) -> None:
-    """Run an ATTACH or a DETACH. Raises NotSupportedError for a cluster, and for a file that is not safe."""
+    """Execute ATTACH or DETACH. Raise NotSupportedError for a cluster or an unsafe WAL file."""
     statement = with_numbers(statement)
     match statement.tree:
         case tree.Attachment("ATTACH", [tree.Reference(table=None, name=name), *_]):
@@ -48,7 +51,7 @@ def _check_file(client: ClientState, name: str) -> None:
             "only a local file can be attached, and this name stands for a cluster: open a connection to it"
         )
     path = os.path.realpath(unquote(urlsplit(name).path) if name.startswith("file:") else name)
-    # SQLite's locks do not work between two of its copies in one process. Each would delete the other's WAL.
+    # Two SQLite libraries in one process ignore each other's locks and may delete each other's WAL.
     if all(path not in each.files.values() for each in [*_with_files]) and _is_open(f"{path}-shm"):
         raise NotSupportedError(
             f"{name} is in WAL mode, and another connection of this process has it open: close that one first"
@@ -56,13 +59,13 @@ def _check_file(client: ClientState, name: str) -> None:
 
 
 def _is_open(path: str) -> bool:
-    """Return whether this process has a file open. Where the system does not tell, that is no problem for locks."""
+    """Return whether this process has `path` open. Always False on systems without /dev/fd."""
     try:
         file, descriptors = os.stat(path), os.listdir("/dev/fd")
     except OSError:
         return False
     for descriptor in descriptors:
-        with suppress(OSError):  # it was closed meanwhile
+        with suppress(OSError):  # the descriptor may have been closed since the listing
             if os.path.samestat(file, os.fstat(int(descriptor))):
                 return True
     return False

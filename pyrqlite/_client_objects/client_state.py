@@ -1,7 +1,7 @@
-"""The state of one connection that the server lacks: functions in Python, TEMP objects and attached files.
+"""A connection's client-side state: Python functions, TEMP objects and attached files.
 
-The private SQLite that holds them is opened only when a statement needs it. A forked child gives it up without
-closing it, because closing would roll back the parent's writes to attached files.
+The sandbox that holds these objects is opened on first use. A forked child abandons the sandbox
+without closing it, because closing would roll back the parent's writes to attached files.
 """
 
 from __future__ import annotations
@@ -17,39 +17,39 @@ from pyrqlite._fork_safety import fork_barrier
 if TYPE_CHECKING:
     from pyrqlite._client_objects.connection_sandbox import ConnectionSandbox
 
-# The sandboxes inherited by a fork. To close one would roll back the parent's writes in its files.
+# Keeps sandboxes inherited through fork() alive, so that garbage collection does not close them.
 _of_parent: list[ConnectionSandbox] = []
 
 
 def state_of(session: EngineSession) -> ClientState:
-    """Return the client-only objects of a connection, with all that the engine does not see of them."""
+    """Return the session's client objects as a `ClientState` rather than the narrower protocol."""
     return cast("ClientState", session.client_state())
 
 
 class ClientState:
-    """A connection gets one with its first TEMP object or function, or if it has the interface of `sqlite3`."""
+    """A connection's client objects. Created on first use, or up front by `pyrqlite.sqlite3`."""
 
     def __init__(self) -> None:
         self.functions = Functions()
-        # The functions and collations that only the client has: the program's, and built-in ones.
+        # Functions and collations that the server lacks, whether user-defined or built in.
         self.names: frozenset[str] = frozenset()
         self.sandbox: ConnectionSandbox | None = None
-        # Only TEMP may be written.
+        # If true, only the TEMP database is writable.
         self.is_read_only = False
-        # Returns whether a file stands for a cluster.
+        # Returns whether a file path is redirected to a cluster.
         self.is_redirected: Callable[[str], object] = lambda _: False
-        # For the running statement: what interrupts it, and what hides a part of its result.
+        # The interrupt check and the authorizer callback for the current statement.
         self.must_stop: Callable[[], bool] | None = None
         self.authorizer: Authorizer | None = None
 
     @property
     def has_tables(self) -> bool:
-        """Whether it has TEMP objects or attached files."""
+        """Whether the connection has TEMP objects or attached files."""
         return self.sandbox is not None and bool(self.sandbox.files or self.sandbox.temporary)
 
     @property
     def is_empty(self) -> bool:
-        """Whether all statements are the server's, unless they make something here."""
+        """Whether the connection has no client objects and no authorizer."""
         return not (self.names or self.authorizer or self.has_tables)
 
     def define(
@@ -60,7 +60,10 @@ class ClientState:
         callback: Any,
         deterministic: bool = False,
     ) -> None:
-        """Add, replace or remove a function with `count` arguments, or a collation if `count` is None."""
+        """Register a function with `count` arguments, or a collation if `count` is None.
+
+        Pass None as `callback` to remove it.
+        """
         built_in, self.functions = (
             self.names - self.functions.names,
             self.functions.replace(name, count, Function(kind, callback, deterministic)),
@@ -70,7 +73,8 @@ class ClientState:
     def open(self, session: Session) -> ConnectionSandbox:
         """Return the connection's sandbox, configured for the next statement.
 
-        A statement that a Python function runs during another one gets a new sandbox, without private tables.
+        A nested statement, executed from inside a Python function, gets a fresh sandbox that has no
+        TEMP objects or attached files.
         """
         sandbox = self.sandbox
         if sandbox is None or sandbox.is_busy:
@@ -83,19 +87,19 @@ class ClientState:
         return sandbox
 
     def rollback(self) -> None:
-        """Undo what an interrupted statement has left uncommitted in the sandbox."""
+        """Roll back uncommitted sandbox changes left by an interrupted statement."""
         sandbox = self.sandbox
         if sandbox is not None and not sandbox.is_busy and sandbox.sqlite.in_transaction:
             sandbox.rollback()
 
     def close(self) -> None:
-        """Drop the TEMP objects, and close the files."""
+        """Close the sandbox, which drops TEMP objects and closes attached files."""
         sandbox, self.sandbox = self.sandbox, None
         if sandbox is not None and not sandbox.is_busy:
             sandbox.sqlite.close()
 
     def leave_to_parent(self) -> None:
-        """Go on without the TEMP objects and files of the parent process."""
+        """After a fork, abandon the parent's sandbox without closing it."""
         if self.sandbox is not None:
             _of_parent.append(self.sandbox)
             self.sandbox = None

@@ -1,7 +1,7 @@
-"""The lasting sandbox of a connection. It has what only the client has: TEMP objects, attached files and functions.
+"""The long-lived sandbox that holds a connection's TEMP objects, attached files and functions.
 
-Its main database is empty between statements. The tables of the cluster that one needs are made for it, and are
-gone afterwards. So no copy can be old.
+Its main database is empty between statements. Cluster tables are copied in for each statement and
+dropped afterwards, so the copies never become stale.
 """
 
 from __future__ import annotations
@@ -46,12 +46,12 @@ _SETTINGS = ("case_sensitive_like", "legacy_alter_table", "recursive_triggers")
 
 
 class ConnectionSandbox(Sandbox):
-    """All methods raise the errors of the driver."""
+    """A connection's private SQLite database. Methods convert apsw errors to pyrqlite errors."""
 
     def __init__(self, encoding: str) -> None:
         super().__init__(empty_copy(encoding, cached_statements=100, reads_uris=True))
         self.files: dict[str, str] = {}
-        # A statement runs, and may call the program.
+        # True while a statement is running and may call back into the application.
         self.is_busy = False
         self._temporary: dict[str, View | None] | None = None
         self._functions, self._settings = Functions(), frozenset[str]()
@@ -60,22 +60,22 @@ class ConnectionSandbox(Sandbox):
     def configure(
         self, functions: Functions, settings: Set[str], lock_seconds: float | None
     ) -> None:
-        """Take over the functions and the PRAGMAs of the connection."""
+        """Apply the connection's functions, PRAGMAs and lock timeout to the sandbox."""
         for name in _SETTINGS:
             if (name in settings) != (name in self._settings):
                 self.sqlite.pragma(name, name in settings)
         if functions is not self._functions or settings != self._settings:
             functions.define_in(self.sqlite, self._functions)
             self._functions, self._settings = functions, frozenset(settings)
-        # Also without files, since the first ATTACH may have to wait.
+        # Set the timeout even with no files attached, since the first ATTACH may have to wait.
         wait = _MAX_WAIT if lock_seconds is None else lock_seconds * 1000
         self.sqlite.set_busy_timeout(int(min(wait, _MAX_WAIT)))
 
-    # Its private objects
+    # Private objects
 
     @property
     def temporary(self) -> Mapping[str, View | None]:
-        """All objects of TEMP by their folded names; for a view, its definition."""
+        """All TEMP objects, keyed by folded name. Views map to a `View`, other objects to None."""
         if self._temporary is None:
             found = self._ask(
                 "SELECT type, name, sql FROM temp.sqlite_schema ORDER BY type <> 'trigger'"
@@ -86,7 +86,10 @@ class ConnectionSandbox(Sandbox):
         return self._temporary
 
     def file_with(self, name: str) -> str | None:
-        """Return the first attached database that has an object. Other programs may have made it."""
+        """Return the first attached database that contains an object called `name`, or None.
+
+        The result is not cached, because other processes may change the files.
+        """
         query = "SELECT 1 FROM {}.sqlite_schema WHERE name = ? COLLATE NOCASE"
         return next(
             (each for each in self.files if self._ask(query.format(quote_name(each)), name)), None
@@ -98,7 +101,7 @@ class ConnectionSandbox(Sandbox):
         return bool(self._ask(keys, name, database))
 
     def table(self, database: str, name: str) -> Table | None:
-        """Return the columns of a table that is not virtual, without its keys."""
+        """Describe an ordinary table's columns, omitting keys. Return None for other objects."""
         found = self._ask(
             f"SELECT sql, strict FROM {quote_name(database)}.sqlite_schema AS s JOIN pragma_table_list(?1) AS t"
             " USING (name) WHERE t.schema = ?2 COLLATE NOCASE AND t.type = 'table' AND s.type = 'table'",
@@ -115,14 +118,14 @@ class ConnectionSandbox(Sandbox):
         )
 
     def distinct(self, database: str, name: str, column: str, maximum: int) -> Sequence[Value]:
-        """Return at most `maximum` of the values in a column, without NULL."""
+        """Return up to `maximum` distinct non-NULL values from a column."""
         column, table = quote_name(column), f"{quote_name(database)}.{quote_name(name)}"
         query = f"SELECT DISTINCT {column} FROM {table} WHERE {column} NOT NULL LIMIT ?"
         return [value for [value] in self._ask(query, maximum)]
 
     @property
     def has_foreign_keys(self) -> bool:
-        """Whether a private table may have one."""
+        """Whether any TEMP or attached table may have a foreign key."""
         return bool(
             self.files
             or self._ask("SELECT 1 FROM temp.sqlite_schema WHERE sql LIKE '%references%'")
@@ -134,7 +137,10 @@ class ConnectionSandbox(Sandbox):
 
     @contextmanager
     def opening_files(self) -> Iterator[None]:
-        """Open a block for an ATTACH, DETACH or VACUUM of the program. No SQL from the server runs in it."""
+        """Temporarily allow opening files, for the application's ATTACH, DETACH or VACUUM.
+
+        Never run SQL received from the server inside this block.
+        """
         try:
             self.sqlite.limit(apsw.SQLITE_LIMIT_ATTACHED, _MAX_FILES)
             yield
@@ -154,10 +160,10 @@ class ConnectionSandbox(Sandbox):
         keeps: bool = False,
         for_writes: bool = False,
     ) -> Iterator[None]:
-        """Open a block in which these tables and views of the cluster exist, without rows.
+        """Create empty copies of the named cluster tables and views for the duration of the block.
 
-        With `for_writes`, so do those that their triggers and foreign keys use.
-        All that happens in it is undone, unless it `keeps` its writes and ends without an error.
+        If `for_writes` is true, also create the tables that their triggers and foreign keys use.
+        Changes made in the block are rolled back, unless `keeps` is true and no error occurs.
         """
         was_open, self.copy = self.sqlite.in_transaction, SchemaCopy(self.sqlite)
         self._ask("SAVEPOINT statement")
@@ -172,7 +178,7 @@ class ConnectionSandbox(Sandbox):
             self._undo(was_open)
         except BaseException:
             self._temporary = None
-            # An interrupt just after RELEASE finds no savepoint. That error must not replace the interrupt.
+            # If the interrupt came just after RELEASE, don't mask it with "no such savepoint".
             with suppress(InvalidStatementError):
                 self._undo(was_open)
             raise
@@ -185,7 +191,7 @@ class ConnectionSandbox(Sandbox):
             used = names_in(view.definition) if view else set()
             if table is not None and table.kind == "shadow":
                 used.add(name.rpartition("_")[0])
-            if name == "sqlite_sequence":  # SQLite makes it with the first such table
+            if name == "sqlite_sequence":  # created along with the first AUTOINCREMENT table
                 used.update(other for other, each in schema.tables.items() if each.autoincrement)
             if for_writes:
                 used.update(
@@ -211,7 +217,10 @@ class ConnectionSandbox(Sandbox):
             self._ask(_LOAD_STATISTICS)
 
     def _in_main(self, found: SchemaObject) -> SchemaObject:
-        """Return an object whose text cannot mean a private one. A second statement in it might reach a file."""
+        """Qualify the object's DDL with `main.` so that it cannot affect a private database.
+
+        Anything but a single CREATE statement is skipped, since it could modify an attached file.
+        """
         if (sql := found.sql) is None:
             return found
         with suppress(ProgrammingError):
@@ -221,7 +230,10 @@ class ConnectionSandbox(Sandbox):
         return replace(found, sql=None)
 
     def load_all(self, found: Iterable[tuple[TableLayout, Sequence[Row]]]) -> None:
-        """Store rows as they are. A CHECK may need a function of the server, and a parent table may be gone."""
+        """Load fetched rows without enforcing CHECK or foreign key constraints.
+
+        A CHECK may call a server-only function, and a parent table may be missing.
+        """
         try:
             self.sqlite.pragma("ignore_check_constraints", True)
             with self._without_keys():
@@ -235,7 +247,7 @@ class ConnectionSandbox(Sandbox):
             self.sqlite.pragma("ignore_check_constraints", False)
 
     def load_statistics(self, statistics: Statistics, tables: Iterable[str]) -> None:
-        """Copy the server's statistics inside `with_tables`, so that tied rows have the server's order."""
+        """Copy planner statistics so that ties sort as on the server. Use inside `with_tables`."""
         self._ask(_LOAD_STATISTICS)
         has_stat4 = self.sqlite.table_exists("main", "sqlite_stat4")
         for name in {*map(fold, tables)}:
@@ -244,17 +256,15 @@ class ConnectionSandbox(Sandbox):
         self._ask(_LOAD_STATISTICS)
 
     def stage(self, width: int, rows: Iterable[Row]) -> str:
-        """Store the rows of a result inside `with_tables`, and return the query for them."""
+        """Store rows in a staging table and return a query for them. Use inside `with_tables`."""
         table = f"main.{INTERNAL_PREFIX}rows"
         self._ask(f"CREATE TABLE {table} ({','.join(f'c{n}' for n in range(width))})")
         with _errors():
             self.sqlite.executemany(f"INSERT INTO {table} VALUES ({','.join('?' * width)})", rows)
-        return (
-            f"SELECT * FROM {table} WHERE true"  # without WHERE, an upsert would be read as a join
-        )
+        return f"SELECT * FROM {table} WHERE true"  # WHERE keeps ON CONFLICT from parsing as a join
 
     def _drop_tables(self) -> None:
-        # A virtual table drops its shadow tables, which come after it.
+        # Drop in creation order, so that each virtual table removes its own shadow tables.
         listed = "SELECT type, name FROM main.sqlite_schema WHERE type IN ('table', 'view') ORDER BY rowid"
         found = [each for each in self._ask(listed) if each[1] != "sqlite_sequence"]
         if found:
@@ -263,7 +273,7 @@ class ConnectionSandbox(Sandbox):
                     self._ask(f"DROP {kind} IF EXISTS main.{quote_name(name)}")
 
     def _undo(self, was_open: bool) -> None:
-        if self.sqlite.in_transaction:  # some errors roll all back
+        if self.sqlite.in_transaction:  # some errors roll back the whole transaction
             self._ask("ROLLBACK TO statement; RELEASE statement" if was_open else "ROLLBACK")
 
     @contextmanager
@@ -275,10 +285,10 @@ class ConnectionSandbox(Sandbox):
         finally:
             self.enforce_foreign_keys(was_on)
 
-    # Statements of the program
+    # Application statements
 
     def compile(self, statement: Statement, authorizer: Authorizer | None = None) -> Columns:
-        """Return the columns of a statement, and do not run it."""
+        """Compile a statement without running it, and return its result columns."""
         with self._calling_application(authorizer):
             return self.describe(statement.text, statement.placeholders.count)
 
@@ -289,17 +299,17 @@ class ConnectionSandbox(Sandbox):
         must_stop: Callable[[], bool] | None = None,
         authorizer: Authorizer | None = None,
     ) -> tuple[Columns, list[tuple[Value, ...]]]:
-        """Return the columns and the rows of a statement. It is interrupted as soon as it `must_stop`."""
+        """Run a statement and return its columns and rows. Abort if `must_stop()` returns true."""
         if not (statement.is_dml or statement.is_stateless):
             self._temporary = None
         with self._calling_application(authorizer, must_stop):
-            # A statement from the cache would tell the columns that its tables had then.
+            # A cached statement would report stale result columns after a schema change.
             return self.run(statement.text, values, can_cache=False)
 
     def execute_many(
         self, write: Statement, rows: Iterable[Row], must_stop: Callable[[], bool] | None
     ) -> int:
-        """Run a write for each row of values, and return how many rows it has changed."""
+        """Run a write once per parameter set, and return the total number of rows changed."""
         count = 0
 
         def counted() -> Iterator[tuple[Value, ...]]:
@@ -319,7 +329,7 @@ class ConnectionSandbox(Sandbox):
         try:
             self.is_busy = True
             self.sqlite.set_progress_handler(must_stop, _INSTRUCTIONS_PER_CHECK)
-            if authorizer is not None:  # this also makes SQLite compile all statements again
+            if authorizer is not None:  # setting an authorizer invalidates all prepared statements
                 self.sqlite.authorizer = authorizer
             with _errors():
                 yield
@@ -329,10 +339,10 @@ class ConnectionSandbox(Sandbox):
                 self.sqlite.authorizer = None
             self.sqlite.set_progress_handler(None)
 
-    # The transaction of the connection. It has a savepoint here only if a statement has run after that.
+    # Transactions. The connection's savepoints are mirrored lazily, when a statement runs here.
 
     def join(self, savepoints: int) -> None:
-        """Have the next statement belong to a transaction that has `savepoints` savepoints."""
+        """Join the connection's transaction, mirroring its current savepoint depth."""
         if not self.sqlite.in_transaction:
             self._ask("BEGIN")
             self._savepoints = 0
@@ -348,26 +358,25 @@ class ConnectionSandbox(Sandbox):
             self._savepoints = count
 
     def rollback_to(self, count: int) -> None:
-        """Undo what has happened after savepoint number `count`, counted from 1."""
+        """Roll back to savepoint number `count`, starting at 1."""
         if count <= self._savepoints:
             self._ask(f"ROLLBACK TO s{count - 1}")
             self._savepoints, self._temporary = count, None
 
     def prepare_commit(self) -> None:
-        """Raise now what would fail the commit: a deferred foreign key, or a reader of a file."""
+        """Raise an error now if a deferred foreign key or a locked file would fail the commit."""
         if self.sqlite.status(apsw.SQLITE_DBSTATUS_DEFERRED_FKS)[0]:
             raise statement_error("FOREIGN KEY constraint failed")
         if self.files:
             with _errors():
-                self.sqlite.cache_flush()  # it takes the exclusive locks
+                self.sqlite.cache_flush()  # acquires the exclusive file locks
 
     def commit(self) -> None:
-        """Commit the transaction."""
         if self.sqlite.in_transaction:
             self._ask("COMMIT")
 
     def rollback(self) -> None:
-        """Roll back the transaction, if there still is one."""
+        """Roll back the transaction, if it is still open."""
         self._savepoints, self._temporary = 0, None
         self.loaded.clear()
         if self.sqlite.in_transaction:
@@ -376,12 +385,12 @@ class ConnectionSandbox(Sandbox):
 
 @contextmanager
 def _errors() -> Iterator[None]:
-    """Open a block whose errors are those of the driver."""
+    """Convert apsw exceptions raised in the block to pyrqlite exceptions."""
     try:
         yield
     except apsw.Error as error:
         code = getattr(error, "extendedresult", apsw.SQLITE_ERROR)
-        # After `cache_flush`, SQLite has no text for it.
+        # SQLite provides no message for a BusyError from `cache_flush`.
         text = "database is locked" if isinstance(error, apsw.BusyError) else str(error)
         found = statement_error(text, is_of_server=False)
         if isinstance(error, apsw.ConstraintError):

@@ -1,7 +1,12 @@
-"""Find the calls in a query that have one result for all rows, so that the client can compute them first.
+"""Find function calls with constant arguments, so that the client can evaluate them in advance.
 
-With a function `f` in Python, `WHERE name = f(?)` becomes `WHERE name = ?`, which the server can answer by an
-index. Otherwise the client would have to fetch the whole table.
+For a Python function `f`, `WHERE name = f(?)` becomes `WHERE name = ?`, which lets the server use
+an index. Otherwise, the client would have to fetch the whole table.
+
+>>> from pyrqlite._sql.statement import parse
+>>> query = parse("SELECT id FROM users WHERE name = f(?) AND f(email)")
+>>> [query.text_of(call) for call, _ in constant_calls(query.tree, lambda call, required: True)]
+['f(?)']
 """
 
 from __future__ import annotations
@@ -15,10 +20,11 @@ from pyrqlite._sql.volatile_functions import JSON_TABLES
 def constant_calls(
     root: tree.AstNode, is_constant: Callable[[tree.FunctionCall, bool], bool]
 ) -> list[tuple[tree.FunctionCall, bool]]:
-    """Return the calls that use no column, subquery or COLLATE, in the order of the text.
+    """Return a (call, required) pair for each call that can be folded, in source order.
 
-    Each comes with whether it must be computed first, because a virtual table of the server takes its result.
-    `is_constant` gets a call and that flag, and says whether the function may be computed only once.
+    A call qualifies if it contains no column, subquery or COLLATE, and `is_constant(call,
+    required)` returns true. `required` means that the result is passed to a virtual table on the
+    server, so the query cannot run without folding.
     """
     parts: list[tuple[tree.AstNode | None, bool]] = [
         *((each.where, False) for each in root.walk(tree.Select)),
@@ -32,7 +38,7 @@ def constant_calls(
         call: is_needed
         for part, is_needed in parts
         for call in (part.walk(tree.FunctionCall) if part else ())
-        # SQLite passes the collation of an argument on to the result.
+        # An argument's explicit collation propagates to the result, and folding would lose it.
         if not (call.has(tree.Reference) or call.has(tree.Query) or call.has(tree.Collate))
         and all(is_constant(each, is_needed) for each in call.walk(tree.FunctionCall))
     }

@@ -1,14 +1,15 @@
-"""Run the statements that use what only the client has: a TEMP object, an attached file or a function.
+"""Execute statements that use a TEMP object, an attached file or a Python function.
 
-The server would reject them, or use a table of the cluster with the same name. The connection's sandbox is a
-private SQLite that has these objects. A statement that neither side can run raises ClientRunError.
+The server would reject these statements, or wrongly use a cluster table with the same name. They
+run wholly or partly in the connection's sandbox, a private SQLite database that holds the client
+objects. If neither side can run a statement, ClientRunError is raised.
 
-| statement | how it runs |
+| statement | execution |
 |---|---|
-| a query that can be pushed down | on the server, but for the functions in its select list |
-| any other query, or a write to a private table | in the sandbox, on rows fetched from the cluster's tables |
-| a copy from the cluster into a private table | its query on the server |
-| a write to the cluster | split: its query as above, then a write of constants |
+| a query that can be pushed down | on the server, except for client functions in the select list |
+| any other query, or a write to a private table | in the sandbox, on rows from the cluster |
+| a copy from the cluster to a private table | the SELECT on the server, the INSERT in the sandbox |
+| a write to the cluster | split into a query, run as above, and a write with constant values |
 """
 
 from __future__ import annotations
@@ -73,18 +74,18 @@ if TYPE_CHECKING:
     from pyrqlite._client_objects.connection_sandbox import ConnectionSandbox
 
 _Fetched = list[tuple[TableLayout, Sequence[Row]]]
-_MAX_RECURRING_VALUES = 32  # the texts for longer lists are not worth a place in a cache
+_MAX_RECURRING_VALUES = 32  # queries with longer value lists are not worth caching
 _MISSING_FUNCTION = re.compile(r"no such function: (\w+)")
 
 
 class ClientRunError(OperationalError, NotSupportedError):
-    """A statement needs something of the client, and something of the server. Nothing was applied."""
+    """Neither the server nor the client can run the whole statement. No changes were made."""
 
 
 def execute_anywhere(
     session: EngineSession, statement: Statement, rows: Rows, options: CallOptions, server: Server
 ) -> Flow[CursorResult]:
-    """Run a statement of a connection that may have something of its own. Raises ClientRunError."""
+    """Run a statement on the server or in the client. Raise ClientRunError if neither can."""
     client = state_of(session)
     while True:
         try:
@@ -101,7 +102,8 @@ def execute_anywhere(
                 statement, rows, options = as_written(rows, options)
             return (yield from _ClientRun(session, options, server).execute(statement, rows, cause))
         except InvalidStatementError as error:
-            # Only the server knows whether an extension has given it the functions that `sqlite3` has.
+            # The server may have math functions from an extension, so it is tried first. If one is
+            # missing, mark it as client-only and retry.
             missing = _MISSING_FUNCTION.match(str(error).lower())
             if not (
                 session.compatibility.emulates_math
@@ -113,14 +115,14 @@ def execute_anywhere(
 
 
 class _ClientRun:
-    """The execution of one statement that needs an object of the client."""
+    """Executes one statement that uses client objects."""
 
     def __init__(self, session: EngineSession, options: CallOptions, server: Server) -> None:
         self._session, self._client, self._server = session, state_of(session), server
         self._options = options.replace(batch_rows=0)
 
     def execute(self, statement: Statement, rows: Rows, cause: str) -> Flow[CursorResult]:
-        """Return the outcome for these rows of values. The server cannot do what `cause` says."""
+        """Run the statement for each parameter set. `cause` comes from `client_cause`."""
         session = self._session
         if self._options.queue:
             raise ClientRunError(
@@ -138,7 +140,7 @@ class _ClientRun:
             ) from None
 
     def _raise_own_error(self, statement: Statement) -> Flow[None]:
-        """Raise the error of a statement that is just wrong."""
+        """Compile the statement locally, so that invalid SQL raises SQLite's usual error."""
         if statement.kind is StatementKind.PRAGMA or self._is_nested:
             return
         schema, sandbox = (yield from schema_of(self._session)), self._client.open(self._session)
@@ -148,7 +150,7 @@ class _ClientRun:
 
     @property
     def _is_nested(self) -> bool:
-        """Whether a function of the program runs this statement."""
+        """Whether this statement was issued from inside a user-defined function."""
         return self._client.sandbox is not None and self._client.sandbox.is_busy
 
     def _run(self, statement: Statement, rows: Rows) -> Flow[CursorResult]:
@@ -159,7 +161,7 @@ class _ClientRun:
         if self._is_nested and (placement.private or statement.kind is StatementKind.ATTACHMENT):
             raise NeedsServer("a function runs it during another statement")
         if len(rows) == 1:
-            bind_stored(rows[0])  # for its errors
+            bind_stored(rows[0])  # only to validate the values
         if statement.kind is StatementKind.ATTACHMENT:
             attach(self._client, self._client.open(session), statement, rows[0])
             return CursorResult()
@@ -174,7 +176,7 @@ class _ClientRun:
         return (yield from self._query(statement, [*rows[0]]))
 
     def _run_part(self, statement: Statement, rows: Rows) -> Flow[CursorResult]:
-        """Run the query of a split write, or its write of constants."""
+        """Run one half of a split write: the query, or the write with constant values."""
         cause = yield from client_cause(self._session, statement, self._options)
         if cause is None:
             return (yield from self._server(self._session, statement, rows, self._options))
@@ -217,7 +219,7 @@ class _ClientRun:
             and session.transaction.is_explicit
             and {*placement.private.values()} - {TEMP}
         ):
-            session.transaction.join(sandbox)  # it keeps its view of a file
+            session.transaction.join(sandbox)  # keep a consistent snapshot of attached files
         with self._tables(sandbox, placement, schema, found):
             self._set_rowid(sandbox, query)
             columns, result = sandbox.execute(
@@ -226,7 +228,7 @@ class _ClientRun:
         return CursorResult(columns or None, result, len(result))
 
     def _schema_for(self, placement: Placement) -> Flow[Schema | None]:
-        """Return the schema if a statement may use the cluster. Else it sends nothing."""
+        """Return the up-to-date cluster schema, or None if the statement is entirely local."""
         if placement.shared or placement.shows_schema:
             return (yield from schema_of(self._session, is_confirmed=True))
         return None
@@ -239,7 +241,7 @@ class _ClientRun:
         schema: Schema | None,
         locks: bool,
     ) -> Flow[_Fetched]:
-        """Return all rows of the cluster that a statement can touch. It is a read like any other."""
+        """Fetch all cluster rows that the statement may access, using an ordinary read."""
         session, names = self._session, self._client.names
         roots = [statement.tree, *(view.definition for view in placement.views.values())]
         unknown = operations_of(roots, schema) - names
@@ -249,7 +251,7 @@ class _ClientRun:
             return []
         if name := min(unknown & session.database.capabilities.overridden, default=None):
             raise NeedsServer(f"an extension of the server has replaced {name}")
-        # The server must not compare a column that an authorizer hides, or that only the client can compute.
+        # The server cannot filter on columns that an authorizer hides or only the client computes.
         is_narrow = self._client.authorizer is None and names.isdisjoint(
             operations_of_columns(roots, schema)
         )
@@ -260,10 +262,10 @@ class _ClientRun:
             return []
         fetch = fetch_statement(predicates, session.database.capabilities)
         if len(values) - len(statement.placeholders.all) <= _MAX_RECURRING_VALUES:
-            fetch = statement.variant(fetch.text)  # to plan it costs more than to run it
+            fetch = statement.variant(fetch.text)  # cache it: planning costs more than running
         [texts] = (yield from self._send(fetch, values, " FOR UPDATE" * locks)).rows
         if session.has_text_factory:
-            check_strings([texts])  # the client's SQLite cannot get them
+            check_strings([texts])  # invalid UTF-8 cannot be loaded into the sandbox
         return [
             (layout, rows_in_value(layout, text))
             for layout, text in zip(predicates.values(), texts, strict=True)
@@ -279,7 +281,7 @@ class _ClientRun:
         *,
         keeps: bool = False,
     ) -> Iterator[None]:
-        """Open a block in which the sandbox has the tables of a statement, with these rows."""
+        """Temporarily create the statement's cluster tables in the sandbox and load their rows."""
         names = (
             schema.objects if schema is not None and placement.shows_schema else placement.shared
         )
@@ -293,14 +295,17 @@ class _ClientRun:
             yield
 
     def _set_rowid(self, sandbox: ConnectionSandbox, statement: Statement) -> None:
-        """Have last_insert_rowid() be that of the connection if a statement calls it, and else no rowid."""
+        """Set the sandbox's last_insert_rowid() to the connection's value, if it may be read.
+
+        Otherwise set it to NO_ROWID, so that any insert can be detected.
+        """
         rowid = self._session.state.last_insert_rowid if statement.calls_state else NO_ROWID
         if rowid is None:
             raise unknown_state("last_insert_rowid")
         sandbox.sqlite.set_last_insert_rowid(rowid)
 
     def _with_constants(self, query: Statement, values: list[Value]) -> Statement:
-        """Compute the calls that have one result for all rows. Then the server can use its indexes."""
+        """Replace constant function calls with their values, so that the server can use indexes."""
         client, edits = self._client, list[Edit]()
 
         def is_constant(call: tree.FunctionCall, is_needed: bool) -> bool:
@@ -311,7 +316,7 @@ class _ClientRun:
 
         for call, is_needed in constant_calls(query.tree, is_constant):
             if edits and call.start < edits[-1].stop:
-                continue  # it is inside the last one
+                continue  # nested in a call that was already folded
             single = parse_once(f"SELECT {query.text_of(call)}")
             try:
                 [[value]] = client.open(self._session).execute(
@@ -320,14 +325,14 @@ class _ClientRun:
             except DatabaseError:
                 if is_needed:
                     raise
-                continue  # SQLite may never reach it: ? IS NULL OR name = f(?)
+                continue  # the call may never be evaluated, as in `? IS NULL OR name = f(?)`
             edits.append(Edit(call.start, call.stop, add_value(values, value)))
         return rewrite(query, edits)
 
     # Writes
 
     def _as_one(self, write: Callable[[], Flow[CursorResult]]) -> Flow[CursorResult]:
-        """Run a write of several steps, all or nothing."""
+        """Run a multi-statement write atomically."""
         transaction = self._session.for_statement(writes=False)
         if transaction is None:
             return (yield from in_own_transaction(self._session, lambda _: write()))
@@ -335,7 +340,7 @@ class _ClientRun:
             return (yield from write())
 
     def _create_shared(self, given: Statement, values: Row) -> Flow[CursorResult]:
-        """Have the sandbox tell the columns, and send the server a table with these, and its rows."""
+        """Run CREATE TABLE AS by deriving the DDL in the sandbox, then sending the DDL and rows."""
         session, create = self._session, with_numbers(given)
         root = create.tree
         assert isinstance(root, tree.CreateTableAs)
@@ -359,13 +364,13 @@ class _ClientRun:
                 f"INSERT INTO main.{quote_name(root.name.name.text)} VALUES ({marks})"
             )
             yield from self._server(session, insert, list(rows), self._options)
-        vars(session.state).update(vars(state))  # SQLite does not count these rows
+        vars(session.state).update(vars(state))  # CREATE TABLE AS leaves the counters unchanged
         return CursorResult()
 
     def _write_private(
         self, write: Statement, rows: Rows, placement: Placement
     ) -> Flow[CursorResult]:
-        """Write to TEMP or to an attached file, in the transaction of the connection if it has one."""
+        """Write to TEMP or an attached file, as part of the connection's transaction if any."""
         session, sandbox = self._session, self._client.open(self._session)
         self._check_writable(write, placement, sandbox)
         if isinstance(write.tree, tree.CreateTrigger) and placement.shared:
@@ -390,7 +395,7 @@ class _ClientRun:
             if transaction is not None and transaction.joined and not sandbox.sqlite.in_transaction:
                 yield from transaction.resolve(error, {"ROLLBACK"})
             elif transaction is not None and is_first and isinstance(error, InvalidStatementError):
-                transaction.discard()  # SQLite would not have begun it
+                transaction.discard()  # invalid SQL does not begin a transaction in sqlite3
             raise
         if write.is_dml and rows:
             session.state.record(cursor_result)
@@ -399,7 +404,7 @@ class _ClientRun:
     def _check_writable(
         self, write: Statement, placement: Placement, sandbox: ConnectionSandbox
     ) -> None:
-        """Raise the error of a connection that may only read. Warn of the first write to a file."""
+        """Reject the write if the connection is read-only. Warn once per attached file written."""
         session, target = self._session, placement.target or placement.private.get(write.tree)
         if "query_only" in session.state.settings and not (
             self._client.is_read_only and target == TEMP
@@ -425,7 +430,7 @@ class _ClientRun:
     def _write_each(
         self, write: Statement, rows: Rows, sandbox: ConnectionSandbox
     ) -> Flow[CursorResult]:
-        """Fetch and write for one row after the other. What one writes may lead the next to other rows."""
+        """Fetch and write for each parameter set in turn, since one write can affect the next."""
         total = CursorResult(rowcount=0, total_changes=0, is_complete=True)
         for row in rows:
             add_cursor_result(total, (yield from self._write_rows(write, [row], sandbox)))
@@ -434,7 +439,7 @@ class _ClientRun:
     def _write_rows(
         self, write: Statement, rows: Rows, sandbox: ConnectionSandbox
     ) -> Flow[CursorResult]:
-        """Run a write once for each row, all or nothing. The cluster is read first, since that takes time."""
+        """Run a write for each parameter set, atomically, fetching cluster rows beforehand."""
         session, placement = self._session, (yield from place(self._session, self._client, write))
         schema = yield from self._schema_for(placement)
         if len(rows) > 1 and schema is not None and not placement.shared.isdisjoint(schema.objects):
@@ -457,7 +462,10 @@ class _ClientRun:
     def _source_on_server(
         self, write: Statement, rows: Rows, placement: Placement, schema: Schema | None
     ) -> Flow[CursorResult | None]:
-        """Return the rows that a write copies, if the server can run its query. That has no limits."""
+        """Run the SELECT part of an INSERT or CREATE TABLE AS on the server, or return None.
+
+        This avoids the limits on fetching rows into the sandbox.
+        """
         match write.tree:
             case (
                 tree.Insert(with_=None, query=tree.Query() as root)
@@ -490,14 +498,14 @@ class _ClientRun:
             return self._count(insert, [arranged(insert, values)], sandbox)
         sandbox.copy.accepts(
             f"EXPLAIN {write.text_of(root.query)}"
-        )  # for the functions of the server
+        )  # registers stubs for server-only functions
         sandbox.execute(_without_rows(write), values)
-        table = write.text_of(root.name)  # without a database, TEMP comes first
+        table = write.text_of(root.name)  # an unqualified name resolves to TEMP first
         sandbox.execute(parse_once(f"INSERT INTO {table} {staged}"), ())
         return CursorResult()
 
     def _count(self, write: Statement, rows: Rows, sandbox: ConnectionSandbox) -> CursorResult:
-        """Run a write in the sandbox, and return its outcome with all counts."""
+        """Run a write in the sandbox. Return its result, with row counts and the last rowid."""
         sqlite, cursor_result = sandbox.sqlite, CursorResult(is_complete=True)
         self._set_rowid(sandbox, write)
         total, rowid = sqlite.total_changes(), sqlite.last_insert_rowid()
@@ -516,12 +524,12 @@ class _ClientRun:
 
 
 def _sets_value(statement: Statement) -> bool:
-    """Return whether this is a PRAGMA that writes into its database."""
+    """Return whether this is a PRAGMA that modifies the database file."""
     return statement.kind is StatementKind.PRAGMA and pragma_kind(statement) is PragmaKind.WRITE
 
 
 def _without_rows(create: Statement) -> Statement:
-    """Return a CREATE TABLE AS that makes the same columns, and does not run its query."""
+    """Add LIMIT 0 to a CREATE TABLE AS, so that it creates the same columns but no rows."""
     root = create.tree
     assert isinstance(root, tree.CreateTableAs)
     return parse_once(

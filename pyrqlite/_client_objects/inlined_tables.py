@@ -1,6 +1,17 @@
-"""Put small TEMP tables into a query as common tables of VALUES, so that the server can run it.
+"""Inline small TEMP tables into a query as CTEs, so that the server can run the query.
 
-Each column must compare as it did. COLLATE gives it its collation, and a CAST its affinity.
+Comparisons must behave the same, so COLLATE and CAST restore each column's collation and affinity.
+
+>>> from pyrqlite._client_objects.connection_sandbox import ConnectionSandbox
+>>> sandbox = ConnectionSandbox("UTF-8")
+>>> _ = sandbox.sqlite.execute("CREATE TEMP TABLE ids (id INT); INSERT INTO ids VALUES (7), (9)")
+>>> query, values = parse_once("SELECT name FROM users JOIN ids USING (id)"), []
+>>> print(inline_tables(query, values, Placement(query, sandbox, None), sandbox).text)
+WITH _pyrqlite_temp0 AS MATERIALIZED
+    (SELECT CAST("id" AS NUMERIC) COLLATE BINARY AS "id" FROM (... VALUES (?1),(?2)))
+SELECT name FROM users JOIN _pyrqlite_temp0 AS "ids" USING (id)
+>>> values
+[7, 9]
 """
 
 from __future__ import annotations
@@ -20,10 +31,10 @@ from pyrqlite.types import Value
 if TYPE_CHECKING:
     from pyrqlite._client_objects.connection_sandbox import ConnectionSandbox
 
-_MAX_VALUES = 1000  # of one table; the server has no index on them
-_MAX_SCANNED_ROWS = 50  # if the server may read them all for each row of another table
+_MAX_VALUES = 1000  # per table, because inlined values are not indexed
+_MAX_SCANNED_ROWS = 50  # applies if the server may rescan the CTE for each row of another table
 _WITHOUT_AUTOMATIC_INDEX = frozenset({"<", "<=", ">", ">=", "OR"})
-# For each affinity: the type of its CAST, and the values that this leaves as they are.
+# For each affinity: the CAST target type, and the Python types that the CAST leaves unchanged.
 _CASTS: dict[str, tuple[str, set[type]]] = {
     "TEXT": ("TEXT", {str}),
     "REAL": ("REAL", {float}),
@@ -35,7 +46,10 @@ _CASTS: dict[str, tuple[str, set[type]]] = {
 def inline_tables(
     query: Statement, values: list[Value], placement: Placement, sandbox: ConnectionSandbox
 ) -> Statement:
-    """Return a query without its TEMP tables, and add their values to its own. Raises CannotPushDown."""
+    """Replace the query's TEMP tables with CTEs, appending their contents to `values`.
+
+    Raise CannotPushDown if a table is too large or inlining could change the result.
+    """
     root = query.tree
     assert isinstance(root, tree.Query)
     uses = [each for each in root.walk(tree.TableRef) if each in placement.private]
@@ -45,7 +59,7 @@ def inline_tables(
     if (
         {*placement.private.values()} != {TEMP}
         or any(each.name.folded in renamed for each in root.walk(tree.CTE))
-        # The affinity of a compound subquery depends on the plan.
+        # A compound subquery's column affinity depends on the query plan.
         or any(each.operators for each in root.walk(tree.Query) if each is not root)
         or any(
             each.name.folded in ROWID_NAMES and (each.table is None or each.table.folded in owners)
@@ -62,7 +76,7 @@ def inline_tables(
     ctes, scanned = [], _scanned_columns(root)
     for name, new in renamed.items():
         table = sandbox.table(TEMP, name)
-        if table is None or table.definition.has(tree.Generated):  # it may have a JSON subtype
+        if table is None or table.definition.has(tree.Generated):  # JSON subtypes would be lost
             raise CannotPushDown
         columns = [each for each in table.columns if uses_all or fold(each.name) in named]
         columns = columns or [table.columns[0]]
@@ -81,7 +95,7 @@ def inline_tables(
 
 
 def _scanned_columns(root: tree.Query) -> set[str]:
-    """Return the columns that may be joined by a range or by OR. SQLite makes an automatic index for neither."""
+    """Return the columns in range or OR joins, for which SQLite builds no automatic index."""
     names: set[str] = set()
     for node in root.walk(tree.Expression):
         if isinstance(node, tree.Between) or (
@@ -100,7 +114,7 @@ def _as_query(
     values: list[Value],
     sandbox: ConnectionSandbox,
 ) -> str:
-    """Return a query of constants for these columns of a TEMP table, which may have `maximum` rows."""
+    """Return a TEMP table's `columns` as a VALUES query, if it has at most `maximum` rows."""
     names = [quote_name(each.name) for each in columns]
     read = parse_once(f"SELECT {','.join(names)} FROM temp.{quote_name(table.name)} LIMIT ?")
     try:
@@ -113,7 +127,8 @@ def _as_query(
         _typed(table, column, {type(row[n]) for row in rows if row[n] is not None})
         for n, column in enumerate(columns)
     )
-    # A column without a type has the affinity BLOB, and one of VALUES has none. This empty query lends it that.
+    # An untyped column has BLOB affinity, but a VALUES column has none. A UNION with this empty
+    # query restores BLOB affinity.
     source = f"SELECT {','.join(f'value AS {name}' for name in names)} FROM temp.json_each('[]')"
     if rows:
         listed = "),(".join(",".join(add_value(values, each) for each in row) for row in rows)
@@ -122,14 +137,18 @@ def _as_query(
 
 
 def _typed(table: Table, column: Column, found: set[type]) -> str:
-    """Return a result column that compares like `column`, whose values are of the types `found`."""
+    """Return a result column with the affinity and collation of `column`.
+
+    `found` is the set of Python types among the column's values.
+    """
     name, collation = quote_name(column.name), table.collation(column)
     cast, kept = _CASTS.get(column.affinity, ("", found))
-    # In a STRICT table, ANY has no affinity in spite of its name.
+    # In a STRICT table, an ANY column has no affinity, although the usual rules imply NUMERIC.
     if collation not in ("BINARY", "NOCASE") or fold(column.declared_type) == "any":
         raise CannotPushDown
     value = f"CAST({name} AS {cast})" if cast else name
     if found - kept:
-        # The CAST would change a text in a DATE. A scalar subquery has the affinity of its last SELECT.
+        # CAST would alter some values, such as strings in a DATE column. Use a scalar subquery
+        # instead, which takes its affinity from its last SELECT.
         value = f"(SELECT {name} UNION ALL SELECT CAST(NULL AS {cast}))"
     return f"{value} COLLATE {collation} AS {name}"

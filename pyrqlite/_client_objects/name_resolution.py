@@ -1,8 +1,8 @@
-"""Find the database of each table in a statement: the cluster's, or a private one of the connection.
+"""Resolve each table in a statement to the cluster or to one of the connection's private databases.
 
-Private are the TEMP database and attached files. As in SQLite, a name without a database is looked up in TEMP,
-then in the cluster, then in the files. In any other order, a write to a TEMP table could reach the cluster's
-table of the same name.
+The private databases are TEMP and the attached files. As in SQLite, an unqualified name is looked
+up in TEMP, then in the cluster, then in the attached files. With a different order, a write to a
+TEMP table could go to a cluster table with the same name.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from pyrqlite.types import Value
 TEMP = "temp"
 _CATALOGS = words("sqlite_master sqlite_schema")
 _TEMP_CATALOGS = words("sqlite_temp_master sqlite_temp_schema")
-# The PRAGMAs whose argument is a table or an index. Without one, they are about all of them.
+# PRAGMAs that take a table or index name as their argument.
 _OF_OBJECT = words(
     "foreign_key_list index_info index_list index_xinfo table_info table_list table_xinfo"
 )
@@ -30,24 +30,24 @@ _LISTS = words("database_list table_list")
 
 
 class PrivateObjects(Protocol):
-    """The private databases of a connection. All names are folded."""
+    """A connection's TEMP and attached databases. All names are folded."""
 
     @property
     def files(self) -> Mapping[str, str]:
-        """The path of each attached database; empty if it has no file."""
+        """The file path of each attached database, or "" if it has no file."""
 
     @property
     def temporary(self) -> Mapping[str, View | None]:
-        """All objects of TEMP; for a view, its definition."""
+        """All TEMP objects, keyed by name. Views map to a `View`, other objects to None."""
 
     def file_with(self, name: str) -> str | None:
-        """Return the first attached database that has an object."""
+        """Return the first attached database that contains an object called `name`, or None."""
 
     def table(self, database: str, name: str) -> Table | None:
-        """Return the columns of a table that is not virtual, without its keys."""
+        """Describe an ordinary table's columns, omitting keys. Return None for other objects."""
 
     def distinct(self, database: str, name: str, column: str, maximum: int) -> Sequence[Value]:
-        """Return at most `maximum` of the values in a column, without NULL."""
+        """Return up to `maximum` distinct non-NULL values from a column."""
 
 
 def _database(name: tree.ObjectName) -> str | None:
@@ -55,25 +55,28 @@ def _database(name: tree.ObjectName) -> str | None:
 
 
 class Placement:
-    """Where the tables of one statement are. Without the `schema`, no name is looked up in files."""
+    """Records which database each table in a statement belongs to.
+
+    If `schema` is None, attached files are not searched for unqualified names.
+    """
 
     def __init__(
         self, statement: Statement, objects: PrivateObjects, schema: Schema | None
     ) -> None:
         self.objects, self._schema = objects, schema
-        # The private database of each use of a table, also inside TEMP views.
+        # Maps each reference to a private table, including inside TEMP views, to its database.
         self.private: dict[tree.AstNode, str] = {}
-        # The definitions of those views.
+        # The TEMP views that the statement uses.
         self.views: dict[str, View] = {}
-        # The other names. They are the cluster's, or of nothing.
+        # All other table names. They either belong to the cluster or do not exist.
         self.shared: set[str] = set()
-        # The uses of sqlite_schema and of PRAGMAs that describe a schema.
+        # References to sqlite_schema and to schema introspection PRAGMAs.
         self.catalogs: set[tree.AstNode] = set()
-        # The private database that it writes or defines.
+        # The private database that the statement modifies, if any.
         self.target: str | None = None
-        # The first private thing that it uses, for errors.
+        # The first private object used, for error messages.
         self.cause: str | None = None
-        # Whether the answer has parts of the cluster's schema that it does not name.
+        # Whether the result depends on cluster schema objects that the statement does not name.
         self.shows_schema = False
         root = statement.tree
         self._add(root.statement if isinstance(root, tree.Explain) else root)
@@ -87,7 +90,7 @@ class Placement:
             case tree.Create():
                 self._add_creation(root)
                 if not isinstance(root, tree.CreateTableAs):
-                    return  # SQLite looks up the names of a view or a trigger when it is used
+                    return  # SQLite resolves names in views and triggers only when they are used
             case (
                 tree.Drop(name=name)
                 | tree.AlterTable(name)
@@ -111,7 +114,7 @@ class Placement:
                 self._add_pragma_function(table, name[7:])
             elif name in _TEMP_CATALOGS or (name in _CATALOGS and database == TEMP):
                 self.catalogs.add(table)
-                if self.objects.temporary:  # else the server has the same answer
+                if self.objects.temporary:  # otherwise the server returns the same result
                     self._mark(table, TEMP, name)
             elif name in _CATALOGS and database in (None, "main"):
                 self.catalogs.add(table)
@@ -122,7 +125,7 @@ class Placement:
     def _use(
         self, node: tree.AstNode, name: tree.ObjectName, *, is_cte: bool = False
     ) -> str | None:
-        """Record the database of a name, and return it if it is private."""
+        """Resolve and record a table reference. Return its private database, or None."""
         database = self.database_of(name.folded, _database(name))
         if database is None:
             if not is_cte or self._schema is None or name.folded in self._schema.objects:
@@ -133,7 +136,7 @@ class Placement:
         return database
 
     def _add_view(self, database: str, name: str) -> None:
-        """Add the tables of a TEMP view. Other views use only their own database."""
+        """Resolve the tables in a TEMP view. Other views cannot refer to another database."""
         view = self.objects.temporary.get(name) if database == TEMP else None
         if view is not None and name not in self.views:
             self.views[name] = view
@@ -144,7 +147,7 @@ class Placement:
         self.cause = self.cause or f"{database}.{name}"
 
     def database_of(self, name: str, database: str | None = None) -> str | None:
-        """Return the private database that a name means; None if it is not private."""
+        """Return the private database that `name` resolves to, or None if it is not private."""
         objects, schema = self.objects, self._schema
         if database is not None:
             return database if database == TEMP or database in objects.files else None
@@ -175,14 +178,14 @@ class Placement:
 
     def _add_object(self, root: tree.AstNode, name: tree.ObjectName) -> None:
         if isinstance(root, tree.Maintenance) and self.database_of("", name.folded):
-            self.target = name.folded  # VACUUM and ANALYZE take the name of a database
+            self.target = name.folded  # VACUUM and ANALYZE accept a database name
         else:
             self.target = self.database_of(name.folded, _database(name))
         if self.target is None:
             self.shared.add(name.folded)
             return
         self._mark(root, self.target, name.name.text)
-        # ALTER TABLE fails if a view of its database lacks a table.
+        # ALTER TABLE checks every view in the database, so the tables they use must exist.
         self.shows_schema = isinstance(root, tree.AlterTable) and any(
             self.objects.temporary.values()
         )
@@ -215,7 +218,7 @@ class Placement:
                 self._add_all(table, name)
 
     def _add_all(self, node: tree.AstNode, name: str) -> None:
-        """Record a question about any database."""
+        """Record an introspection PRAGMA that may report on any database."""
         self.shows_schema |= name != "database_list"
         if self.objects.temporary or self.objects.files:
             self._mark(node, TEMP, name)

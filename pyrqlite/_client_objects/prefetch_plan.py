@@ -1,8 +1,11 @@
-"""Find the predicates (sets of rows) to fetch from the cluster for a statement that only the client can run.
+"""Determine which cluster rows to fetch for a statement that must run in the client.
 
-Too few rows would give a wrong result, and whole tables may be too large. So the server applies the conditions
-that it understands, and follows joins by subqueries. All rows come in one query, so they are of one snapshot, and
-the fetch is a read like any other: it sees the transaction's writes, and a commit validates it.
+Missing rows would produce a wrong result, but whole tables may be too large. The server therefore
+filters by the conditions it can evaluate, and follows joins with subqueries. Each table filter is a
+`Predicate`.
+
+All rows are fetched in one query, so they come from a consistent snapshot. Like any other read, the
+fetch sees the transaction's own writes and is validated at commit.
 """
 
 from __future__ import annotations
@@ -37,7 +40,7 @@ from pyrqlite._sql.statement import Statement
 from pyrqlite._sql.volatile_functions import DATE_FUNCTIONS
 from pyrqlite.types import Value
 
-_MAX_LISTED = 1000  # more values of a private table travel as one JSON text
+_MAX_LISTED = 1000  # longer value lists are sent as a single JSON array
 _MAX_VALUES = 200_000
 
 
@@ -49,10 +52,16 @@ def query_predicates(
     *,
     client_names: frozenset[str] | None,
 ) -> dict[Predicate, TableLayout]:
-    """Return the predicates of a statement with numbered placeholders, and add their values to its own.
+    """Return predicates that cover all cluster rows that a statement may read.
 
-    It only reads the cluster's tables. The server evaluates no condition with one of the `client_names`; with None,
-    none at all. Raises NeedsServer.
+    Args:
+        statement: Must use numbered placeholders and must not write to the cluster.
+        values: The statement's parameters. The predicates' parameters are appended to this list.
+        client_names: Functions and collations that the server cannot evaluate. Pass None to fetch
+            whole tables.
+
+    Raises:
+        NeedsServer: The statement cannot run in the sandbox.
     """
     scans = _scans(statement, values, schema, placement, client_names or frozenset())
     if client_names is None:
@@ -67,7 +76,7 @@ def query_predicates(
 
     @cache
     def predicate(scan: Scan) -> Predicate:
-        if scan.condition:  # it has the terms too
+        if scan.condition:  # already includes the equality terms
             return Predicate(scan.layout.name, condition=scan.condition)
         lists = {name: among(term) for name, term in scan.terms.items()}
         conditions = [
@@ -87,7 +96,7 @@ def query_predicates(
 def is_fetched_by_keys(
     statement: Statement, values: Sequence[Value], schema: Schema, placement: Placement
 ) -> bool:
-    """Return whether all rows that a statement needs of the cluster are found by unique keys."""
+    """Return whether the statement looks up all its cluster rows by unique key."""
     try:
         return all(
             scan.key for scan in _scans(statement, [*values], schema, placement, frozenset())
@@ -97,7 +106,7 @@ def is_fetched_by_keys(
 
 
 def uses_time_zone(node: tree.AstNode, values: Sequence[Value]) -> bool:
-    """Return whether a result may depend on the time zone. The server may have another one."""
+    """Return whether the result may depend on the time zone, which can differ on the server."""
     constants = [each.value for each in node.walk(tree.Literal)]
     constants += (values[each.number - 1] for each in node.walk(tree.Parameter))
     return not operations_in(node).isdisjoint(DATE_FUNCTIONS) and any(
@@ -112,7 +121,7 @@ def _scans(
     placement: Placement,
     client_names: frozenset[str],
 ) -> list[Scan]:
-    """Return the scans of the cluster's tables. Raises NeedsServer."""
+    """Return the statement's scans of cluster tables. Raise NeedsServer if analysis fails."""
 
     class QueryScans(_QueryScans):
         names, given, places = client_names, values, placement
@@ -128,12 +137,12 @@ def _scans(
 
 @dataclass(eq=False)
 class _PrivateScan(Scan):
-    """All rows of a private table. They are in the sandbox, and only lead to rows of the cluster."""
+    """A scan of a private table. It fetches nothing, but supplies join keys for cluster tables."""
 
     database: str = ""
 
     def listed(self, column: str, placement: Placement, values: list[Value]) -> str | None:
-        """Return SQL for the values in a column, to go inside of IN; None if they are too many."""
+        """Return a column's values as the SQL inside `IN (...)`, or None if there are too many."""
         found = placement.objects.distinct(self.database, self.layout.name, column, _MAX_VALUES + 1)
         if len(found) <= _MAX_LISTED:
             return ",".join(add_value(values, each) for each in found)
@@ -146,14 +155,14 @@ class _PrivateScan(Scan):
 
 
 class _QueryScans(Scans):
-    """The scans of a statement that only the client runs. It may use SQL that the server does not support."""
+    """Scan analysis for a client-side statement, which may use SQL that the server cannot run."""
 
     names: frozenset[str]
     given: list[Value]
     places: Placement
 
     def _change(self, write: tree.Update | tree.Delete, outer: Scope | None) -> None:
-        """Add a write to a private table, as the SELECT that finds its rows."""
+        """Analyze an UPDATE or DELETE on a private table as the equivalent SELECT."""
         from_ = write.from_ if isinstance(write, tree.Update) else None
         target = self._private_entry(write.target, (write.target.alias or write.target.name).folded)
         scope = Scope([target, ScopeEntry("")] if from_ else [target])
@@ -185,7 +194,7 @@ class _QueryScans(Scans):
         return ScopeEntry(alias)
 
     def _join(self, sources: Sequence[ScopeEntry]) -> None:
-        """Begin with the private tables: the client has their rows."""
+        """Start the join from the private tables, since the client already has their rows."""
         private = [each for each in sources if isinstance(self._scan_of.get(each), _PrivateScan)]
         self.all += map(self._scan_of.__getitem__, private)
         super()._join([each for each in sources if each not in private])
@@ -193,7 +202,10 @@ class _QueryScans(Scans):
     def _in_private(
         self, condition: tree.Expression, source: ScopeEntry, scope: Scope
     ) -> str | None:
-        """Return a condition for the server that holds if `x IN (SELECT y FROM private ...)` does."""
+        """Convert `x IN (SELECT y FROM private_table ...)` to a server-side IN list, if possible.
+
+        The list ignores the subquery's filters, so it may match extra rows.
+        """
         match condition:
             case tree.In(
                 operand,
@@ -242,7 +254,7 @@ class _QueryScans(Scans):
     def _add_condition(
         self, source: ScopeEntry, where: tree.Expression | None, scope: Scope
     ) -> None:
-        """Let the server apply those parts of WHERE that it understands."""
+        """Push down the WHERE terms that the server can evaluate."""
         parts = [
             f"({self._text[part.start : part.stop]})"
             for part in tree.conjuncts(where)

@@ -1,8 +1,15 @@
-"""Split a query whose select list calls functions of the client: the server computes all but these calls.
+"""Split a query so that the server evaluates everything except client functions in the select list.
 
-For `SELECT ceil(count(*) / 20.0) FROM t` the server gives `count(*) / 20.0`, and the client applies `ceil`. Such an
-*input* arrives as a bare value, without affinity, collation and JSON subtype. A query in which one of these may
-count is not split.
+>>> from pyrqlite._sql.statement import parse
+>>> query = parse("SELECT ceil(count(*) / 20.0) FROM t")
+>>> projection = Projection(query, frozenset({"ceil"}), Functions())
+>>> projection.for_server.text
+'SELECT count(*) / 20.0 AS _pyrqlite_input0 FROM t'
+>>> projection.select_list
+'ceil(c0)'
+
+The subexpressions that the server computes are called *inputs*. They lose their affinity, collation
+and JSON subtype in transit, so a query is not split if that could change its result.
 """
 
 from __future__ import annotations
@@ -24,25 +31,30 @@ _INPUT = f"{INTERNAL_PREFIX}input"
 
 
 class CannotPushDown(Exception):
-    """The rewritten query might have another result, so the client has to run the original."""
+    """Pushdown is unsafe or too costly, so the original query must run in the client."""
 
 
 class Projection:
-    """The two parts of a query with numbered placeholders. `names` are the client's. Raises CannotPushDown."""
+    """A query split into a server query and a client-side select list.
+
+    `query` must use numbered placeholders. `names` lists the client-only functions and collations.
+    The constructor raises CannotPushDown if the query cannot be split safely.
+    """
 
     def __init__(self, query: Statement, names: frozenset[str], functions: Functions) -> None:
         root = query.tree
         if not isinstance(root, tree.Query) or root.select is None or root.select.is_distinct:
             raise CannotPushDown
         self._names, self._functions = names, functions
-        # For each result that the client computes: the numbers of its inputs.
+        # Maps each client-computed result column to the indexes of its inputs.
         self._inputs: dict[tree.ResultColumn, range] = {}
         edits, results, count = [], [], 0
         for column in root.select.columns:
             if isinstance(column, tree.Star) or names.isdisjoint(operations_in(column)):
                 continue
             inputs = dict(enumerate(self._inputs_of(column.value), count))
-            # COLLATE reaches through calls. A function without inputs may count the rows before they are sorted.
+            # COLLATE propagates through calls. A function without inputs may be a row counter,
+            # which SQLite would call before sorting.
             if column.has(tree.Collate) or (root.order and not inputs):
                 raise CannotPushDown
             sent = [f"{query.text_of(each)} AS {_INPUT}{n}" for n, each in inputs.items()]
@@ -56,18 +68,18 @@ class Projection:
         edits += self._renumbered(root, root.select)
         self.for_server = query.variant(splice(query.text, edits))
         self.input_names = [f"{_INPUT}{n}" for n in range(count)]
-        # The client's results. They call the inputs c0, c1 ...
+        # The client-side expressions, which refer to the inputs as c0, c1, ...
         self.select_list = ", ".join(results)
 
     def merge(self, row: Sequence[T], places: Sequence[int], results: Sequence[T]) -> list[T]:
-        """Return a row of the server, with the client's results instead of the inputs at these `places`."""
+        """Replace the inputs at indexes `places` in a server row with the client's `results`."""
         merged = [*row]
         for numbers, result in zip(reversed(self._inputs.values()), reversed(results), strict=True):
             merged[places[numbers[0]] : places[numbers[-1]] + 1] = [result]
         return merged
 
     def _inputs_of(self, value: tree.Expression) -> Iterator[tree.AstNode]:
-        """Yield the largest parts of an expression that the server can compute, except for constants."""
+        """Yield the largest non-constant subexpressions that the server can evaluate."""
         waiting: list[tuple[tree.AstNode, bool]] = [(value, True)]
         while waiting:
             node, may_be_bare = waiting.pop()
@@ -97,7 +109,7 @@ class Projection:
         return own.kind == "scalar" if own else node.function in FUNCTIONS | self._names
 
     def _uses_alias(self, root: tree.Query, select: tree.Select) -> bool:
-        """Return whether another clause may name a result of the client."""
+        """Return whether a later clause may refer to a client-computed column by its alias."""
         aliases = {column.alias.folded for column in self._inputs if column.alias}
         return any(
             each.table is None and each.name.folded in aliases
@@ -106,7 +118,7 @@ class Projection:
         )
 
     def _renumbered(self, root: tree.Query, select: tree.Select) -> Iterator[Edit]:
-        """Yield the edits for the column numbers in GROUP BY and ORDER BY."""
+        """Yield edits that renumber positional column references in GROUP BY and ORDER BY."""
         moved, place = {}, 1
         for number, column in enumerate(select.columns, 1):
             if isinstance(column, tree.Star):
@@ -122,7 +134,7 @@ class Projection:
 
 
 def _on_inputs(query: Statement, column: tree.ResultColumn, inputs: dict[int, tree.AstNode]) -> str:
-    """Return the expression of a result column, with c0, c1 ... for its inputs."""
+    """Return a result column's SQL with its inputs replaced by c0, c1, ..."""
     start = column.value.start
     edits = (Edit(each.start - start, each.stop - start, f"c{n}") for n, each in inputs.items())
     return splice(query.text_of(column.value), edits)

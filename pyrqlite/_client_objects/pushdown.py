@@ -1,7 +1,7 @@
-"""Have the server run a query that uses objects of the client, so that only its result travels.
+"""Push a query that uses client objects down to the server, so that only its result is transferred.
 
-Small TEMP tables go with the query, and functions in the select list are applied to the result. Any other query
-runs in the sandbox, on fetched rows.
+Small TEMP tables are inlined into the query, and client functions in the select list are applied to
+the server's result. Queries that cannot be handled this way run in the sandbox on fetched rows.
 """
 
 from __future__ import annotations
@@ -37,7 +37,10 @@ def push_down(
     options: CallOptions,
     send: Callable[[Statement, Sequence[Value]], Flow[CursorResult]],
 ) -> Flow[CursorResult | None]:
-    """Return the result of a query with numbered placeholders; None if the sandbox has to run it."""
+    """Run a query on the server and return its result, or None if it must run in the sandbox.
+
+    The query must use numbered placeholders.
+    """
     client, values = state_of(session), [*given]
     roots = [query.tree, *(view.definition for view in views_in([query.tree], schema))]
     operations = operations_of(roots, schema)
@@ -48,7 +51,7 @@ def push_down(
         or placement.catalogs
         or operations & session.database.capabilities.overridden
         or any(uses_time_zone(root, values) for root in roots)
-        # These are few rows, and a transaction then depends on no others.
+        # Fetching by unique key is cheap, and keeps the transaction's read set small.
         or is_fetched_by_keys(query, values, schema, placement)
     ):
         return None
@@ -71,7 +74,7 @@ def push_down(
     if projection is not None:
         cursor_result = _project(session, projection, cursor_result, values)
     if len(cursor_result.columns or ()) != len(columns):
-        return None  # another client has just changed what `*` means
+        return None  # a concurrent schema change altered the expansion of `*`
     return CursorResult(columns, cursor_result.rows, len(cursor_result.rows))
 
 
@@ -81,12 +84,12 @@ def _project(
     server_result: CursorResult,
     values: Sequence[Value],
 ) -> CursorResult:
-    """Compute the client's results for each row of the server's answer."""
+    """Evaluate the client-side select list for each row in the server's result."""
     client, described = state_of(session), server_result.columns or []
     places = [*map([name for name, _ in described].index, projection.input_names)]
     inputs = [[row[place] for place in places] for row in server_result.rows]
     if session.has_text_factory:
-        check_strings(inputs)  # the client's SQLite cannot get them
+        check_strings(inputs)  # invalid UTF-8 cannot be loaded into the sandbox
     sandbox = client.open(session)
     with sandbox.with_tables(None, ()):
         staged = sandbox.stage(len(places), inputs)

@@ -1,7 +1,7 @@
-"""Register the functions and collations that a program has written in Python with apsw.
+"""Register user-defined Python functions and collations with apsw.
 
-Programs write them for `sqlite3`, whose conventions differ from apsw's. The wrappers here give them the value
-conversions, the aggregate protocol and the error messages of `sqlite3`.
+Applications write these callbacks for `sqlite3`, whose conventions differ from apsw's. The wrappers
+in this module reproduce the value conversions, aggregate protocol and error messages of `sqlite3`.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ _MAX_ARGUMENTS = 127
 
 
 class Function(NamedTuple):
-    """What a program has registered under a name."""
+    """A user-defined scalar function, aggregate, window function or collation."""
 
     kind: FunctionKind
     callback: Callable[..., Any]
@@ -33,15 +33,15 @@ class Function(NamedTuple):
 
 
 class Functions:
-    """The functions and collations of one connection. Immutable: a change makes a new object."""
+    """An immutable registry of a connection's user-defined functions and collations."""
 
     def __init__(self, all: dict[tuple[str, int | None], Function] | None = None) -> None:
-        # By folded names, and the number of arguments: -1 for any, None for a collation.
+        # Keyed by (folded name, argument count). The count is -1 if variadic, None for a collation.
         self._all = all or {}
         self.names = frozenset(name for name, _ in self._all)
 
     def replace(self, name: str, count: int | None, function: Function) -> Functions:
-        """Return these functions with another one. If its callback is None, it is removed."""
+        """Return a copy with `function` added or replaced, or removed if its callback is None."""
         if count is None and not (function.callback is None or callable(function.callback)):
             raise TypeError("parameter must be callable")
         if "\0" in name:
@@ -56,11 +56,11 @@ class Functions:
         return Functions({key: each for key, each in found.items() if each.callback is not None})
 
     def find(self, name: str, count: int) -> Function | None:
-        """Return the function that a call with `count` arguments means."""
+        """Look up a function by name and argument count, falling back to a variadic overload."""
         return self._all.get((name, count)) or self._all.get((name, -1))
 
     def define_in(self, sqlite: apsw.Connection, old: Functions) -> None:
-        """Register all of them in place of the `old` ones."""
+        """Register these functions with `sqlite`, and unregister any that are only in `old`."""
         for name, count in old._all.keys() - self._all.keys():
             if count is None:
                 sqlite.create_collation(name, None)
@@ -79,7 +79,7 @@ class Functions:
 
 
 class _Aggregate:
-    """One group or window. As in `sqlite3`, the program's object is made for the first row."""
+    """Adapts a `sqlite3` aggregate class to apsw, instantiating it at each group's first row."""
 
     def __init__(self, make: Callable[[], Any]) -> None:
         self._make, self._object = make, None

@@ -1,8 +1,8 @@
-"""Decide who runs a statement: the server, or the connection's private SQLite (its sandbox).
+"""Decide whether a statement runs on the server or in the connection's sandbox.
 
-The client is needed for a TEMP object, an attached file, an authorizer, or a function that the server lacks. A
-function may also hide in a view, a trigger or a generated column, so the text of the statement does not suffice.
-All else goes to the server, which needs no copy of the rows.
+A statement needs the sandbox if it uses a TEMP object, an attached file, an authorizer, or a
+function that the server lacks. Views, triggers and generated columns can call functions indirectly,
+so the schema is checked too. All other statements go to the server, which avoids copying rows.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ _OF_CONNECTION = (PragmaKind.CONNECTION, PragmaKind.TRANSACTION)
 
 
 def schema_of(session: EngineSession, *, is_confirmed: bool = False) -> Flow[Schema]:
-    """Return the schema that the next statement meets. If it `is_confirmed`, a request has compared it."""
+    """Return the schema for the next statement, revalidating the cache if `is_confirmed`."""
     if is_confirmed and not has_own_ddl(session):
         session.database.schema_cache.mark_possibly_stale()
     schema = yield from schema_if_allowed(session)
@@ -48,7 +48,7 @@ def has_own_ddl(session: EngineSession) -> bool:
 
 
 def schema_if_allowed(session: EngineSession) -> Flow[Schema | None]:
-    """Return the schema that the next statement meets; None if the user may not read it."""
+    """Return the schema for the next statement, or None if the user lacks permission to read it."""
     if session.transaction is not None and has_own_ddl(session):
         session.transaction.check_usable()
         return (yield from session.transaction.own_schema())
@@ -56,7 +56,7 @@ def schema_if_allowed(session: EngineSession) -> Flow[Schema | None]:
 
 
 def place(session: EngineSession, client: ClientState, statement: Statement) -> Flow[Placement]:
-    """Return where the tables of a statement are. Only a name that may be in an attached file needs the schema."""
+    """Resolve a statement's table names. The schema is loaded only if files are attached."""
     objects = client.sandbox or client.open(session)
     placement = Placement(statement, objects, None)
     if objects.files and placement.shared:
@@ -67,7 +67,10 @@ def place(session: EngineSession, client: ClientState, statement: Statement) -> 
 def client_cause(
     session: EngineSession, statement: Statement, options: CallOptions
 ) -> Flow[str | None]:
-    """Return why the server cannot run a statement, as a part of a sentence; None if it can."""
+    """Return the reason why a statement needs the client, or None if the server can run it.
+
+    The reason completes the sentence "the server cannot ...".
+    """
     client, kind = state_of(session), statement.kind
     if kind is StatementKind.ATTACHMENT:
         return "open a local file" if session.compatibility.allows_attach else None
@@ -92,10 +95,10 @@ def client_cause(
 
 
 def _refuse_broken_link(session: EngineSession, statement: Statement, placement: Placement) -> None:
-    """Raise NotSupportedError for DDL after which a TEMP object would not find its table in the cluster."""
+    """Raise NotSupportedError if DDL would leave a TEMP object unable to read a cluster table."""
     match statement.tree:
         case tree.AlterTable(action="RENAME TO") if "legacy_alter_table" in session.state.settings:
-            return  # SQLite does not update views either
+            return  # in legacy mode, SQLite does not update views either
         case tree.AlterTable(table, "RENAME TO" | "RENAME COLUMN" | "DROP COLUMN", column) if (
             placement.target is None
         ):
@@ -133,20 +136,23 @@ def _used_function(
 
 
 def first_used(names: frozenset[str], statement: Statement, schema: Schema | None) -> str | None:
-    """Return one of these operations that a statement uses, also by its views, columns and triggers."""
+    """Return a function or collation from `names` that the statement uses, or None.
+
+    Indirect uses through views, column definitions and triggers also count.
+    """
     if statement.kind is StatementKind.WRITE and schema is not None:
         return used_override(plan(statement, schema), names)
     return min(names & operations_of([statement.tree], schema), default=None)
 
 
 def operations_of(queries: Iterable[tree.AstNode], schema: Schema | None) -> set[str]:
-    """Return the functions and collations in queries, and in the views and columns that they read."""
+    """Return the functions and collations that queries use, directly or via views and columns."""
     nodes = _with_views(queries, schema)
     return operations_of_columns(nodes, schema).union(*map(operations_in, nodes))
 
 
 def operations_of_columns(queries: Iterable[tree.AstNode], schema: Schema | None) -> set[str]:
-    """Return the collations of the tables of queries, and the operations in their generated columns."""
+    """Return the functions and collations in the queried tables' COLLATE and GENERATED clauses."""
     if schema is None:
         return set()
     names = {name for node in _with_views(queries, schema) for name in names_in(node)}
@@ -170,9 +176,9 @@ def _with_views(queries: Iterable[tree.AstNode], schema: Schema | None) -> list[
 def may_need_client(
     session: EngineSession, statement: Statement, options: CallOptions
 ) -> Flow[bool]:
-    """Return whether a statement has to run by itself, and not in a script or as the pages of a stream."""
+    """Return whether a statement may use client objects, which prevents batching and paging."""
     client = state_of(session)
-    # A view or a trigger that it makes may bring a function to a later statement.
+    # Include CREATE VIEW and CREATE TRIGGER: a later statement may call a function through them.
     names = client.names | MATH_FUNCTIONS if session.compatibility.emulates_math else client.names
     if names and not names.isdisjoint(operations_in(statement.tree)):
         return True

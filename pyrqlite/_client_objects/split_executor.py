@@ -1,8 +1,9 @@
-"""Run a write to the cluster that needs an object of the client, as a query and a write of constants.
+"""Run a cluster write that uses client objects as a query followed by a write with constant values.
 
-The server cannot run `UPDATE t SET a = f(a)` if `f` is written in Python. So the client computes the new values,
-and sends those. Both steps run in one transaction, the program's or one of their own: otherwise another client's
-write between them would be lost. A write of only VALUES reads no rows, and needs none.
+The server cannot run `UPDATE t SET a = f(a)` if `f` is a Python function, so the client computes
+the new values and sends them. To prevent lost updates, the query and the write run in the same
+transaction, which the driver begins if necessary. A plain INSERT ... VALUES reads no rows, so it
+needs no transaction.
 """
 
 from __future__ import annotations
@@ -36,12 +37,13 @@ def write_split(
     options: CallOptions,
     run: Callable[[Statement, Rows], Flow[CursorResult]],
 ) -> Flow[CursorResult]:
-    """Run an INSERT, REPLACE, UPDATE or DELETE once for each of the `rows`: for all of them, or for none.
+    """Split a DML statement and run it for each parameter set in `rows`, atomically.
 
-    `run` runs a statement in the transaction of the session, or at once if that has none. It gets each query, and
-    each write of constants. This records no counts: either `run` does, or the caller with the outcome.
+    The `run` callback executes each resulting query and write, in the session's transaction if one
+    is open. Either `run` or the caller must update the connection's change counters.
 
-    Raises NeedsServer if the write cannot be split; then nothing is written.
+    Raises:
+        NeedsServer: The statement cannot be split. Nothing was written.
     """
     if options.queue:
         raise NotSupportedError(
@@ -54,11 +56,11 @@ def write_split(
 
     def attempt(transaction: Transaction) -> Flow[CursorResult]:
         transaction.check_usable()
-        if locking_policy.writers_lock:  # the query has to see what the last holder has written
+        if locking_policy.writers_lock:  # lock first, to see the previous lock holder's writes
             yield from transaction.abort_on_conflict(transaction.lock.acquire(WHOLE_DATABASE))
         used = yield from _split_of(session, statement)
         cursor_result = yield from run_split(session, transaction, used, rows, run)
-        # The answers may have shown that the schema was old.
+        # The responses may have revealed that the cached schema was stale.
         now = yield from _split_of(session, statement)
         if now.key != used.key or now.allows_one_row > used.allows_one_row:
             error = SerializationError(
@@ -68,7 +70,7 @@ def write_split(
             raise error
         return cursor_result
 
-    # `sqlite3` begins a transaction only if the statement begins with the verb.
+    # `sqlite3` checks only the first keyword, so WITH ... INSERT does not begin a transaction.
     transaction = session.for_statement(
         writes=not (locking_policy.begins_at_first_write and begins_with_cte(statement))
     )
@@ -88,7 +90,7 @@ def _split_of(session: EngineSession, statement: Statement) -> Flow[SplitWrite]:
     schema = yield from schema_if_allowed(session)
     is_change = isinstance(statement.tree, tree.Update | tree.Delete)
     if is_change and not (written_table(statement, schema) or has_own_ddl(session)):
-        session.database.expire_schema()  # another client may have made it
+        session.database.expire_schema()  # another client may have just created the table
         schema = yield from schema_if_allowed(session)
     if RECURSION in session.state.settings:
         schema = with_recursion(schema)

@@ -1,7 +1,11 @@
-"""Rewrite a statement without changing the names of its result columns or the meaning of its placeholders.
+"""Rewrite a statement while preserving its result column names and parameter numbering.
 
-SQLite names a result column by its text, and numbers each `?` by its position. A plain edit of the text would
-therefore change `cursor.description`, or bind values to the wrong places.
+SQLite names an unaliased result column after its SQL text, and numbers each `?` by position. A
+naive edit could therefore change `cursor.description` or bind values to the wrong placeholders.
+
+>>> from pyrqlite._sql.statement import parse
+>>> with_numbers(parse("SELECT price * ? FROM items WHERE id = ?")).text
+'SELECT price * ?1 AS "price * ?" FROM items WHERE id = ?2'
 """
 
 from __future__ import annotations
@@ -16,7 +20,7 @@ from pyrqlite.types import Value
 
 
 def rewrite(statement: Statement, edits: Sequence[Edit]) -> Statement:
-    """Return the statement with these edits. SQLite names a result by its text, so a changed one gets an alias."""
+    """Apply `edits`, adding aliases so that edited result columns keep their original names."""
     columns = [each for each in statement.tree.walk(tree.ResultColumn) if each.alias is None]
     aliases = [
         Edit(column.stop, column.stop, f" AS {quote_name(column.label)}")
@@ -27,18 +31,18 @@ def rewrite(statement: Statement, edits: Sequence[Edit]) -> Statement:
 
 
 def with_numbers(statement: Statement) -> Statement:
-    """Return the statement with `?1`, `?2` ... for its placeholders, so that any part can be used elsewhere."""
+    """Rewrite placeholders as `?1`, `?2`, ..., so that fragments can be reused in other SQL."""
     edits = [Edit(each.start, each.stop, f"?{each.number}") for each in statement.placeholders.all]
     return rewrite(statement, edits)
 
 
 def add_value(values: list[Value], value: Value) -> str:
-    """Add a value, and return its placeholder."""
+    """Append `value` to `values` and return its numbered placeholder."""
     values.append(value)
     return f"?{len(values)}"
 
 
 def arranged(statement: Statement, values: Sequence[Value]) -> list[Value]:
-    """Return the values for a statement with numbered placeholders, with None for those that it does not use."""
+    """Return the parameter list for a statement with `?N` placeholders, using None for gaps."""
     used = {each.number for each in statement.placeholders.all}
     return [values[n - 1] if n in used else None for n in range(1, max(used, default=0) + 1)]

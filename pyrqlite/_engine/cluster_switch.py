@@ -1,8 +1,9 @@
-"""End a connection's open work when its DNS name moves to another cluster.
+"""Abort a connection's transaction and streams when its DNS name moves to another cluster.
 
-`_cluster/dns_pinning.py` notices the move. Here each call is pinned to one cluster, and the first call after a
-move fails a transaction that has statements or locks, and the streams that have pages left. Otherwise a commit
-could validate reads of the old cluster against the new one, and a stream could mix the rows of both.
+`_cluster/dns_pinning.py` detects the move, and this module pins each call to a single cluster. The
+first call after a move aborts any unfinished stream, and any transaction that has run statements or
+holds locks. Otherwise, a commit could validate reads from the old cluster against the new cluster,
+and a stream could mix rows from both.
 """
 
 from __future__ import annotations
@@ -21,18 +22,18 @@ T = TypeVar("T")
 
 
 def on_one_cluster(session: EngineSession, flow: Flow[T]) -> Flow[T]:
-    """Return `flow` so that it reaches only the cluster that the name leads to when it begins."""
+    """Pin `flow` to the cluster that the DNS name resolves to when the flow starts."""
     return flow if session.cluster.names is None else _follow(session, flow)
 
 
 def release_own_locks(session: Session) -> Flow[None]:
-    """Return `release_locks` for the cluster that the connection has used last. It waits for no resolver."""
+    """Release the connection's locks on the cluster it last used, without a DNS lookup."""
     names, flow = session.names or session.cluster.names, release_locks(session)
     return flow if names is None else names.pinned(flow)
 
 
 def _follow(session: EngineSession, flow: Flow[T]) -> Flow[T]:
-    """Refresh the DNS name if that is due, handle a move, and run `flow` pinned to the current cluster."""
+    """Resolve the DNS name if a check is due, then run `flow` pinned to the current cluster."""
     cluster = session.cluster
     names = cluster.names
     assert names is not None
@@ -47,7 +48,7 @@ def _follow(session: EngineSession, flow: Flow[T]) -> Flow[T]:
 
 
 def _leave(session: EngineSession) -> None:
-    """End what the connection has begun on the old cluster."""
+    """Abort the transaction and streams that were started on the old cluster."""
     transaction = session.transaction
     if (
         transaction is not None
@@ -62,7 +63,7 @@ def _leave(session: EngineSession) -> None:
                     "the name of the cluster has moved to another one: run the query again"
                 )
             )
-    # The new cluster cannot tell whether the old one has applied a write.
+    # The new cluster cannot confirm whether an interrupted write was applied on the old cluster.
     session.interrupted_writes = {
         caller: tuple(
             write if write.key and write.key.is_applied is not None else PendingWrite(None, None)

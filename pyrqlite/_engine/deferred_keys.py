@@ -1,7 +1,8 @@
-"""Carry a `PRAGMA defer_foreign_keys` that precedes a transaction into that transaction.
+"""Apply a `PRAGMA defer_foreign_keys` that was set outside a transaction to the next transaction.
 
-`sqlite3` begins a transaction at the first write, so applications set the PRAGMA while none is open. SQLite resets
-it at the next commit or rollback, including the implicit commit of a statement that uses the database.
+`sqlite3` does not begin a transaction until the first write, so applications often set the PRAGMA
+before one is open. SQLite resets it at the next commit or rollback, including the implicit commit
+after any statement that accesses the database.
 """
 
 from __future__ import annotations
@@ -14,19 +15,19 @@ from pyrqlite._sql.statement import Statement, StatementKind, parse
 from pyrqlite._transaction.statements.dispatch import execute_in
 from pyrqlite._transport.sans_io import Flow
 
-# This name is among the connection's settings until a transaction takes the PRAGMA over.
+# Kept in the connection's settings until the PRAGMA is applied to a transaction.
 DEFER_KEYS = "defer_foreign_keys"
 
 
 def defer_keys_early(session: EngineSession, pragma: Statement) -> CursorResult:
-    """Set the PRAGMA outside a transaction."""
+    """Record a `PRAGMA defer_foreign_keys` executed outside a transaction."""
     state, is_on = session.state, boolean_argument(pragma)
     state.settings = state.settings | {DEFER_KEYS} if is_on else state.settings - {DEFER_KEYS}
     return CursorResult()
 
 
 def expire_deferral(session: EngineSession, statement: Statement) -> None:
-    """Reset the PRAGMA if this statement, which runs in autocommit mode, uses the database."""
+    """Reset `defer_foreign_keys` if this autocommit statement accesses the database."""
     if DEFER_KEYS in session.state.settings and (
         statement.kind in (StatementKind.WRITE, StatementKind.DDL)
         or statement.tree.has(tree.TableRef)
@@ -35,7 +36,7 @@ def expire_deferral(session: EngineSession, statement: Statement) -> None:
 
 
 def take_deferral(session: EngineSession) -> list[Statement]:
-    """Return the pending PRAGMA, if any, for the caller to run."""
+    """Clear any pending `defer_foreign_keys` setting, and return the PRAGMA that applies it."""
     if DEFER_KEYS not in session.state.settings:
         return []
     session.state.settings -= {DEFER_KEYS}
@@ -45,7 +46,7 @@ def take_deferral(session: EngineSession) -> list[Statement]:
 def apply_deferral(
     session: EngineSession, options: CallOptions, then: Flow[CursorResult] | None = None
 ) -> Flow[CursorResult]:
-    """Run the pending PRAGMA in the transaction that has just begun, followed by its first statement, if given."""
+    """Apply any pending `defer_foreign_keys` to the new transaction, then run the flow `then`."""
     if (transaction := session.transaction) is not None:
         for pragma in take_deferral(session):
             yield from execute_in(session, transaction, pragma, [()], options)

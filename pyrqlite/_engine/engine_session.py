@@ -1,9 +1,10 @@
-"""Hold what a connection has open: its transaction, its streams and its client-only objects.
+"""Track a connection's open transaction, streams and client objects.
 
-rqlite keeps no state for a client between requests, so the driver must decide which transaction a statement
-belongs to, and when one begins implicitly. `EngineSession.for_statement` does that. The base class `Session` has
-none of this state, so that `_database` need not import the packages above it. Streams and client-only objects
-are known here only by their protocols.
+rqlite keeps no per-client state between requests, so `EngineSession.for_statement` decides which
+transaction a statement belongs to and when to begin a transaction implicitly.
+
+This state is kept out of the base class, `Session`, so that `_database` does not depend on higher
+layers. Streams and client objects are accessed only through protocols.
 """
 
 from __future__ import annotations
@@ -25,19 +26,19 @@ from pyrqlite.errors import Error, OperationalError
 
 
 class OpenStream(Protocol):
-    """A stream that reads in pages, so that a write of its connection could change its remaining rows."""
+    """A paginated stream, whose unread rows could be changed by a write on the same connection."""
 
     def may_see(self, rw_sets: ReadWriteSets | None) -> bool:
-        """Return whether a later page may show what a statement writes; None stands for any."""
+        """Return whether a write may affect unread pages. None means a write to any table."""
 
     def store(self) -> Flow[None]:
-        """Move all further rows to a file."""
+        """Fetch all remaining rows into a temporary file."""
 
     def fail(self, error: Error) -> None:
-        """Raise this error in place of further rows."""
+        """Abort the stream, so that further reads raise `error`."""
 
 
-# Runs a statement that needs nothing of the client.
+# A callback that executes a statement on the server, without client objects.
 Server = Callable[["EngineSession", Statement, Rows, CallOptions], Flow[CursorResult]]
 FunctionKind = Literal["scalar", "aggregate", "window", "collation"]
 
@@ -74,12 +75,12 @@ class ClientObjects(Protocol):
 
 
 class EngineReplica(TransactionReplica, Protocol):
-    """All that the core asks of a replica, a copy of the database in a local file. Each replica is one."""
+    """The engine's interface to a replica, which is a local copy of the database."""
 
     def read_now(
         self, session: EngineSession, sql: str, parameters: Parameters | None, options: CallOptions
     ) -> CursorResult | None:
-        """Return the rows of a query at once, without a flow; None if it has to take the usual way."""
+        """Run a query directly on the replica. Return None if this fast path does not apply."""
 
 
 @dataclass(slots=True)
@@ -92,21 +93,21 @@ class EngineSession(Session):
     _transaction: Transaction | None = None
 
     def client_state(self) -> ClientObjects:
-        """Return the client-only objects, and create them on first use. Most connections never need them."""
+        """Return the client objects, created lazily because most connections never need them."""
         if self.client is None:
             assert self.open_client is not None
             self.client = self.open_client()
         return self.client
 
     def may_need_client(self, statement: Statement, options: CallOptions) -> Flow[bool]:
-        """Return whether a statement has to run by itself, and not in a script or as the pages of a stream."""
+        """Return whether a statement may use client objects, which prevents batching and paging."""
         if self.client is None or statement.is_temporary:
             return statement.is_temporary
         return (yield from self.client.may_need(self, statement, options))
 
     @property
     def transaction(self) -> Transaction | None:
-        """The transaction that takes statements, or waits for a rollback; None between transactions."""
+        """The current transaction, which may be active or awaiting rollback, or None."""
         transaction = self._transaction
         if transaction is None or transaction.takes_statements:
             return transaction
@@ -122,20 +123,24 @@ class EngineSession(Session):
         return self._transaction is not None and self._transaction.status is COMMITTING
 
     def is_shared(self) -> bool:
-        """Return whether the statements of several threads or tasks may run at the same time.
+        """Return whether several threads or tasks may execute statements concurrently.
 
-        Not with client-only objects: a statement that uses them may begin a transaction, and the statements of
-        other threads would become part of it.
+        This requires autocommit mode, no open transaction and no client objects. A statement that
+        uses client objects may begin a transaction, which would capture other threads' statements.
         """
         if not self.mode.autocommit or self.client is not None:
             return False
         return self._transaction is None or self.transaction is None
 
     def begin(self, *, ends_with_release: bool = False, is_block: bool = False) -> Transaction:
-        """Begin an explicit transaction.
+        """Begin an explicit transaction, discarding any implicit transaction that has only read.
 
-        It replaces an implicit transaction that has only read. Raises OperationalError if any other is open.
-        `ends_with_release` is for one that SAVEPOINT begins, `is_block` for one that a `with` block ends.
+        Args:
+            ends_with_release: SAVEPOINT began the transaction, so the matching RELEASE commits it.
+            is_block: A `with` block owns the transaction.
+
+        Raises:
+            OperationalError: An open transaction is explicit, or has writes or savepoints.
         """
         self.drop_refused()
         if (old := self.transaction) is not None:
@@ -154,9 +159,10 @@ class EngineSession(Session):
         return self._transaction
 
     def for_statement(self, *, writes: bool = True) -> Transaction | None:
-        """Return the transaction of the next statement, and begin one if the mode says so.
+        """Return the transaction for the next statement, or None if it runs in autocommit mode.
 
-        `writes` says whether the statement writes rows. Returns None if it is applied at once.
+        Begin a transaction if the connection's mode requires one. Pass `writes=False` for a
+        statement that does not write rows.
         """
         mode, transaction = self.mode, self._transaction
         if transaction is not None and not transaction.takes_statements:
@@ -181,16 +187,16 @@ class EngineSession(Session):
         return transaction
 
     def ask_for_snapshot(self) -> None:
-        """Have the implicit transaction of the next query, if there is one, keep one snapshot of the replica."""
+        """Ask the next query's implicit transaction, if any, to read from one replica snapshot."""
         if not self.mode.locking_policy.begins_at_first_write and (
             transaction := self.for_statement()
         ):
             transaction.read_policy.ask_for_snapshot()
 
     def drop_refused(self) -> Transaction | None:
-        """Discard the transaction if its commit was refused, and return the one that is still open, or None.
+        """Discard the transaction if its commit was rejected. Return the open transaction or None.
 
-        As with PostgreSQL, a program need not roll back after a refused commit.
+        As in PostgreSQL, the application does not have to roll back after a rejected commit.
         """
         transaction = self.transaction
         if transaction is not None and transaction.status is REFUSED:

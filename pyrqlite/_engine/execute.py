@@ -1,18 +1,18 @@
-"""Route one statement to the code that runs its kind. `Cursor.execute` and `executemany` lead here.
+"""Route each statement from `Cursor.execute` and `executemany` to the module that handles it.
 
-| statement                                   | goes to                                |
-|---------------------------------------------|----------------------------------------|
-| any, if the connection has client objects   | `ClientObjects.execute`, which may pass it back |
-| BEGIN, COMMIT, ROLLBACK, savepoints         | `transaction_control.py`               |
-| a PRAGMA that the driver emulates           | `pragma_emulation.py`                  |
-| a query, write or DDL in a transaction      | `_transaction/statements/dispatch.py`  |
-| a query outside of transactions             | `_database/reads/query.py`             |
-| a write or DDL outside of transactions      | `_database/writes/autocommit.py`       |
+| statement                                 | handled by                                      |
+|-------------------------------------------|-------------------------------------------------|
+| any, if the connection has client objects | `ClientObjects.execute`, which may hand it back |
+| BEGIN, COMMIT, ROLLBACK, savepoints       | `transaction_control.py`                        |
+| an emulated PRAGMA                        | `pragma_emulation.py`                           |
+| a query, write or DDL in a transaction    | `_transaction/statements/dispatch.py`           |
+| a query in autocommit mode                | `_database/reads/query.py`                      |
+| a write or DDL in autocommit mode         | `_database/writes/autocommit.py`                |
 
-This module also records the connection's counters after each write. All clients share the server's connection,
-so its `last_insert_rowid()` and `changes()` may be those of another client.
+This module also tracks `last_insert_rowid()` and `changes()` after each write. The server's values
+cannot be used, because all clients share its SQLite connection.
 
-Several functions return a flow and are no generators themselves. That saves a frame for each statement.
+Several functions return a flow instead of using `yield from`, which saves a generator frame.
 """
 
 from __future__ import annotations
@@ -113,21 +113,22 @@ def execute(
 def _insert_rows(
     session: EngineSession, row: Statement, values: Any, options: CallOptions
 ) -> Flow[CursorResult]:
-    """Run a multi-row INSERT as its first `row`, with a parameter set for each row."""
+    """Run a multi-row INSERT like `executemany`, using the single-row statement `row`."""
     rows = adapt_rows(row, [*zip(*[iter(values)] * row.placeholders.count, strict=True)])
     try:
         return (yield from execute_with_state(session, row, rows, options))
     except IntegrityError as error:
         if error.sqlite_errorname != "SQLITE_CONSTRAINT_FOREIGNKEY":
             raise
-    # Nothing was applied. SQLite checks foreign keys last, so it may report another error in a later row.
+    # Nothing was applied. SQLite checks foreign keys at the end of a statement, so a different
+    # error in a later row takes precedence. Run the original statement to get the right error.
     return (yield from execute_with_state(session, *as_written(rows, options)))
 
 
 def _execute_after_check(
     session: EngineSession, sql: str, parameters: Parameters | None, options: CallOptions
 ) -> Flow[CursorResult]:
-    """Check that the cluster has the database of the option `name`, then run the statement."""
+    """Verify that the cluster's database matches the `name` option, then run the statement."""
     yield from database_name.check(session)
     return (yield from execute(session, sql, parameters, options))
 
@@ -145,7 +146,7 @@ def ping(session: EngineSession, options: CallOptions) -> Flow[None]:
 def execute_many(
     session: EngineSession, sql: str, parameters: Iterable[Parameters], options: CallOptions
 ) -> Flow[CursorResult]:
-    """Run one statement for each set of parameters, all or nothing. As in `sqlite3`, only its count is shown."""
+    """Run a DML statement for each parameter set, atomically. As in `sqlite3`, return no rows."""
     statement = parse(sql)
     if statement.kind is not StatementKind.WRITE:
         raise ProgrammingError("executemany() can only execute DML statements.")
@@ -157,7 +158,7 @@ def execute_many(
 def execute_with_state(
     session: EngineSession, statement: Statement, rows: Rows, options: CallOptions
 ) -> Flow[CursorResult]:
-    """Run a statement that may use or change the state of its connection: settings, counts, locks, TEMP objects."""
+    """Run a statement that may involve the connection's PRAGMAs, counters, locks or objects."""
     if session.client is not None or statement.is_temporary:
         return _execute_anywhere(session, statement, rows, options)
     return (_write_rows if statement.is_dml else _dispatch)(session, statement, rows, options)
@@ -166,7 +167,7 @@ def execute_with_state(
 def _execute_anywhere(
     session: EngineSession, statement: Statement, rows: Rows, options: CallOptions
 ) -> Flow[CursorResult]:
-    """Let the client-only objects decide whether a statement runs in the client or on the server."""
+    """Delegate to `ClientObjects`, which runs the statement in the client or on the server."""
     if statement.calls_state:
         yield from _find_last_rowid(session, statement)
     return (
@@ -179,7 +180,7 @@ def _execute_anywhere(
 def _execute_on_server(
     session: EngineSession, statement: Statement, rows: Rows, options: CallOptions
 ) -> Flow[CursorResult]:
-    """Run a statement that turned out to need no client-only object."""
+    """Run a statement that `ClientObjects` handed back because it uses no client objects."""
     is_plain = statement.is_stateless and not (session.state.settings or options.queue)
     if is_plain and session.for_statement(writes=False) is None:
         return read(session, statement.bind(rows[0]), options)
@@ -189,7 +190,7 @@ def _execute_on_server(
 def _write_rows(
     session: EngineSession, statement: Statement, rows: Rows, options: CallOptions
 ) -> Flow[CursorResult]:
-    """Run an INSERT, REPLACE, UPDATE or DELETE, and record its counts."""
+    """Run a DML statement and update the connection's change counters."""
     state = session.state
     if session.pipelines:
         statement, rows = drop_returning(statement, rows)
@@ -223,13 +224,17 @@ def _write_rows(
 def _write_in_autocommit(
     session: EngineSession, statement: Statement, rows: Rows, options: CallOptions
 ) -> Flow[CursorResult]:
-    """Run an INSERT, REPLACE, UPDATE or DELETE outside of the program's transactions.
+    """Run a DML statement in autocommit mode.
 
-    Most are sent directly. An internal transaction is used if a lost response would lose the rows of RETURNING,
-    if RETURNING comes with foreign keys off or recursive triggers, or if each row needs its own random value.
+    Most writes are sent directly. An internal transaction is used if:
+
+    - the RETURNING rows could not be recovered after a lost response;
+    - RETURNING is combined with disabled foreign keys or with recursive triggers; or
+    - each row needs its own random value.
     """
     if rows and options.queue and options.wait:
-        # The queue reports no error, and with -write-queue-tx it drops a whole batch if one write fails.
+        # Drain the queue, then write directly. The queue does not report errors, and with
+        # -write-queue-tx it drops a whole batch if one write fails.
         yield from wait_for_queue(session, options.timeout)
         options = options.replace(queue=False, wait=False)
     try:
@@ -248,26 +253,26 @@ def _write_in_autocommit(
 def _in_hidden_transaction(
     session: EngineSession, statement: Statement, rows: Rows, options: CallOptions
 ) -> Flow[CursorResult]:
-    """Run a statement in a transaction of its own, which the program does not see."""
+    """Run a statement in an internal transaction that is invisible to the application."""
     run = partial(execute_in, session, statement=statement, rows=rows, options=options)
     return in_own_transaction(session, run, is_hidden=True)
 
 
 def _has_random_rows(session: EngineSession, statement: Statement, options: CallOptions) -> bool:
-    """Return whether a split gives each row of a write its own random value. That takes a transaction."""
+    """Return whether a write must be split, in a transaction, to get a random value per row."""
     split = WritePlan.of(statement, session.database.schema_cache.schema).split
     return split is not None and split.is_random and not options.queue
 
 
 def _find_last_rowid(session: EngineSession, statement: Statement) -> Flow[None]:
-    """Find the rowid of the last INSERT, if it is not known yet and a statement asks for it."""
+    """Look up the last inserted rowid if it is still unknown and `statement` reads it."""
     pending = session.state.pending_rowid
     if pending and reads_rowid(plan(statement, session.database.schema_cache.schema).calls):
         yield from find_rowid(session, session.transaction, pending)
 
 
 def _known_schema(session: EngineSession) -> Schema | None:
-    """Return the schema without a request: the transaction's if it has run DDL, else the cached one."""
+    """Return the cached schema, or the transaction's pending schema if it has run DDL. No I/O."""
     transaction = session.transaction
     if transaction is not None and transaction.log.changes_schema:
         return transaction.pending_schema.current
@@ -275,7 +280,7 @@ def _known_schema(session: EngineSession) -> Schema | None:
 
 
 def _admit(session: EngineSession, statement: Statement, options: CallOptions) -> Flow[Statement]:
-    """Return a statement as the PRAGMAs of the connection need it. Raises NotSupportedError."""
+    """Apply emulated PRAGMAs to a statement. Raise NotSupportedError if it cannot be run."""
     session.drop_refused()
     refuse(statement)
     if session.state.settings:
@@ -287,7 +292,7 @@ def _admit(session: EngineSession, statement: Statement, options: CallOptions) -
 def _in_transaction(
     session: EngineSession, statement: Statement, rows: Rows, options: CallOptions, writes: bool
 ) -> Flow[CursorResult] | None:
-    """Return the flow that runs a statement in its transaction; None if it has none."""
+    """Return a flow that runs the statement in a transaction, or None if it should autocommit."""
     if not session.mode.locking_policy.begins_at_first_write:
         if (transaction := session.for_statement(writes=writes)) is None:
             if session.state.settings:
@@ -295,7 +300,7 @@ def _in_transaction(
             return None
         return execute_in(session, transaction, statement, rows, options)
     was_open = session.transaction is not None and session.transaction.is_open
-    # `sqlite3` begins a transaction only if the statement begins with the verb: WITH ... INSERT is applied at once.
+    # `sqlite3` checks only the first keyword, so WITH ... INSERT does not begin a transaction.
     transaction = session.for_statement(writes=writes and not begins_with_cte(statement))
     if transaction is None:
         expire_deferral(session, statement)
@@ -309,10 +314,10 @@ def _in_transaction(
 def _dispatch(
     session: EngineSession, statement: Statement, rows: Rows, options: CallOptions
 ) -> Flow[CursorResult]:
-    """Run a statement that is not DML. Forget `changes()` and the other counters if DDL may have written rows."""
+    """Run a non-DML statement. Invalidate the change counters if DDL may have written rows."""
     state, schema = session.state, session.database.schema_cache.schema
     if statement.verb == "DROP" and state.foreign_keys is not False and not session.pipelines:
-        # Its foreign keys say whether it counts rows.
+        # Whether DROP TABLE affects the change counters depends on the schema's foreign keys.
         yield from current_schema(session)
         schema = _known_schema(session)
     if statement.calls_state:
@@ -326,7 +331,6 @@ def _dispatch(
 def _by_kind(
     session: EngineSession, statement: Statement, rows: Rows, options: CallOptions
 ) -> Flow[CursorResult]:
-    """Pass a statement to the module for its kind."""
     kind = statement.kind
     if kind is StatementKind.CONTROL:
         yield from control(session, statement)
@@ -340,13 +344,13 @@ def _by_kind(
     if kind in LOGGED_KINDS:
         yield from admit_write(session, statement)
     if is_maintenance(statement) and not _is_in_sqlite_transaction(session):
-        # An open transaction stays open: its commit still has to validate what it has read.
+        # Leave a read-only transaction open, because its commit must still validate its reads.
         prepared = prepare(session, plan(statement, None), rows, options)
         return (yield from _execute_other(session, prepared, options))
     if flow := _in_transaction(session, statement, rows, options, statement.locks):
         return (yield from flow)
     if statement.locking.wait_policy:
-        # Its own locks end at once, but it has to notice those of others.
+        # The query's locks are released immediately, but it must still respect existing locks.
         return (yield from _in_hidden_transaction(session, statement, rows, options))
     if kind is StatementKind.DDL and (yield from needs_keys_off(session, None, [statement])):
         options = options.with_pragma(FOREIGN_KEYS_OFF)
@@ -354,7 +358,7 @@ def _by_kind(
         options = options.with_pragma(LEGACY_ALTER)
     schema = None
     if kind is StatementKind.DDL and may_choose_rows(statement):
-        session.database.expire_schema()  # DDL asserts no definitions
+        session.database.expire_schema()  # DDL requests do not verify the cached schema
         schema = yield from current_schema(session)
     prepared = prepare(session, plan(statement, schema), rows, options)
     if kind is StatementKind.READ and not options.queue:
@@ -364,13 +368,13 @@ def _by_kind(
 
 
 def _calls_writing_function(query: Statement) -> bool:
-    """Return whether a query may call a function that writes. A common table of the same name is no call."""
+    """Return whether a query may call a function that writes, ignoring CTEs with the same name."""
     calls = query.tree.walk(tree.FunctionCall)
     return query.tree.has(tree.Unknown) or any(is_writing_function(call.function) for call in calls)
 
 
 def _is_in_sqlite_transaction(session: EngineSession) -> bool:
-    """Return whether `sqlite3` would be in a transaction now. There, reads alone begin none."""
+    """Return whether `sqlite3`, where reads do not begin a transaction, would have one open."""
     if session.compatibility.always_in_transaction and session.mode.is_always_open:
         return True  # `autocommit=False`
     return session.transaction is not None and not session.transaction.has_only_read
@@ -379,7 +383,7 @@ def _is_in_sqlite_transaction(session: EngineSession) -> bool:
 def _execute_other(
     session: EngineSession, prepared: Prepared, options: CallOptions
 ) -> Flow[CursorResult]:
-    """Run DDL, a PRAGMA, an EXPLAIN or maintenance outside of transactions."""
+    """Run a DDL, PRAGMA, EXPLAIN or maintenance statement outside a transaction."""
     statement, kind = prepared.original, prepared.original.kind
     if kind is StatementKind.EMPTY:
         return CursorResult()

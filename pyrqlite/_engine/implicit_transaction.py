@@ -1,8 +1,9 @@
-"""Run the transactions that the driver begins without a BEGIN of the program.
+"""Transactions that the driver begins without an explicit BEGIN.
 
-- `in_own_transaction` wraps work that is one call for the program, but takes several steps. It retries after a
-  conflict, since a program in autocommit mode does not expect a SerializationError.
-- `as_first_statement` follows `sqlite3`, where some errors of the first write leave no transaction open.
+- `in_own_transaction` makes a call atomic when it takes several statements. It retries on conflict,
+  because an application in autocommit mode does not expect a SerializationError.
+- `as_first_statement` mimics `sqlite3`, where certain errors in the first write leave no
+  transaction open.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ from pyrqlite._transport.sans_io import Flow
 from pyrqlite.errors import Error, OperationalError, ProgrammingError, SerializationError
 
 T = TypeVar("T")
-# After so many conflicts all other writers wait. Else a write that reads a whole table might never end.
+# Lock the database after this many conflicts, or a write that reads a whole table could starve.
 _CONFLICTS_BEFORE_LOCK = 2
 
 
@@ -32,14 +33,14 @@ def in_own_transaction(
     *,
     is_hidden: bool = False,
 ) -> Flow[T]:
-    """Run `attempt` in a new transaction and commit it. After a conflict, run it again.
+    """Run `attempt` in a new transaction and commit, retrying on conflict.
 
-    All statements of the session join this transaction, unless it `is_hidden`. Hide it if other threads or tasks
-    may be using the session: a conflict would undo their writes.
+    After repeated conflicts, the database is locked before each retry.
 
-    After repeated conflicts it locks the database.
+    Every statement on the session joins this transaction unless `is_hidden` is true. Set it if
+    other threads or tasks may be using the session, because a conflict would undo their writes.
     """
-    retries, conflicts = None, 0  # a policy costs as much as a request, and most writes need none
+    retries, conflicts = None, 0  # a retry policy is expensive to create and rarely needed
     while retries is None or (yield from retries.next()):
         if is_hidden:
             transaction, state = Transaction(session, Isolation.SERIALIZABLE, is_block=True), None
@@ -50,7 +51,7 @@ def in_own_transaction(
             return (yield from transaction.commit_after(_after_lock(transaction, attempt, locks)))
         except SerializationError as error:
             if state is not None:
-                vars(session.state).update(vars(state))  # its rows do not count
+                vars(session.state).update(vars(state))  # restore the change counters
             retries = retries or Retries(conflict_retry(CONFLICT_ATTEMPTS))
             conflicts += 1
             retries.failed(error)
@@ -69,11 +70,11 @@ def _after_lock(
 
 
 def as_first_statement(session: EngineSession, transaction: Transaction, flow: Flow[T]) -> Flow[T]:
-    """Run the statement that implicitly begins a transaction at an isolation level of `sqlite3`.
+    """Run the statement that implicitly begins a transaction under a `sqlite3` isolation level.
 
-    Discard the transaction if the statement is invalid, needs the server, or did not get the lock. `sqlite3` has
-    none open after such an error: a program that then creates the missing table does not expect that it has to
-    commit.
+    Discard the transaction if the statement is invalid, raises NeedsServer, or fails to get the
+    lock. `sqlite3` leaves no transaction open after such an error, so an application that responds
+    by creating a missing table, for example, will not call `commit()`.
     """
     try:
         return (yield from flow)

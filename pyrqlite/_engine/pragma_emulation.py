@@ -1,15 +1,15 @@
-"""Emulate the PRAGMAs that SQLite keeps for each connection.
+"""Emulate SQLite's per-connection PRAGMAs.
 
-All clients share the server's connection, so a setting that was sent would change the behaviour of other
-programs. The driver keeps it in the session instead, and for each later statement reproduces its effect or
-raises an error.
+All clients share the server's SQLite connection, so changing a setting there would affect other
+applications. Instead, the driver stores the setting in the session. For each later statement, it
+either reproduces the setting's effect or raises an error.
 
-| function         | when                      | what it does                                     |
-|------------------|---------------------------|--------------------------------------------------|
-| `accept_setting` | at the PRAGMA             | records it, or finds that it changes nothing     |
-| `emulate_setting` | after it was accepted     | returns the rows that SQLite would return        |
-| `apply_settings` | before a later statement  | rewrites LIKE, marks ALTER, enforces `query_only`|
-| `check_settings` | before a later statement  | refuses a LIKE that it cannot rewrite            |
+| function          | called                  | purpose                                           |
+|-------------------|-------------------------|---------------------------------------------------|
+| `accept_setting`  | for each PRAGMA         | records the setting, or detects a no-op           |
+| `emulate_setting` | for an accepted PRAGMA  | returns the rows that SQLite would return         |
+| `apply_settings`  | before later statements | rewrites LIKE, flags ALTER, enforces `query_only` |
+| `check_settings`  | before later statements | rejects a LIKE that cannot be rewritten           |
 """
 
 from __future__ import annotations
@@ -51,9 +51,9 @@ from pyrqlite.errors import InvalidStatementError, NotSupportedError
 def accept_setting(
     session: EngineSession, statement: Statement, options: CallOptions
 ) -> Flow[bool]:
-    """Record a PRAGMA in the session if possible. Return whether the server need not see it.
+    """Handle a PRAGMA in the client if possible, and return whether it was handled.
 
-    True if it only tunes performance, if the server has that value already, or if the driver emulates it.
+    This covers emulated PRAGMAs, performance tuning, and values that the server already has.
     """
     if pragma_name(statement) == "busy_timeout":
         seconds = busy_timeout(statement)
@@ -66,7 +66,7 @@ def accept_setting(
         session.state.settings |= {name} if is_on else frozenset()
         return True
     if _reads_deferral(statement):
-        # The server's read connections may show a value that another transaction has set.
+        # The server's read connections may report a value set by another transaction.
         return session.transaction is None or not session.transaction.log.writes
     if pragma_kind(statement) is PragmaKind.TUNING or reads_own_setting(statement):
         return True
@@ -83,7 +83,7 @@ def _reads_deferral(statement: Statement) -> bool:
 
 
 def _holds(session: EngineSession, statement: Statement, options: CallOptions) -> Flow[bool]:
-    """Return whether the server has the value that a PRAGMA sets."""
+    """Return whether the server's setting already has the value that the PRAGMA assigns."""
     found = yield from _read_setting(session, statement, options)
     return [str(cell).lower() for row in found.rows for cell in row] == [
         requested_setting(statement)
@@ -93,7 +93,7 @@ def _holds(session: EngineSession, statement: Statement, options: CallOptions) -
 def _set_foreign_keys(
     session: EngineSession, statement: Statement, options: CallOptions
 ) -> Flow[bool]:
-    """Follow PRAGMA foreign_keys. Return False if it turns them on, and the server has no -fk."""
+    """Apply PRAGMA foreign_keys. Return False if it is set to ON but the server lacks -fk."""
     state, open_, is_on = session.state, session.transaction, requested_setting(statement) != "0"
     is_inside = (session.compatibility.always_in_transaction and session.mode.is_always_open) or (
         open_ is not None and (open_.is_explicit or bool(open_.log.writes))
@@ -102,16 +102,21 @@ def _set_foreign_keys(
         return True
     if is_on and not (yield from _holds(session, statement, options)):
         return False
-    # In a transaction SQLite ignores this PRAGMA. But a program that has never set it may assume that keys are off.
+    # SQLite ignores this PRAGMA inside a transaction. Still honor OFF if it has never been set,
+    # because the application may be relying on SQLite's default, which is OFF.
     if not is_inside or (state.foreign_keys is None and not is_on):
         state.foreign_keys = is_on
     return True
 
 
 def configure_foreign_keys(session: EngineSession, is_on: bool, options: CallOptions) -> Flow[None]:
-    """Turn foreign keys on or off. Unlike the PRAGMA, this also works in a transaction, before its first write.
+    """Enable or disable foreign key enforcement.
 
-    Raises NotSupportedError after that write, or if the server has no -fk.
+    Unlike the PRAGMA, this also works inside a transaction, up to its first write.
+
+    Raises:
+        NotSupportedError: The transaction has already written, or `is_on` is true and the server
+            was started without -fk.
     """
     if is_on == session.state.foreign_keys:
         return
@@ -129,13 +134,13 @@ def configure_foreign_keys(session: EngineSession, is_on: bool, options: CallOpt
 def emulate_setting(
     session: EngineSession, statement: Statement, options: CallOptions
 ) -> Flow[CursorResult]:
-    """Return what SQLite answers to a PRAGMA that was accepted: some return the value that holds."""
+    """Return the result that SQLite would produce for a PRAGMA handled by `accept_setting`."""
     if pragma_name(statement) == "busy_timeout":
         return CursorResult([("timeout", "")], [(round((lock_timeout(session) or 0) * 1000),)])
     if pragma_name(statement) == "wal_checkpoint":
-        # The nodes do that themselves. This is SQLite's answer if it has no log to copy.
+        # rqlite manages checkpoints itself. Return SQLite's result for a database without a WAL.
         return CursorResult([("busy", ""), ("log", ""), ("checkpointed", "")], [(0, -1, -1)])
-    if pragma_name(statement) == "case_sensitive_like":  # SQLite has no way to read it
+    if pragma_name(statement) == "case_sensitive_like":  # write-only in SQLite
         return CursorResult()
     if reads_own_setting(statement) or _reads_deferral(statement):
         name = pragma_name(statement)
@@ -155,11 +160,11 @@ def _read_setting(
 
 
 def apply_settings(session: EngineSession, statement: Statement) -> Statement:
-    """Return the statement as the settings of the connection want it, or raise the error that they lead to."""
+    """Rewrite a statement for the connection's emulated PRAGMAs, and enforce `query_only`."""
     settings = session.state.settings
     if "case_sensitive_like" in settings:
         locking, statement = statement.locking, with_case_sensitive_like(statement)
-        if statement.locking != locking:  # the rewritten text lacks the clause
+        if statement.locking != locking:  # the rewrite dropped FOR UPDATE, so restore it
             statement = statement.variant(statement.text + locking.text)
     if "query_only" in settings and (
         statement.kind in (StatementKind.WRITE, StatementKind.DDL, StatementKind.MAINTENANCE)
@@ -180,7 +185,7 @@ def apply_settings(session: EngineSession, statement: Statement) -> Statement:
 def check_settings(
     session: EngineSession, statement: Statement, options: CallOptions
 ) -> Flow[None]:
-    """Raise NotSupportedError if `case_sensitive_like` would affect a trigger, view or constraint."""
+    """Raise NotSupportedError if `case_sensitive_like` affects a trigger, view or constraint."""
     settings = session.state.settings
     if depends_on_settings(statement, settings):
         schema = yield from _schema_of(session, statement, options)
@@ -192,8 +197,8 @@ def _schema_of(
 ) -> Flow[Schema | None]:
     """Return the schema that a statement will run against.
 
-    Only a write has the server check its cached schema. Another statement may read a view that some client has
-    just created or changed, so for views the cache is refreshed.
+    The server verifies the cached schema only for writes. For other statements that may read a
+    view, refresh the cache in case another client has just created or changed that view.
     """
     cache, transaction = session.database.schema_cache, session.transaction
     if transaction is not None and transaction.log.changes_schema:

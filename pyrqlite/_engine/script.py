@@ -1,14 +1,14 @@
-"""Run `executescript`: plan each statement as a single one is planned, and apply them in one atomic request.
+"""Implement `executescript` by planning each statement and sending them in one atomic request.
 
-The text cannot be sent as it is.
+A script cannot be sent to the server unchanged:
 
-| rule                                         | without it                                                |
-|----------------------------------------------|-----------------------------------------------------------|
-| each statement is planned                    | nodes would store different times and random values       |
-| plans use the schema after the script's DDL  | they would miss new DEFAULTs, keys and triggers           |
-| BEGIN and COMMIT are not sent                | they would act on the connection that all clients share   |
-| VACUUM gets a request of its own             | it would fail, since the request is a transaction         |
-| switching foreign keys starts a new request  | one setting would hold for the statements on both sides   |
+| rule                                        | without it                                         |
+|---------------------------------------------|----------------------------------------------------|
+| each statement is planned                   | times and random values would differ between nodes |
+| plans reflect earlier DDL in the script     | they would miss new defaults, keys and triggers    |
+| BEGIN and COMMIT are not sent               | they would affect the server's shared connection   |
+| VACUUM is sent in a separate request        | it would fail inside the request's transaction     |
+| toggling foreign keys starts a new request  | one setting would apply to the whole script        |
 """
 
 from __future__ import annotations
@@ -82,19 +82,19 @@ from pyrqlite.errors import (
     ProgrammingError,
 )
 
-# A script of only these leaves the schema, and so the reserved keys, as they are.
+# These statement kinds leave the schema unchanged, so key reservations remain valid.
 _ROW_KINDS = (StatementKind.READ, StatementKind.WRITE)
 _OF_TRANSACTIONS = (*_ROW_KINDS, StatementKind.DDL, StatementKind.EMPTY)
 
 
 def execute_script(session: EngineSession, script: str, options: CallOptions) -> Flow[CursorResult]:
-    """Run the statements of a script, all or nothing. BEGIN and COMMIT in it have no effect.
+    """Run a script atomically. As in `sqlite3`, any open transaction is committed first.
 
-    An open transaction is committed first, as by `sqlite3`. If no COMMIT follows the last BEGIN, this opens a
-    transaction, and the rest of the script belongs to it. A VACUUM cannot be part of a transaction, so what comes
-    before it and what comes after it are applied separately. So are the parts with foreign keys off and on.
+    Matching BEGIN and COMMIT statements are ignored. A BEGIN without a COMMIT opens a transaction
+    that contains the rest of the script.
 
-    If it uses what only the client has, its statements run one by one.
+    VACUUM, or toggling foreign keys, splits the script into parts that are committed separately.
+    If the script uses client objects, its statements are executed one at a time.
     """
     session.drop_refused()
     yield from commit_open(session)
@@ -111,10 +111,10 @@ def execute_script(session: EngineSession, script: str, options: CallOptions) ->
 def _one_by_one(
     session: EngineSession, statements: Sequence[Statement], options: CallOptions
 ) -> Flow[None]:
-    """Run a script that uses client-only objects, statement by statement.
+    """Run a script that uses client objects, one statement at a time.
 
-    Use one transaction where possible. Without it, an error may leave the only copy of some rows in a TEMP
-    table.
+    Use a single transaction where possible. Otherwise, an error could leave the only copy of some
+    rows in a TEMP table.
     """
     mode, options = session.mode, replace(options, queue=False, wait=False)
 
@@ -135,14 +135,12 @@ def _one_by_one(
 def _run(
     session: EngineSession, statements: Sequence[Statement], options: CallOptions
 ) -> Flow[None]:
-    """Apply the statements before an unclosed BEGIN as requests, and run the rest in the transaction that it
-    opens.
-    """
+    """Send the statements before any unclosed BEGIN, then run the rest in an open transaction."""
     begin = _open_begin(statements)
     closed = statements[:begin]
     _check_allowed(statements[: begin + 1])
     if closed:
-        yield from admit_write(session, *closed)  # its queries run on all nodes too
+        yield from admit_write(session, *closed)  # in a script, even queries run on every node
     for is_vacuum, part in groupby(closed, lambda statement: statement.verb == "VACUUM"):
         if is_vacuum:
             for statement in part:
@@ -152,13 +150,13 @@ def _run(
     for done, statement in enumerate(statements[begin:], begin + 1):
         yield from execute(session, statement.text, None, options)
         if session.transaction is None:
-            # After a ROLLBACK, `execute` might begin a transaction that nobody commits.
+            # After a ROLLBACK, `execute` might begin a transaction that is never committed.
             yield from _run(session, statements[done:], options)
             return
 
 
 def _open_begin(statements: Sequence[Statement]) -> int:
-    """Return the index of the BEGIN that no COMMIT follows; the number of statements if there is none."""
+    """Return the index of a BEGIN with no later COMMIT, or `len(statements)` if there is none."""
     begin = len(statements)
     for index, statement in enumerate(statements):
         if statement.verb == "BEGIN":
@@ -171,9 +169,9 @@ def _open_begin(statements: Sequence[Statement]) -> int:
 def _apply(
     session: EngineSession, statements: Sequence[Statement], options: CallOptions
 ) -> Flow[None]:
-    """Handle the PRAGMAs among these statements in the client, and send the other statements."""
+    """Handle emulated PRAGMAs in the client, and send the remaining statements to the server."""
     kept: list[Statement] = []
-    settings: list[Set[str]] = []  # that hold for each of them
+    settings: list[Set[str]] = []  # the PRAGMAs enabled for each kept statement
     in_transaction = False
     for statement in (*take_deferral(session), *statements):
         if statement.verb in ("BEGIN", "COMMIT", "END"):
@@ -181,7 +179,7 @@ def _apply(
             continue
         if pragma_name(statement) == "foreign_keys" and (value := requested_setting(statement)):
             if in_transaction and (value != "0" or session.state.foreign_keys is not None):
-                continue  # as in SQLite
+                continue  # SQLite ignores this PRAGMA inside a transaction
             if kept and not in_transaction and (yield from _switches_keys(session, kept, value)):
                 yield from _send(session, kept, settings, options)
                 kept, settings = [], []
@@ -189,7 +187,7 @@ def _apply(
             pragma_kind(statement) is PragmaKind.READ
             or (yield from accept_setting(session, statement, options))
         ):
-            continue  # nobody sees its answer
+            continue  # scripts discard results
         refuse(statement)
         unread, _ = drop_returning(statement, [])
         kept.append(apply_settings(session, unread))
@@ -199,7 +197,7 @@ def _apply(
 
 
 def _switches_keys(session: EngineSession, earlier: Sequence[Statement], value: str) -> Flow[bool]:
-    """Return whether PRAGMA foreign_keys with this value changes what holds for the earlier statements."""
+    """Return whether `PRAGMA foreign_keys = value` differs from the setting used by `earlier`."""
     schema = yield from current_schema(session)
     if schema is not None and not schema.enforces_foreign_keys:
         return False
@@ -214,8 +212,9 @@ def _send(
     settings: Sequence[Set[str]],
     options: CallOptions,
 ) -> Flow[CursorResult]:
-    """Send statements as one request, with foreign keys off if they need that. `settings` has the PRAGMAs of
-    each.
+    """Send statements in one request, disabling foreign keys if necessary.
+
+    `settings` lists the PRAGMAs enabled for each statement.
     """
     has_keys_off = yield from needs_keys_off(session, session.transaction, kept)
     pragmas = frozenset({FOREIGN_KEYS_OFF}) if has_keys_off else NO_PRAGMAS
@@ -225,7 +224,7 @@ def _send(
         and session.state.foreign_keys is None
         and not session.mode.locking_policy.assumes_keys_off
     ):
-        # Nobody has asked to turn them off, so the rows of a dump are checked at its end.
+        # The application did not disable foreign keys, so check them after loading the dump.
         tables = map(quote_string, filled_before_parents(kept))
         kept = [*kept, *(parse(check_keys(table)) for table in tables)]
     flow = write_script(session, kept, options, settings)
@@ -244,7 +243,7 @@ def _vacuum(session: EngineSession, statement: Statement, options: CallOptions) 
 
 
 def _check_allowed(statements: Sequence[Statement]) -> None:
-    """Raise an error for parameters, a nested BEGIN, VACUUM after BEGIN, and for ROLLBACK or savepoints."""
+    """Reject placeholders, nested BEGIN, VACUUM in a transaction, ROLLBACK and savepoints."""
     in_transaction = False
     for statement in statements:
         if statement.placeholders.count:
@@ -267,7 +266,7 @@ def write_script(
     options: CallOptions,
     settings: Sequence[Set[str]] = (),
 ) -> Flow[CursorResult]:
-    """Apply all statements of a script, or none if one fails. `settings` has the PRAGMAs that hold for each."""
+    """Apply `statements` atomically. `settings` lists the PRAGMAs enabled for each statement."""
     needs_schema = any(map(depends_on_settings, statements, settings)) or any(
         each.kind is StatementKind.WRITE or each.verb == "DROP" or may_choose_rows(each)
         for each in statements
@@ -276,7 +275,7 @@ def write_script(
         stored = (yield from current_schema(session)) if needs_schema else None
         planned = with_recursion(stored) if any(RECURSION in own for own in settings) else stored
         if stored and session.state.foreign_keys is False and may_use_keys(statements, planned):
-            options = options.with_pragma(FOREIGN_KEYS_OFF)  # a newer schema may need that
+            options = options.with_pragma(FOREIGN_KEYS_OFF)  # a reloaded schema may require this
         try:
             return (yield from _attempt(session, statements, settings, options, stored))
         except OldSchemaError:
@@ -285,7 +284,7 @@ def write_script(
 
 
 class _ScriptRequest:
-    """Builds the one request of a script, and follows how the script's own DDL changes the schema."""
+    """Builds the request for a script, tracking the schema changes made by the script's DDL."""
 
     def __init__(
         self,
@@ -305,10 +304,10 @@ class _ScriptRequest:
         self.used = {ROW_KEYS}  # the tables and views whose definitions the plans depend on
         self._defined: set[str] = set()  # all names in the DDL so far
         self._after_ddl: Schema | None = None  # loaded only when a statement needs it
-        self._recursions: set[bool] = set()  # recursive_triggers, for each write that it affects
+        self._recursions: set[bool] = set()  # the recursive_triggers values that writes require
 
     def add(self, statement: Statement, settings: Set[str]) -> Flow[None]:
-        """Plan and append the next statement. `settings` are the PRAGMAs that are on for it."""
+        """Plan and append a statement. `settings` is the set of PRAGMAs enabled for it."""
         checks_settings = depends_on_settings(statement, settings) or (
             self._has_recursion and statement.kind is StatementKind.WRITE
         )
@@ -333,7 +332,7 @@ class _ScriptRequest:
         self._append(_plan_with_keys(statement, schema, is_after_ddl=bool(self._defined)))
 
     def _needs_schema_after_ddl(self, statement: Statement, *, checks_settings: bool) -> bool:
-        """The stored schema lacks the DEFAULTs, keys, triggers and foreign keys that the script has made."""
+        """Return whether planning `statement` requires reloading the schema after earlier DDL."""
         if not self._defined or self._after_ddl is not None:
             return False
         if checks_settings or may_insert_into(statement, self._defined):
@@ -343,7 +342,7 @@ class _ScriptRequest:
     def _apply_recursion(
         self, statement: Statement, settings: Set[str], schema: Schema | None
     ) -> Schema | None:
-        """Turn recursive triggers on for the request if a write needs them. Return the schema to plan with."""
+        """Enable recursive triggers if the write needs them. Return the schema for planning it."""
         may_be_affected = self._has_recursion and may_recurse(statement, schema)
         if not (may_be_affected and _recurses(settings, self._recursions)):
             return schema
@@ -372,7 +371,7 @@ def _attempt(
     options: CallOptions,
     known: Schema | None,
 ) -> Flow[CursorResult]:
-    """Plan a script with the `known` schema and apply it. Raises OldSchemaError if that is out of date."""
+    """Plan and send a script. Raise OldSchemaError if the `known` schema is out of date."""
     has_recursion = any(RECURSION in own for own in settings)
     request = _ScriptRequest(session, statements, options, known, has_recursion=has_recursion)
     for statement, own in zip(statements, chain(settings, repeat(frozenset[str]())), strict=False):
@@ -407,9 +406,9 @@ def _attempt(
 
 
 def _recurses(settings: Set[str], earlier: set[bool]) -> bool:
-    """Return whether `recursive_triggers` is on for a write, and add the answer to `earlier`.
+    """Return whether `recursive_triggers` is on for a write, and record the value in `earlier`.
 
-    Raise an error if it differs from that for an earlier write: a request has only one setting.
+    Raise an error if an earlier write needed the opposite value, since the setting is per request.
     """
     earlier.add(RECURSION in settings)
     if len(earlier) > 1:
@@ -420,7 +419,7 @@ def _recurses(settings: Set[str], earlier: set[bool]) -> bool:
 def _plan_with_keys(
     statement: Statement, schema: Schema | None, *, is_after_ddl: bool
 ) -> ReadPlan | WritePlan:
-    """Plan a statement so that an INSERT avoids keys that clients have reserved. DDL ends all reservations."""
+    """Plan a statement so that an INSERT skips reserved keys, unless DDL has released them."""
     if statement.kind is not StatementKind.WRITE or is_after_ddl:
         return plan(statement, schema)
     return with_next_key_in_text(WritePlan.of(statement, schema))

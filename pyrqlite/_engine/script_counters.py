@@ -1,9 +1,12 @@
-"""Keep `last_insert_rowid()` and `changes()` right in a script, and after it.
+"""Keep `last_insert_rowid()` and `changes()` correct during and after a script.
 
-For a single statement the driver replaces these functions with the values of its connection. In a script it
-cannot: they depend on earlier statements of the same request. But nothing runs between those statements, so the
-server's own functions are right, on every node, once the request has set their values. If the script needs the
-rowid from before it, extra statements set that first. Otherwise it would read the rowid of another client.
+In a single statement, the driver replaces these calls with the connection's known values. In a
+script, the values depend on earlier statements in the same request. No other client's write can run
+between those statements, so once the script has written, the server's functions are correct on
+every node.
+
+If the script needs the rowid from before it started, the driver prepends statements that restore
+that value. Otherwise, the script could see another client's rowid.
 """
 
 from __future__ import annotations
@@ -33,31 +36,31 @@ _CHECKED_ROWID = f"coalesce(nullif(last_insert_rowid(), {NO_ROWID}), {fail_with(
 
 
 class ScriptCounters:
-    """Follows the state of a connection through the statements of one request."""
+    """Tracks a connection's last rowid and change counters across the statements in a script."""
 
     def __init__(self, state: ConnectionState, statements: Sequence[Statement]) -> None:
         self._state = state
-        # Of each statement so far: True for DDL that writes rows, False for other statements without a count.
+        # One item per statement: CounterEffects for DML, True for DDL that writes rows, or False.
         self._counts: list[CounterEffects | bool] = []
-        # Whether its DDL may have made foreign keys that the stored schema lacks.
+        # Whether the script's DDL may have added foreign keys that the cached schema lacks.
         self._may_add_keys = False
         rowid = state.last_insert_rowid
-        # The statements that come before those of the script.
+        # Statements sent before the script to restore last_insert_rowid().
         self.lead = (
             set_rowid(NO_ROWID if rowid is None else rowid)
             if any(map(needs_own_rowid, statements))
             else []
         )
-        # What replaces the functions in the next statement.
+        # The values or SQL to substitute for the counter functions in the next statement.
         self.values = ConnectionValues(
             _CHECKED_ROWID if self.lead else None, state.changes, state.total_changes
         )
 
     def add(self, plan: Plan, schema: Schema | None, *, is_current: bool) -> None:
-        """Record the next statement, and update `values` for the one after it.
+        """Record a statement's effect on the counters, and update `values` for the next statement.
 
-        `is_current` says whether its plan knows all earlier DDL of the script. `schema` may be older than that
-        DDL.
+        `is_current` is true if `plan` reflects all earlier DDL in the script. `schema` is the
+        cached schema, which may predate that DDL.
         """
         if isinstance(plan, WritePlan) and plan.statement.kind is StatementKind.WRITE:
             counts = plan.counts
@@ -74,24 +77,27 @@ class ScriptCounters:
             if self._counts[-1]:
                 self.values = replace(self.values, changes=None, total_changes=None)
             elif self.values.changes == "changes()" and reset_before(plan.statement):
-                # The server's count is now that of the driver's own UPDATE.
+                # The driver's internal UPDATE has overwritten the server's changes() value.
                 self.values = replace(self.values, changes=None)
 
     def record(self, results: Sequence[WireResult]) -> None:
-        """Remember the counts, or raise the error of a statement. `results` begin with those of `lead`."""
+        """Update the connection's counters from `results`, or raise the first statement error.
+
+        `results` starts with the results of the `lead` statements.
+        """
         state = self._state
         for result in results:
             if _UNKNOWN in (result.error or ""):
                 raise unknown_state("last_insert_rowid")
             result.check()
-        if results[0].rows_affected < 0:  # the answer was lost
+        if results[0].rows_affected < 0:  # the response was lost
             self.forget()
             return
         for counts, result in zip(self._counts, results[len(self.lead) :], strict=False):
             if isinstance(counts, CounterEffects):
                 cursor_result = CursorResult(rowcount=result.rows_affected)
                 if counts.may_insert and not counts.is_ambiguous and cursor_result.rowcount:
-                    cursor_result.lastrowid = result.last_insert_id  # None if the answer was lost
+                    cursor_result.lastrowid = result.last_insert_id  # None if the response was lost
                 cursor_result.infer_changes(counts, 1)
                 cursor_result.infer_rowid(counts)
                 state.record(cursor_result)
@@ -102,6 +108,6 @@ class ScriptCounters:
             state.record_rowid(None if rowid == NO_ROWID else rowid)
 
     def forget(self) -> None:
-        """Make the state unknown, if the script has writes."""
+        """Mark the connection's counters as unknown if the script contains writes."""
         if any(self._counts):
             self._state.forget()

@@ -1,14 +1,14 @@
-"""Hand out the rows of a query in batches, so that a large result need not fit into memory.
+"""Return query results in batches, so that a large result does not have to fit in memory.
 
-rqlite has no server-side cursors. If a unique key allows it, a stream is a series of queries, its pages
-(`_plan/keyset_pagination.py`). Any other query is sent once, and its response waits in a file
-(`_protocol/spool.py`).
+rqlite has no server-side cursors. If a suitable unique key exists, a stream sends one query per
+page (`_plan/keyset_pagination.py`). Otherwise, the query is sent once and its response is spooled
+to a file (`_protocol/spool.py`).
 
-| rule for pages                                         | without it                                    |
-|--------------------------------------------------------|-----------------------------------------------|
-| read the rest before the connection writes the table   | a loop could meet the rows that it inserted   |
-| past the last key of the start, read all that is left  | faster writers would keep the stream alive    |
-| check the schema with each later page                  | rows of different shapes could be mixed       |
+| pagination rule                                      | without it                                |
+|------------------------------------------------------|-------------------------------------------|
+| fetch all pages before writing to a streamed table   | a loop could read rows that it inserted   |
+| past the initial last key, read the rest in one page | fast writers could make a stream endless  |
+| check the schema for every page after the first      | pages could have different columns        |
 """
 
 from __future__ import annotations
@@ -45,21 +45,21 @@ from pyrqlite._transport.sans_io import Flow, TransportError
 from pyrqlite.errors import Error, OperationalError, ProgrammingError
 from pyrqlite.types import Value
 
-# A batch or a page has at most so many rows by default, and about so many bytes.
+# The default row limit and the approximate byte limit for a batch or page.
 BATCH_ROWS = 10_000
 _BATCH_BYTES = 700_000
-# Nothing is known yet about the size of the rows.
+# The first page is small because the row size is not yet known.
 _FIRST_PAGE_ROWS = 1000
-# A read that any node may answer must not wait for a leader.
+# The schema load timeout for reads that must work without a leader.
 _SCHEMA_SECONDS = 0.5
-# SQLite sorts numbers before texts, and these before blobs.
+# SQLite's sort order across types: numbers, then strings, then blobs.
 _RANKS: dict[type, int] = {int: 1, float: 1, str: 2, bytes: 3}
 
 
 def open_stream(
     session: EngineSession, sql: str, parameters: Parameters | None, options: CallOptions
 ) -> Flow[tuple[CursorResult, Batches]]:
-    """Run one statement. Return its outcome without rows, and the rows."""
+    """Execute a statement for streaming. Return the result's metadata and its row batches."""
     statement = parse(sql)
     if statement.kind is StatementKind.READ:
         values = adapt_row(statement, parameters)
@@ -84,9 +84,10 @@ def open_stream(
 
 
 def read_ahead(session: EngineSession, sql: str | None) -> Flow[None]:
-    """Read the rest of each stream that a statement may change; None stands for a script.
+    """Fetch the remaining rows of every open stream that `sql` may affect. Pass None for a script.
 
-    Else a loop could meet the rows that it has inserted, and in a transaction each page would need a dry run.
+    Otherwise, a loop could read rows that it has just inserted, and inside a transaction every
+    later page would need a dry run.
     """
     rw_sets = None
     if sql is not None:
@@ -98,12 +99,12 @@ def read_ahead(session: EngineSession, sql: str | None) -> Flow[None]:
         if (batches := reference()) is not None and batches.may_see(rw_sets):
             try:
                 yield from batches.store()
-            except Error as error:  # it is the stream's, and not the statement's
+            except Error as error:  # fail the stream, but let the write proceed
                 batches.fail(error)
 
 
 class Batches:
-    """The rows of a stream that the program has not taken yet."""
+    """The rows of a stream that the application has not yet consumed."""
 
     _lock: Any
 
@@ -112,7 +113,8 @@ class Batches:
     ) -> None:
         with_lock(self)
         self._size, self._pager = size, pager
-        # In their order: the next batch, those in the file, those of answers, and then the pager's.
+        # Rows are consumed from the current batch, then the temporary file, then received
+        # responses, and finally the pager.
         self._next: Rows = []
         self._stored: deque[range] = deque()
         self._arrived = deque([_batched(rows, size)])
@@ -126,7 +128,7 @@ class Batches:
         return ScratchFile()
 
     def peek(self) -> Rows:
-        """Return the next batch. It is empty at the end, and if the stream `needs_page`."""
+        """Return the next batch without consuming it. Empty at the end, or if `needs_page`."""
         with self._lock:
             self.check()
             if not self._next:
@@ -136,7 +138,7 @@ class Batches:
             return self._next
 
     def advance(self) -> None:
-        """Drop the batch that `peek` has returned."""
+        """Consume the batch returned by `peek`."""
         self._next = []
 
     @property
@@ -149,7 +151,7 @@ class Batches:
         return self._pager is not None and not self._pager.is_done
 
     def may_see(self, write: ReadWriteSets | None) -> bool:
-        """Return whether later pages may show a write; None stands for any."""
+        """Return whether `write` may affect unread pages. None means a write to any table."""
         if self._pager is None or self._pager.is_done:
             return False
         own = self._pager.rw_sets
@@ -158,17 +160,17 @@ class Batches:
         return not write.written.isdisjoint(own.tables)
 
     def fetch(self) -> Flow[None]:
-        """Read the next page. After an error, it can be tried again."""
+        """Fetch the next page. It is safe to retry after an error."""
         if (pager := self._pager) is None:
             return
         number = pager.number
         cursor_result, size = yield from pager.read_next()
         with self._lock:
-            if number == pager.number:  # else the write of another task has read ahead meanwhile
+            if number == pager.number:  # another task's read_ahead() may have fetched this page
                 self._arrived.append(pager.accept(cursor_result, size))
 
     def store(self) -> Flow[None]:
-        """Move all further rows to a file."""
+        """Fetch all remaining rows into a temporary file."""
         while True:
             with self._lock:
                 while batch := self._decode():
@@ -182,7 +184,7 @@ class Batches:
             yield from self.fetch()
 
     def stored(self) -> Iterator[Rows]:
-        """After `store`, return all batches without taking them."""
+        """Iterate over the remaining batches without consuming them. Call `store` first."""
         return chain([self._next], map(self._load, self._stored))
 
     def _load(self, span: range) -> Rows:
@@ -195,24 +197,24 @@ class Batches:
                 if batch := next(self._arrived[0], None):
                     return batch
                 self._arrived.popleft()
-        except BaseException:  # the generator has ended, which must not look like the last row
+        except BaseException:  # a dead generator must not be mistaken for the end of the result
             self.fail(OperationalError("the stream was interrupted: run the query again"))
             raise
         return []
 
     def check(self) -> None:
-        """Raise the error that has ended the stream, if there is one."""
+        """Raise the error that aborted the stream, if any."""
         if self._error is not None:
             raise self._error
 
     def fail(self, error: Error) -> None:
-        """Drop the rows and their files, and raise this error in their place."""
+        """Discard all buffered rows and temporary files, and make further reads raise `error`."""
         self._error, self._pager, self._next = error, None, []
         self._stored, self._arrived = deque(), deque()
         vars(self).pop("_file", None)
 
     def close(self) -> None:
-        """End the stream. The server holds nothing for it."""
+        """Close the stream. There are no server resources to release."""
         self.fail(
             ProgrammingError(
                 "the cursor of this stream was closed, or has run another statement: use a cursor for each"
@@ -221,7 +223,7 @@ class Batches:
 
 
 def _batched(rows: Iterable[tuple[Any, ...]], size: int) -> Iterator[Rows]:
-    """Yield lists of at most `size` rows, and of fewer if the rows are large."""
+    """Yield batches of at most `size` rows, each limited to roughly `_BATCH_BYTES`."""
     source, batch_size = iter(rows), 1
     while True:
         batch: Rows = []
@@ -239,7 +241,7 @@ def _batched(rows: Iterable[tuple[Any, ...]], size: int) -> Iterator[Rows]:
 
 
 def _row_bytes(rows: Sequence[tuple[Any, ...]]) -> int:
-    """Estimate the size of a row from a sample."""
+    """Estimate the average row size in bytes from a sample."""
     sample = list(rows[:: 1 + len(rows) // 16])
     return len(marshal.dumps(sample)) // len(sample)
 
@@ -247,14 +249,14 @@ def _row_bytes(rows: Sequence[tuple[Any, ...]]) -> int:
 def _pager(
     session: EngineSession, statement: Statement, values: Sequence[Value], options: CallOptions
 ) -> Flow[_Pager | None]:
-    """Return what reads a query in pages; None if it has to be one read."""
-    # A key that is not UTF-8 could not be sent back.
+    """Return a pager for the query, or None if it must be read in a single request."""
+    # With a text factory, a key may be invalid UTF-8, which cannot be sent for the next page.
     if not statement.is_stateless or options.queue or session.has_text_factory:
         return None
     if (yield from session.may_need_client(statement, options)):
         return None
     transaction = session.for_statement(writes=False)
-    # Pages may conflict with each other on a busy table. One read cannot, so the next attempt succeeds.
+    # On a busy table, writes between pages can cause conflicts. Retry with a single read instead.
     if transaction is not None and session.retry_hints.has_conflicted:
         return None
     if session.state.settings:
@@ -278,24 +280,22 @@ def _pager(
 
 
 def _schema(session: EngineSession, options: CallOptions) -> Flow[Schema | None]:
-    """Return the schema for planning pages. A read that needs no leader waits only briefly for it."""
+    """Return the schema for pagination, using a short timeout if the read needs no leader."""
     if options.read_kind.needs_leader:
         return (yield from current_schema(session))
     cache = session.database.schema_cache
-    if cache.schema is None:  # an old one will do, since the node confirms it
+    if cache.schema is None:  # a stale schema is acceptable because the node verifies it
         with suppress(OperationalError, TransportError):
             yield from with_deadline(current_schema(session), _SCHEMA_SECONDS)
     return cache.schema
 
 
 class _NullKey(Exception):
-    """The first page ends among rows whose key is NULL, so no page can follow it."""
+    """The last row of the first page has a NULL key, so keyset pagination cannot continue."""
 
 
 class _Pager:
-    """Reads one page after another. They belong to the transaction of the first page for as long as that is
-    open.
-    """
+    """Fetches successive pages, within the first page's transaction while that remains open."""
 
     def __init__(
         self,
@@ -308,18 +308,18 @@ class _Pager:
         self.rw_sets = rw_sets
         self._transaction = session.transaction
         self.columns: list[tuple[str, str]] = []
-        self.number = 0  # of the next page
+        self.number = 0  # the index of the next page
         self.is_done = False
         self._size = min(_FIRST_PAGE_ROWS, options.batch_rows)
         self._left = pages.limit
-        # The last key so far, and the last one that the query had after the first page.
+        # `_key` is the last key read. `_end` is the query's final key, sampled after page one.
         self._key: Sequence[Value] = ()
         self._end: Sequence[Value] = ()
-        # The step of the first page, if there is one, with the time that it had.
+        # The first page's statement log entry, if any, and its original logical time.
         self._first_read: list[tuple[LoggedStatement, int]] = []
 
     def read_next(self) -> Flow[tuple[CursorResult, int]]:
-        """Return the next page, and how many rows it was asked for."""
+        """Fetch the next page. Return it with the number of rows requested."""
         session, pages, options = self.session, self._pages, self._options
         if self._key and not self._end and self._left == ALL:
             last = yield from read(session, pages.last_row().bind(), options)
@@ -337,7 +337,7 @@ class _Pager:
         return cursor_result, size
 
     def accept(self, cursor_result: CursorResult, size: int) -> Iterator[Rows]:
-        """Go on after the page that `read_next` has returned, and return its batches."""
+        """Advance past the page returned by `read_next`, and return its rows in batches."""
         rows, hidden, maximum = cursor_result.rows, self._pages.hidden, self._options.batch_rows
         if self._left != ALL:
             self._left -= len(rows)
@@ -363,12 +363,13 @@ class _Pager:
         return read(session, page.bind(), self._options)
 
     def _has_passed_end(self) -> bool:
-        """Return whether only new rows are left. If others add them faster than they are read, pages never end."""
+        """Return whether the stream has reached its initial last key, so only new rows remain."""
         key, end = ([(_RANKS.get(type(v), 0), v) for v in each] for each in (self._key, self._end))
         return bool(end) and (key <= end if self._pages.is_descending else key >= end)
 
     def _was_repeated(self) -> bool:
-        """Return whether the transaction has revalidated the first page. With more pages it might do so after
-        each.
+        """Return whether the transaction has had to revalidate the first page.
+
+        If so, the caller reads the rest in one page to avoid revalidating after every page.
         """
         return any(entry.time != time for entry, time in self._first_read)

@@ -1,7 +1,8 @@
-"""Begin and end transactions: for SQL such as BEGIN and SAVEPOINT, and for a connection's methods and blocks.
+"""Transaction control: BEGIN, COMMIT, savepoints, and the equivalent connection methods.
 
-None of these statements is sent. All clients share the server's connection, so a BEGIN there would take in the
-writes of other programs. Each acts on the connection's own `Transaction` instead, with SQLite's error messages.
+These statements are never sent to the server. All clients share its SQLite connection, so a BEGIN
+there would capture other clients' writes. Instead, they operate on the connection's `Transaction`
+object and raise the same errors as SQLite.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ from pyrqlite.errors import (
 
 
 def control(session: EngineSession, statement: Statement) -> Flow[CursorResult]:
-    """Run a statement of transaction control."""
+    """Execute BEGIN, COMMIT, ROLLBACK, SAVEPOINT or RELEASE."""
     if session.mode.locking_policy.begins_at_first_write:
         session.for_statement(writes=False)  # discards an empty transaction left by `migrating`
     is_active = session.transaction is not None or session.mode.is_always_open
@@ -52,18 +53,18 @@ def control(session: EngineSession, statement: Statement) -> Flow[CursorResult]:
         case tree.Release(name=tree.Name(text=name)):
             yield from _owner_of(session, name).release(name)
         case tree.Unknown(reason=reason):
-            # If the server took it, it would begin or end a transaction of all its clients.
+            # Never forward it: the server might begin or end a transaction for all clients.
             raise InvalidStatementError(reason)
     return CursorResult()
 
 
 def _begin_immediate(session: EngineSession) -> Flow[None]:
-    """Begin a transaction and wait for the lock of the whole database: BEGIN IMMEDIATE or EXCLUSIVE."""
+    """Execute BEGIN IMMEDIATE or EXCLUSIVE: begin a transaction and acquire the database lock."""
     transaction = session.begin()
     try:
         yield from transaction.lock.acquire(WHOLE_DATABASE)
     except BaseException:
-        transaction.discard()  # a program that waits for the lock repeats BEGIN
+        transaction.discard()  # allow the application to retry BEGIN
         raise
 
 
@@ -76,8 +77,8 @@ def commit_open(session: EngineSession) -> Flow[None]:
 def rollback(session: EngineSession) -> None:
     """Roll back the open transaction, if there is one, and clean up after an interrupt.
 
-    A signal handler can raise inside any cleanup code. So this also releases the locks and undoes the client-side
-    writes that no transaction owns any more.
+    A signal handler can raise an exception in the middle of any cleanup code, so this also releases
+    orphaned locks and rolls back orphaned writes to client objects.
     """
     finalize_interrupted_contexts()
     if session.transaction is not None:
@@ -89,10 +90,10 @@ def rollback(session: EngineSession) -> None:
 
 
 def finalize_interrupted_contexts() -> None:
-    """Run the cleanup of a `@contextmanager` if the current exception struck inside contextlib's own code.
+    """Finalize any `@contextmanager` that the current exception interrupted inside contextlib.
 
-    The traceback keeps such a generator suspended. Its cleanup would run whenever the application drops the
-    exception, possibly in the middle of a later transaction.
+    The traceback keeps the generator suspended. Its cleanup would otherwise run whenever the
+    application drops the exception, possibly in the middle of a later transaction.
     """
     for frame, _ in walk_tb(sys.exc_info()[2]):
         if frame.f_code.co_qualname.startswith("_GeneratorContextManager."):
@@ -101,7 +102,7 @@ def finalize_interrupted_contexts() -> None:
 
 
 def open_block(session: EngineSession) -> str | None:
-    """Open a `transaction()` block. Return its savepoint's name, or None if the block owns the transaction."""
+    """Enter a `transaction()` block. Return a savepoint name if it is nested, otherwise None."""
     transaction = session.transaction
     if transaction is None or not transaction.is_open:
         session.begin(is_block=True)
@@ -115,19 +116,19 @@ def open_block(session: EngineSession) -> str | None:
 
 
 def close_block(session: EngineSession, name: str | None) -> Flow[None]:
-    """End a block: commit its transaction, or release its savepoint."""
+    """Exit a `transaction()` block normally: commit, or release the savepoint `name`."""
     if name is None:
         try:
             yield from commit_open(session)
         except BaseException:
-            rollback(session)  # nobody can repeat the end of a block
+            rollback(session)  # the block has exited, so the commit cannot be retried
             raise
     else:
         yield from _owner_of(session, name).release(name)
 
 
 def abandon_block(session: EngineSession, name: str | None) -> None:
-    """End a block after an error: undo what it has done."""
+    """Exit a `transaction()` block after an exception, rolling back the block's changes."""
     transaction = session.transaction
     if name is None:
         rollback(session)
@@ -137,7 +138,7 @@ def abandon_block(session: EngineSession, name: str | None) -> None:
 
 
 def lock_name(session: EngineSession, name: str, *, wait: bool = True) -> Flow[bool]:
-    """Take a lock of this name in the open transaction, or in a new one. Return whether it is held."""
+    """Acquire a named lock for the current transaction. Return whether it was acquired."""
     transaction = session.for_statement()
     if transaction is None:
         raise ProgrammingError("a lock ends with its transaction: begin one first")
@@ -146,7 +147,7 @@ def lock_name(session: EngineSession, name: str, *, wait: bool = True) -> Flow[b
 
 @contextmanager
 def pipelining(session: EngineSession) -> Iterator[None]:
-    """Return a context in which writes have no results, and are deferred until the commit."""
+    """Enter pipeline mode, in which writes return no results and are deferred until commit."""
     if session.for_statement() is None:
         raise ProgrammingError("a pipeline is a part of a transaction: begin one first")
     session.pipelines += 1
@@ -158,7 +159,7 @@ def pipelining(session: EngineSession) -> Iterator[None]:
 
 @contextmanager
 def migrating(session: EngineSession, *, checks_keys: bool) -> Iterator[None]:
-    """Return a pipeline in which tables can be rebuilt."""
+    """Enter pipeline mode for a migration that may rebuild tables."""
     was_open = session.transaction is not None and session.transaction.is_open
     with pipelining(session):
         transaction = session.transaction
@@ -178,7 +179,7 @@ def migrating(session: EngineSession, *, checks_keys: bool) -> Iterator[None]:
 
 
 def _savepoint(session: EngineSession, name: str) -> None:
-    """Set a savepoint. Outside of a transaction it begins one, as in SQLite."""
+    """Create a savepoint. As in SQLite, this begins a transaction if none is open."""
     session.drop_refused()
     transaction = session.transaction or session.begin(
         ends_with_release=not session.mode.is_always_open
@@ -188,7 +189,7 @@ def _savepoint(session: EngineSession, name: str) -> None:
 
 
 def _owner_of(session: EngineSession, savepoint: str) -> Transaction:
-    """Return the open transaction. Without one, raise SQLite's error for an unknown savepoint."""
+    """Return the open transaction, or raise "no such savepoint" if there is none."""
     if session.transaction is None:
         raise InvalidStatementError(f"no such savepoint: {savepoint}")
     return session.transaction

@@ -1,6 +1,6 @@
 """The parser's base class, which consumes tokens and distinguishes identifiers from keywords.
 
-Most SQLite keywords are also valid identifiers. Reserving them all would break a column named `key`.
+Most SQLite keywords are valid identifiers. Reserving them all would break a column named `key`.
 """
 
 from __future__ import annotations
