@@ -35,7 +35,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     if isinstance(sys.stdout, io.TextIOWrapper) and not sys.stdout.isatty():
         # Windows gives pipes and files an encoding that lacks most characters.
         sys.stdout.reconfigure(encoding="utf-8", errors=sys.stdout.errors)
-    parser = _ArgumentParser(prog="pyrqlite", description="Operate a cluster of rqlite.")
+    parser = _ArgumentParser(prog="pyrqlite", description="Administer an rqlite cluster.")
     parser.add_argument("--version", action="version", version=f"pyrqlite {pyrqlite.__version__}")
     commands = parser.add_subparsers(required=True, metavar="COMMAND")
     for module in _MODULES:

@@ -42,9 +42,9 @@ def add_url_command(
     parser.add_argument(
         "url",
         nargs="?",
-        help="localhost:4001, or a URL with any options of connect(): "
-        f"https://user@host1:4001,host2:4001?ca_cert=ca.pem. {default}. "
-        "The password comes from the variable RQLITE_PASSWORD, or you are asked for it",
+        help="an address such as localhost:4001, or a URL with connect() options, such as "
+        f"https://user@host1:4001,host2:4001?ca_cert=ca.pem. {default}. The password is read "
+        "from RQLITE_PASSWORD or prompted for",
     )
     parser.set_defaults(parser=parser, run=run, takes_url=True, is_destructive=is_destructive)
     return parser
@@ -64,7 +64,7 @@ def parse_url_command(parser: argparse.ArgumentParser, words: Sequence[str]) -> 
 def _default_url(options: argparse.Namespace) -> str:
     parser: argparse.ArgumentParser = options.parser
     if re.match(r"(?i)https?://|file:|:memory:", with_scheme(getattr(options, "file", ""))):
-        parser.error("name a file after the URL")
+        parser.error("a file name is required after the URL")
     if options.is_destructive:
         parser.error(
             "this command is destructive, so it does not use RQLITE_URL: "
@@ -99,7 +99,9 @@ def password_of(url: str) -> str | Callable[[], str] | None:
         contextlib.suppress(getpass.GetPassWarning, EOFError),
     ):
         return getpass.getpass()
-    raise pyrqlite.InterfaceError("the user needs a password: set the variable RQLITE_PASSWORD")
+    raise pyrqlite.InterfaceError(
+        "a password is required: set the environment variable RQLITE_PASSWORD"
+    )
 
 
 def confirm(options: argparse.Namespace, consequence: str) -> bool:
@@ -107,6 +109,6 @@ def confirm(options: argparse.Namespace, consequence: str) -> bool:
     if options.yes:
         return True
     if not sys.stdin.isatty():
-        options.parser.exit(2, f"{consequence} If you want that, add --yes. Nothing was changed.\n")
+        options.parser.exit(2, f"{consequence} To confirm, add --yes. Nothing was changed.\n")
     print(f"{consequence} Continue? [y/N] ", end="", file=sys.stderr, flush=True)
     return sys.stdin.readline().strip().lower() in ("y", "yes")

@@ -30,8 +30,10 @@ from pyrqlite.errors import (
 # The nodes answer when they have stored the file. The timeout grows with its size, at this slow rate.
 _BYTES_PER_SECOND = 500_000
 _LARGE_FILE = 100_000_000  # bytes
-_HOW_TO_BOOT = "`pyrqlite boot` gives a file of any size to one node, before the others join."
-_HOW_TO_COMPARE = "`pyrqlite compare URL FILE` shows whether the cluster has the data of the file."
+_HOW_TO_BOOT = (
+    "`pyrqlite boot` loads a file of any size into a single node, before other nodes join."
+)
+_HOW_TO_COMPARE = "Run `pyrqlite compare URL FILE` to check whether the cluster matches the file."
 
 
 def load(options: argparse.Namespace) -> int:
@@ -39,7 +41,8 @@ def load(options: argparse.Namespace) -> int:
     with connect(options.url) as connection, ExitStack() as stack:
         if options.is_boot and len(connection._session.options.nodes()) > 1:
             raise ProgrammingError(
-                "only a single node can be booted: name one in the URL, or use `pyrqlite load`"
+                "only a single node can be booted: specify one node in the URL, or use `pyrqlite "
+                "load`"
             )
         try:
             source = _open(options, stack)
@@ -65,11 +68,12 @@ def load(options: argparse.Namespace) -> int:
         except (Error, OSError, KeyboardInterrupt) as error:
             error.add_note(f"The file {state}, but not compared. {_HOW_TO_COMPARE}")
             raise
-        print("That is the leader's data. `pyrqlite verify URL` compares the other nodes with it.")
+        print("Only the leader was compared. Run `pyrqlite verify URL` to check the other nodes.")
         if not is_confirmed:
             print(
-                "The node did not confirm the load. If the cluster still has the data that it had before, "
-                "the load has failed, or may come later and undo what is written until then."
+                "The node did not confirm the load. If the cluster still has its old data, the "
+                "load either failed or is still pending. A pending load will overwrite any "
+                "writes made in the meantime."
             )
         return 0 if is_equal else 1
 
@@ -86,8 +90,8 @@ def _open(options: argparse.Namespace, stack: ExitStack) -> SourceFile:
     name, check = options.file, not options.no_check
     if is_split := name != "-" and has_wal(name):
         print(
-            f"warning: a part of the data is in the WAL, {name}-wal. That part is included. If a program "
-            "still uses the file, stop it: its later writes do not reach the cluster.",
+            f"warning: some of the data is in the WAL, {name}-wal, and will be included. Stop any "
+            "program that still uses the file: its later writes will not reach the cluster.",
             flush=True,
         )
     with step("Checking the file"):
@@ -101,7 +105,7 @@ def _open(options: argparse.Namespace, stack: ExitStack) -> SourceFile:
 def _read(source: SourceFile) -> Contents:
     if not source.is_database:
         raise ProgrammingError(
-            f"{source.name} is not a SQLite file: only `pyrqlite load` takes SQL"
+            f"{source.name} is not a SQLite file: only `pyrqlite load` accepts SQL"
         )
     with step("Reading its tables"):
         return read_contents(source.file.name)
@@ -114,17 +118,18 @@ def _may_send(connection: Connection, source: SourceFile, options: argparse.Name
         tables = existing_tables(connection)
     except AccessDeniedError as error:
         print(f"warning: the file cannot be checked against the cluster: {error}", flush=True)
-        return not options.dry_run and confirm(options, "This may replace data of the cluster.")
+        return not options.dry_run and confirm(options, "This may replace data in the cluster.")
     for concern in concerns:
         print(f"{'missing' if concern.is_missing else 'warning'}: {concern.message}.", flush=True)
     if source.is_database and not concerns:
         print("The schema needs no change for this cluster.", flush=True)
     if source.is_database and source.size > _LARGE_FILE and not options.is_boot:
-        print(f"So large a file can overload slow nodes or networks. {_HOW_TO_BOOT}", flush=True)
+        print(f"A file this large can overload slow nodes or networks. {_HOW_TO_BOOT}", flush=True)
     if any(concern.is_missing for concern in concerns) and not options.allow_missing:
         raise ProgrammingError(
-            "the server lacks what the file needs: nothing was sent. Start each rqlited with the extension "
-            "(-extensions-path), change the schema, or add --allow-missing"
+            "the server lacks a function, collation or module that the file needs: nothing was "
+            "sent. Start each rqlited with the extension (-extensions-path), change the schema, "
+            "or add --allow-missing"
         )
     if tables:
         effect = "The file replaces all of it" if source.is_database else "The SQL may change it"
@@ -140,7 +145,7 @@ def _may_send(connection: Connection, source: SourceFile, options: argparse.Name
 @tenacity.retry(
     retry=tenacity.retry_if_exception(backup_and_load.is_refusal),
     stop=tenacity.stop_after_attempt(3),
-    before_sleep=lambda _: print("The node was not ready, and has loaded nothing. Trying again."),
+    before_sleep=lambda _: print("The node was not ready, so nothing was loaded. Trying again."),
     reraise=True,
 )
 def _send(
@@ -166,7 +171,9 @@ def _send(
                     f"or all of the new. {_HOW_TO_COMPARE}"
                 )
             else:
-                error.add_note("The SQL was sent, and may still run. Look at the data.")
+                error.add_note(
+                    "The SQL was sent and may still run. Check the data before you retry."
+                )
             raise
     return True
 

@@ -75,8 +75,8 @@ class StatementChecks:
         is_hidden = yield from self._authorize(session, statement)
         if is_hidden and statement.kind is not StatementKind.READ:
             raise NotSupportedError(
-                "the authorizer has answered SQLITE_IGNORE, which the driver can follow only in a query: "
-                "answer SQLITE_OK or SQLITE_DENY"
+                "the authorizer returned SQLITE_IGNORE, which is supported only in queries: "
+                "return SQLITE_OK or SQLITE_DENY"
             )
         return is_hidden
 
@@ -100,8 +100,9 @@ class StatementChecks:
             ]
             if unread:
                 raise NotSupportedError(
-                    f"the client's SQLite cannot read {unread[0].name}, so it cannot ask the authorizer: "
-                    "remove that with set_authorizer(None), and limit the permissions of the user"
+                    f"the client's SQLite cannot read {unread[0].name}, so the statement cannot "
+                    "be authorized: call set_authorizer(None) and restrict the rqlite user's "
+                    "permissions instead"
                 )
             if statement.kind in (StatementKind.READ, StatementKind.WRITE):
                 sandbox.copy.accepts(f"EXPLAIN {statement.text}")  # for the functions of the server

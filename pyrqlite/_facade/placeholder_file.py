@@ -119,16 +119,18 @@ def check_placeholder(path: str) -> None:
     if not is_unchanged(path, known := recorded or route.state):
         if may_have_data(path):
             raise NotSupportedError(
-                f"{path} was replaced or written, but it is redirected, and the cluster does not have that "
-                "data. To put it in the place of the cluster's, run this, and start the program again: "
-                f"pyrqlite load {shell_quote(route.url)} {shell_quote(path)}"
+                f"{path} was replaced or written while redirected, so the cluster does not have "
+                "its data. To replace the cluster's data with this file, run the following "
+                f"command and restart the program: pyrqlite load {shell_quote(route.url)} "
+                f"{shell_quote(path)}"
             )
         if known != NO_FILE and _has_old_tables(path, route):
             _write_marker(route, _STATE_RECORD.pack(*known) + b"refused")
             raise NotSupportedError(
-                f"{path} was deleted or replaced, but it is redirected, and the cluster still has its tables. "
-                "To begin anew, drop them, or take an empty cluster. To keep them, start the program again, "
-                "and do not let it remove the file. To go back to a backup, use `pyrqlite load`"
+                f"{path} was deleted or replaced, but it is redirected, and the cluster still has "
+                "its tables. To start over, drop the tables or use an empty cluster. To keep "
+                "them, restart the program and do not let it remove the file. To restore a "
+                "backup, use `pyrqlite load`"
             )
     elif recorded == route.state != NO_FILE:
         return

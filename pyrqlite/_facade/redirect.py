@@ -56,7 +56,8 @@ class Redirection:
         self._owner: int | None = None  # the process that ends it and warns
         if not url.lower().startswith(("http://", "https://")):
             raise InterfaceError(
-                "a file is redirected to a cluster: begin its URL with http:// or https://"
+                "a file can only be redirected to a cluster: the URL must start with http:// or "
+                "https://"
             )
         given = url
         url, password_in_url = split_password(given)
@@ -64,11 +65,15 @@ class Redirection:
             return  # a child may run the same code as its parent
         if self._path in routes or any(route.url == url for route in routes.values()):
             raise InterfaceError(
-                f"{self._path} or its cluster is redirected already: a cluster holds one database"
+                f"{self._path} or its cluster is redirected already: each file needs its own "
+                "cluster"
             )
         with closing(pyrqlite.connect(given, password=password, autocommit=True)) as connection:
             if os.path.realpath(connection.options.replica or "") == self._path:
-                raise InterfaceError(f"{self._path} is redirected: give replica another path")
+                raise InterfaceError(
+                    f"{self._path} is redirected and cannot also be the replica: set `replica` to "
+                    "another path"
+                )
             scheme = connection.options.scheme
             cluster = f"{scheme}://{','.join(node.netloc for node in connection.options.nodes())}"
             is_new_here = _prepare_file(self._path, connection, cluster)
@@ -119,15 +124,16 @@ class Redirection:
             shutil.rmtree(folder)
         if has_marker and recorded is None:
             _print_message(
-                f"warning: the program has never opened {self._path} with sqlite3, so it has not used the "
-                "cluster: check the path"
+                f"warning: the program has never opened {self._path} with sqlite3, so the cluster "
+                "was not used: check the path"
             )
         if is_unchanged(self._path, known := recorded or route.state):
             return
         if may_have_data(self._path):
             _print_message(
-                f"warning: {self._path} has changed, so some data may not be on the cluster: another library "
-                "than sqlite3 has written it, or ATTACH, or a process without this environment"
+                f"warning: {self._path} has changed, so some data may not be on the cluster. The "
+                "file was written by a library other than sqlite3, through ATTACH, or by a "
+                "process that did not inherit the redirection"
             )
         elif known.size:
             if not is_told:
@@ -161,14 +167,14 @@ def _prepare_file(path: str, connection: pyrqlite.Connection, cluster: str) -> b
         make_placeholder(path)
         if not has_content(path):
             _print_message(
-                f"warning: cannot create {path}. A program that looks for this file may show no data, or "
-                "set itself up again: let this user write to its folder"
+                f"warning: cannot create {path}. A program that checks for this file may show no "
+                "data or repeat its initial setup: make the directory writable for this user"
             )
         return is_missing
     if may_have_data(path) and has_tables(path):
         raise OperationalError(
-            f"{path} has data, and the cluster has none. Move it in first: "
-            f"pyrqlite load {cluster} {shell_quote(path)}"
+            f"{path} has data, but the cluster is empty. Load the file first: pyrqlite load "
+            f"{cluster} {shell_quote(path)}"
         )
     return False
 
@@ -206,6 +212,7 @@ def guard_files() -> None:
 def _refuse_file(event: str, arguments: tuple[Any, ...]) -> None:
     if event == "sqlite3.connect" and (path := redirected_path(arguments[0])):
         raise OperationalError(
-            f"{path} is redirected, but this module has taken its names from sqlite3 before that: call "
-            "redirect() before you import it, or start the program with `pyrqlite run`"
+            f"{path} is redirected, but the calling module imported from sqlite3 before the "
+            "redirection began: call redirect() before you import that module, or start the "
+            "program with `pyrqlite run`"
         )

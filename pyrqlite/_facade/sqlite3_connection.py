@@ -137,7 +137,8 @@ class Connection(HookedConnection, StandardConnection, DriverMarker):  # type: i
         """Raise an error unless the authorizer allows all of a query that no cursor of this module runs."""
         if self._run(self._checks.check(self._session, parse(query))):
             raise pyrqlite.NotSupportedError(
-                "the authorizer has answered SQLITE_IGNORE, which only execute() can follow"
+                "the authorizer returned SQLITE_IGNORE, which is supported only by execute(): "
+                "return SQLITE_OK or SQLITE_DENY"
             )
 
     @property
@@ -162,7 +163,9 @@ class Connection(HookedConnection, StandardConnection, DriverMarker):  # type: i
         Raises ProgrammingError if a transaction is open, since its writes would be missing.
         """
         if self.in_transaction:
-            raise pyrqlite.ProgrammingError("the server makes the copy: commit or roll back first")
+            raise pyrqlite.ProgrammingError(
+                "cannot copy the database during a transaction: commit or roll back first"
+            )
         with tempfile.TemporaryDirectory() as folder:
             file = os.path.join(folder, "copy.db")
             self.admin.backup(file, fmt="delete")
@@ -263,7 +266,8 @@ class Connection(HookedConnection, StandardConnection, DriverMarker):  # type: i
                 self._config[op] = enable
             elif self.getconfig(op) != enable:
                 raise pyrqlite.NotSupportedError(
-                    f"the option {op} is the same for all clients of a cluster: leave it as it is"
+                    f"option {op} is shared by all clients of a cluster and cannot be changed: "
+                    "remove this setconfig() call"
                 )
             return enable
 
@@ -300,8 +304,8 @@ class Connection(HookedConnection, StandardConnection, DriverMarker):  # type: i
     def blobopen(self, table: str, column: str, row: int, /, **options: Any) -> NoReturn:
         """Raise NotSupportedError: a value is read and written as a whole."""
         raise pyrqlite.NotSupportedError(
-            "a blob cannot be opened on a cluster: read it with SELECT, a part of it with substr(), and write it "
-            "with UPDATE"
+            "blobopen() is not supported on a cluster: read the blob with SELECT (use substr() "
+            "for a slice) and write it with UPDATE"
         )
 
 

@@ -104,8 +104,9 @@ class FeedReader:
         had, names = position.tables, self._names
         if had is not None and (names is None or not {*names}.issubset(had)):
             raise PositionLostError(
-                f"the position is of a feed that follows only {', '.join(had)}, so it lacks the rows of other "
-                "tables. Name the same tables, or begin again without a position"
+                f"this position comes from a feed that follows only {', '.join(had)} and cannot "
+                "be used for other tables. Pass the same tables, or start a new feed without a "
+                "position"
             )
         has_same_tables = {*(had or ())} == {*(names or ())}
         return position._replace(tables=names, anchor=position.anchor if has_same_tables else None)
@@ -168,7 +169,8 @@ class FeedReader:
         for name in self._names or ():
             if name in schema.tables and name not in logged:
                 raise PositionLostError(
-                    f"{name} is not tracked any more, so its changes are missing. Begin again without a position"
+                    f"{name} is not tracked any more, so its changes are missing. Start a new "
+                    "feed without a position"
                 )
         self._tables = {
             name: _FeedTable(schema.tables[name])
@@ -290,6 +292,6 @@ def _schema_with_triggers(session: Session) -> Flow[Schema]:
 def _check_has_log(schema: Schema) -> None:
     if not has_log(schema):
         raise ProgrammingError(
-            "no table is tracked: name the tables that you want to follow, or track all by `admin.track()` or "
-            "`pyrqlite track`"
+            "no table is tracked: specify the tables to follow, or track all tables with "
+            "`admin.track()` or `pyrqlite track`"
         )

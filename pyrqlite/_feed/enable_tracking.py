@@ -33,8 +33,8 @@ def track(session: Session, table: str | None = None) -> Flow[Schema]:
             raise ProgrammingError(f"no such table: {table}")
         if found is None or not tracked_tables.can_track(schema, found):
             raise ProgrammingError(
-                f"{table} cannot be tracked: that needs an ordinary table with a primary key or a rowid. "
-                "For a view or a virtual table, track the tables from which it gets its rows"
+                f"{table} cannot be tracked: tracking requires an ordinary table with a primary "
+                "key or a rowid. For a view or a virtual table, track the underlying tables"
             )
         table = found.name
     naming = version_table.name_database(secrets.randbits(53) + 1)

@@ -28,7 +28,9 @@ class BaseFeed:
     def __init__(self, after: str | None, tables: Iterable[str] | None, follow: bool) -> None:
         names = None if tables is None else [tables] if isinstance(tables, str) else [*tables]
         if names == []:
-            raise ProgrammingError("`tables` is empty: name some, or pass None for all")
+            raise ProgrammingError(
+                "`tables` is empty: pass at least one table name, or None for all tracked tables"
+            )
         self._reader = FeedReader(after, names)
         self._follows = follow
         self._changes: deque[Change] = deque()
@@ -72,7 +74,7 @@ class BaseFeed:
     def _delays(self, timeout: float | None) -> Iterator[float]:
         """Yield the seconds to sleep before each read, until a change has come or the time is up."""
         if timeout is not None and not timeout >= 0:
-            raise ProgrammingError(f"the time limit must be 0 or more seconds, not {timeout}")
+            raise ProgrammingError(f"the timeout must be 0 or more seconds, not {timeout}")
         deadline = inf if timeout is None else monotonic() + timeout
         while not (self._changes or self.closed):
             yield max(0.0, min(self._delay, deadline - monotonic()))

@@ -273,19 +273,20 @@ def read_with_head(
         wire_statements.append(subset.newest_after(position.last if subset.anchor else 0))
     while True:
         first, *results = (yield from send_query(session, wire_statements, level)).results
-        why = "the log is gone: the tables were untracked, or the database was replaced"
+        why = "the change log is gone: the tables were untracked, or the database was replaced"
         if not (first.error or "").startswith("no such table") and first.check().values:
             *last, version, database, clock, mark, count, changed, resets = first.values[0]
             has_gap = count < min(stop, last[0]) - position.seq
             if has_gap or (mark is None and position.last < last[0]):
-                why = "the log has dropped the changes after it"
+                why = "the change log has dropped the changes that follow it"
             elif mark is None or _digest(mark) != position.mark:
-                why = "the database was restored, or it is another one"
+                why = "the database was restored or replaced"
             else:
                 break
         if level in ("linearizable", "strong"):
             raise PositionLostError(
-                f"the position cannot be continued, since {why}. Begin again without a position"
+                f"cannot resume from this position because {why}. Start a new feed without a "
+                "position"
             )
         level = "linearizable"  # this node may still replay its Raft log
     # After a restore or a failover, another schema may have the same version.

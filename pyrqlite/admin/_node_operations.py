@@ -62,7 +62,8 @@ def leader(session: EngineSession, wait: float, timeout: float | None) -> Flow[N
     )
     if not isinstance(found, dict):
         raise InternalError(
-            f"the leader is not described as rqlite does: {found!r}; check the address"
+            f"unexpected response from /leader: {found!r}; check that the address belongs to an "
+            "rqlite node"
         )
     return node_info(found)
 
@@ -102,7 +103,7 @@ def step_down(
     except AccessDeniedError:
         listed = []
     if any(node.id == to and not node.voter for node in listed):
-        raise ProgrammingError(f"{to!r} is a read replica, which cannot lead: name a voter")
+        raise ProgrammingError(f"{to!r} is a read replica, which cannot lead: choose a voter")
     body = None if to is None else json.dumps({"id": to}).encode()
     parameters: Parameters = {"timeout": "30s", "wait": bool(wait)}
     request = Request(
@@ -121,7 +122,10 @@ def step_down(
     if to is not None and wait and not listed:
         found = yield from leader(session, _LISTING_SECONDS, timeout)
         if found.id != to:
-            raise OperationalError(f"{found.id!r} leads, and not {to!r}: is that a read replica?")
+            raise OperationalError(
+                f"the new leader is {found.id!r}, not {to!r}: check whether {to!r} is a read "
+                "replica"
+            )
 
 
 def _step_down_refused(error: OutcomeUnknownError, to: str | None) -> Exception:
@@ -131,14 +135,14 @@ def _step_down_refused(error: OutcomeUnknownError, to: str | None) -> Exception:
     if "cannot step down to the current Leader" in said:
         return with_origin(error, ProgrammingError(f"{to!r} is the leader already"))
     if "cannot transfer leadership to itself" in said:
-        text = f"{to!r} cannot ask for its own leadership: connect to another node"
+        text = f"{to!r} cannot transfer leadership to itself: connect to another node"
         return with_origin(error, OperationalError(text))
     if "cannot find peer" in said:
         text = "the leader cannot step down: there is no other voter to lead; add one first"
         return with_origin(error, OperationalError(text))
     error.args = (
-        f"the answer to the step-down was lost or says little ({said or error}): another node may lead by now, "
-        "or soon. Ask leader() before you repeat it.",
+        f"the outcome of the step-down is unknown ({said or error}): leadership may have changed, "
+        "or may change soon. Call leader() before you retry.",
     )
     return error
 
@@ -161,7 +165,7 @@ def remove_node(session: EngineSession, id: str, wait: float, timeout: float | N
         known = [id]
     if id not in known:
         raise ProgrammingError(
-            f"the cluster has no node with the id {id!r}: there are {', '.join(sorted(known))}"
+            f"the cluster has no node with the id {id!r}: valid ids are {', '.join(sorted(known))}"
         )
     body = json.dumps({"id": id}).encode()
     request = Request(
@@ -247,19 +251,23 @@ def send_to_node(session: Session, node: Node, request: Request) -> Flow[Respons
 def _node(session: Session, at: str | NodeInfo) -> Node:
     """Return the node; raise InterfaceError if the credentials would be sent to it without TLS."""
     if session.options.is_embedded:
-        raise InterfaceError("the embedded server is one node: leave out `node`")
+        raise InterfaceError("the embedded server has only one node: omit the `node` argument")
     advertised = None if isinstance(at, str) else at.api_address
     try:
         node = session.cluster.node_at(advertised) if advertised else node_from_url(str(at))
     except ValueError as error:
-        raise InterfaceError(f"`node` names no node: {error}; write http://host:4001") from None
+        raise InterfaceError(
+            f"invalid `node` argument: {error}; use a URL such as http://host:4001"
+        ) from None
     if node is None:
         raise InterfaceError(
-            f"`translate_address` leaves out {at!r}: let it return an address, or choose another node"
+            f"`translate_address` returned None for {at!r}: return an address for this node, or "
+            "choose another node"
         )
     if node.scheme == "http" and session.options.is_secure:
         raise InterfaceError(
-            f"{node} has no TLS, unlike the cluster: nothing is sent there; write https://"
+            f"{node} has no TLS, but the connection requires it: use an https:// URL. Nothing was "
+            "sent"
         )
     return node
 

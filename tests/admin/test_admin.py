@@ -116,7 +116,7 @@ class TestNodes:
     @pytest.mark.since(8, 43, reason="8.31 lacks /leader")
     def test_remove_what_is_not_there(self, server: RunningServer, connect: Connect) -> None:
         admin = connect(server.url).admin
-        with pytest.raises(ProgrammingError, match=f"there are {admin.leader().id}"):
+        with pytest.raises(ProgrammingError, match=f"valid ids are {admin.leader().id}"):
             admin.remove_node("nobody")
 
     @pytest.mark.since(10, reason="older servers do not tell that there was nothing new")
@@ -420,7 +420,9 @@ class TestClusters:
         connection.execute("DELETE FROM t")
         connection.admin.load(tmp_path / "copy")
         assert summary(connection) == before
-        with pytest.raises(OperationalError, match=r"not the leader|cluster with others") as caught:
+        with pytest.raises(
+            OperationalError, match=r"not the leader|cluster with other nodes"
+        ) as caught:
             connection.admin.boot(tmp_path / "copy")
         assert type(caught.value) is OperationalError
 

@@ -307,7 +307,7 @@ def test_through_a_follower_that_forwards(
     assert size == len(file.getvalue())
     assert b"CREATE TABLE stars" in gzip.decompress(file.getvalue())
     with (
-        pytest.raises(pyrqlite.OperationalError, match="name all nodes")
+        pytest.raises(pyrqlite.OperationalError, match="list all nodes")
         if version_of(follower.binary) < (8, 36, 14)
         else nullcontext()
     ):

@@ -47,8 +47,8 @@ def test_verify_uses_the_advertised_addresses(
     cluster_factory: ClusterFactory, tmp_path: Path
 ) -> None:
     with running_haproxy(cluster_factory().nodes, tmp_path) as url:
-        assert "All nodes hold the same (3 nodes" in str(verify(url))
-        with pytest.raises(pyrqlite.OperationalError, match="an address for each node"):
+        assert "All nodes hold the same data (3 nodes" in str(verify(url))
+        with pytest.raises(pyrqlite.OperationalError, match="list every node in the URL"):
             verify(url, discovery=False)
 
 
@@ -63,4 +63,6 @@ def test_verify_if_all_advertise_the_load_balancer(
         assert not report.equal
         assert "other nodes have the same address" in str(report)
         each = ",".join(node.http_address for node in nodes)
-        assert "All nodes hold the same (3 nodes" in str(verify(f"http://{each}?discovery=false"))
+        assert "All nodes hold the same data (3 nodes" in str(
+            verify(f"http://{each}?discovery=false")
+        )

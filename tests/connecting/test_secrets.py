@@ -246,4 +246,4 @@ class TestCommandLine:
             start_new_session=True,
             check=False,
         )
-        assert b"set the variable RQLITE_PASSWORD" in done.stderr
+        assert b"set the environment variable RQLITE_PASSWORD" in done.stderr

@@ -255,7 +255,7 @@ def test_an_untracked_table_is_no_silence(url: str, consumer: Consumer) -> None:
     with pytest.raises(PositionLostError, match="not tracked any more"):
         named.read()
     consumer.connection.admin.untrack()
-    with pytest.raises(PositionLostError, match="the log is gone"):
+    with pytest.raises(PositionLostError, match="the change log is gone"):
         consumer.read()
 
 

@@ -15,12 +15,21 @@ from pyrqlite._cli.progress import step
 def add_commands(commands: Commands) -> None:
     """Add the commands of this module."""
     backup = add_url_command(commands, "backup", _backup, "copy the database to a file")
-    backup.add_argument("file", help="the file to write; - is the standard output")
+    backup.add_argument("file", help="the output file, or - for standard output")
     backup.add_argument(
-        "--format", choices=("binary", "delete", "sql"), default="binary", help="default: binary"
+        "--format",
+        choices=("binary", "delete", "sql"),
+        default="binary",
+        help="binary: a SQLite file (default); delete: a SQLite file not in WAL mode; sql: a SQL "
+        "dump",
     )
-    backup.add_argument("--compress", action="store_true", help="compress it with gzip")
-    backup.add_argument("--table", action="append", default=[], help="only this table (sql)")
+    backup.add_argument("--compress", action="store_true", help="compress the backup with gzip")
+    backup.add_argument(
+        "--table",
+        action="append",
+        default=[],
+        help="dump only this table (repeatable; requires --format sql)",
+    )
     backup.add_argument(
         "--node",
         metavar="URL",
@@ -65,7 +74,7 @@ def _export(options: argparse.Namespace) -> int:
     from pyrqlite.admin._import.standalone_file import make_plain
 
     if options.file == "-":
-        options.parser.error("name a file")
+        options.parser.error("export cannot write to standard output: specify a file")
     if not _may_write(options):
         return 1
     with (

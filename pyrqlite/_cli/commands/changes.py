@@ -14,12 +14,14 @@ from pyrqlite._cli.arguments import Commands, add_url_command, connect
 
 def add_commands(commands: Commands) -> None:
     """Add the commands of this module."""
-    changes = add_url_command(commands, "changes", _changes, "print changed rows as lines of JSON")
+    changes = add_url_command(commands, "changes", _changes, "print changed rows as JSON Lines")
     changes.epilog = (
-        "It installs triggers on the tables that you name, which log the key of each changed row. "
-        "They stay after the command ends; `pyrqlite track --stop URL` removes them."
+        "This command installs triggers on the given tables to log the key of each changed row. "
+        "The triggers remain after it exits; `pyrqlite track --stop URL` removes them."
     )
-    changes.add_argument("table", nargs="*", help="the tables (default: all that are tracked)")
+    changes.add_argument(
+        "table", nargs="*", help="the tables to follow (default: all tracked tables)"
+    )
     changes.add_argument(
         "--after",
         metavar="POSITION",
@@ -30,7 +32,7 @@ def add_commands(commands: Commands) -> None:
         "--heartbeat",
         type=float,
         metavar="SECONDS",
-        help="print a line with only the position after so long without a change, and at the end",
+        help="print the current position after SECONDS without a change, and when the feed ends",
     )
 
 

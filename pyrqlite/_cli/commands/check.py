@@ -10,19 +10,22 @@ from pyrqlite._cli.arguments import Commands, add_url_command, password_of
 def add_commands(commands: Commands) -> None:
     """Add the commands of this module."""
     parser = add_url_command(
-        commands, "check", _check, "say what is wrong with a cluster, and what to do"
+        commands, "check", _check, "diagnose cluster problems and suggest fixes"
     )
-    parser.epilog = "It changes none of your tables. The exit code is 1 if there is an error; advice leaves it 0."
+    parser.epilog = (
+        "Your tables are not modified. The exit code is 1 if an error is found; advice does not "
+        "affect it."
+    )
     parser.add_argument(
         "--no-trials",
         action="store_true",
-        help="only read: do not try the server's behaviours or look for lost writes",
+        help="read-only mode: skip the compatibility checks and the check for lost writes",
     )
     parser.add_argument(
         "--wait",
         type=float,
         default=5.0,
-        help="how many seconds a node gets to answer, and to catch up (default: 5)",
+        help="seconds to wait for a node to respond or catch up (default: 5)",
     )
 
 

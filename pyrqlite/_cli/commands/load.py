@@ -13,14 +13,14 @@ def add_commands(commands: Commands) -> None:
         commands,
         "load",
         _load,
-        "move a SQLite file to a cluster, or run a file of SQL",
+        "load a SQLite file into a cluster, or run a SQL script",
         is_destructive=True,
     )
     boot = add_url_command(
         commands,
         "boot",
         _load,
-        "move a SQLite file of any size to a single node",
+        "load a SQLite file of any size into a single node",
         is_destructive=True,
     )
     compare = add_url_command(
@@ -28,24 +28,30 @@ def add_commands(commands: Commands) -> None:
     )
     compare.set_defaults(no_check=True)
     for parser in (load, boot, compare):
-        parser.add_argument("file", help="it may be compressed with gzip; - is the standard input")
+        parser.add_argument(
+            "file", help="the input file (optionally gzip-compressed), or - for standard input"
+        )
     for parser in (load, boot):
         parser.set_defaults(is_boot=parser is boot)
         parser.add_argument(
-            "--yes", action="store_true", help="replace existing data, and do not ask"
+            "--yes",
+            action="store_true",
+            help="replace existing data without asking for confirmation",
         )
         parser.add_argument(
-            "--dry-run", action="store_true", help="only show what will matter on the cluster"
+            "--dry-run",
+            action="store_true",
+            help="report compatibility problems without loading the file",
         )
         parser.add_argument(
             "--allow-missing",
             action="store_true",
-            help="load it even if the server lacks a function, collation or module",
+            help="load the file even if the server lacks a function, collation or module",
         )
         parser.add_argument(
             "--no-check",
             action="store_true",
-            help="do not look for damage; a damaged file stops every node",
+            help="skip the integrity check; loading a corrupt file stops every node",
         )
 
 

@@ -15,26 +15,32 @@ def add_commands(commands: Commands) -> None:
     """Add the commands of this module."""
     nodes = add_url_command(commands, "nodes", _nodes, "list the nodes of a cluster")
     nodes.add_argument("--json", action="store_true", help="print the list as JSON")
-    status = add_url_command(
-        commands, "status", _status, "print what a node reports about itself, as JSON"
+    status = add_url_command(commands, "status", _status, "print a node's status as JSON")
+    status.add_argument("key", nargs="?", help="print only this section, such as store.raft")
+    ready = add_url_command(
+        commands, "ready", _ready, "check whether a node is ready to serve requests"
     )
-    status.add_argument("key", nargs="?", help="only this part, such as store.raft")
-    ready = add_url_command(commands, "ready", _ready, "check whether a node serves requests")
-    ready.add_argument("--sync", action="store_true", help="it must also have applied the log")
-    step_down = add_url_command(commands, "step-down", _step_down, "let another node lead")
+    ready.add_argument(
+        "--sync",
+        action="store_true",
+        help="also require the node to have caught up with the leader",
+    )
+    step_down = add_url_command(
+        commands, "step-down", _step_down, "transfer leadership to another node"
+    )
     step_down.add_argument("--to", metavar="ID", help="the new leader (default: any voter)")
     remove = add_url_command(
         commands, "remove", _remove, "remove a node from the cluster", is_destructive=True
     )
-    remove.add_argument("id", help="the id of the node, as `pyrqlite nodes` shows it")
+    remove.add_argument("id", help="the node ID, as shown by `pyrqlite nodes`")
     remove.add_argument("--yes", action="store_true", help="do not ask for confirmation")
-    snapshot = add_url_command(commands, "snapshot", _snapshot, "make a node take a snapshot")
+    snapshot = add_url_command(commands, "snapshot", _snapshot, "trigger a Raft snapshot on a node")
     snapshot.add_argument(
         "--trailing-logs",
         type=int,
         default=0,
         metavar="N",
-        help="how many entries of the log to keep",
+        help="number of Raft log entries to keep",
     )
 
 
@@ -93,7 +99,10 @@ def _remove(options: argparse.Namespace) -> int:
         if not confirm(options, f"This removes the node {options.id} from the cluster."):
             return 1
         connection.admin.remove_node(options.id)
-    print(f"Removed the node {options.id}. If it still runs, stop it: its data gets old.")
+    print(
+        f"Removed the node {options.id}. If it is still running, stop it, or it will serve stale "
+        "data."
+    )
     return 0
 
 

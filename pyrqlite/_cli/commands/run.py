@@ -33,11 +33,17 @@ def add_commands(commands: Commands) -> None:
         required=True,
         type=_file_and_url,
         metavar="FILE=URL",
-        help="the file, and its cluster: app.db=http://node1:4001,node2:4001. Repeat it for other files "
-        "and clusters. With ?replica=PATH, a local copy answers reads; this installs triggers on the "
-        "cluster's tables. The password comes from the variable RQLITE_PASSWORD, or you are asked for it",
+        help="a SQLite file and the cluster that replaces it, such as "
+        "app.db=http://node1:4001,node2:4001 (repeatable). Add ?replica=PATH to serve reads "
+        "from a local replica; this installs triggers on the cluster's tables. The password "
+        "is read from RQLITE_PASSWORD or prompted for",
     )
-    parser.add_argument("program", nargs="+", metavar="PROGRAM", help="with its arguments")
+    parser.add_argument(
+        "program",
+        nargs="+",
+        metavar="PROGRAM",
+        help="the program to run, followed by its arguments",
+    )
     parser.set_defaults(run=_run)
 
 
@@ -45,7 +51,7 @@ def _file_and_url(text: str) -> tuple[str, str]:
     path, _, address = text.partition("=")
     if not (match := _DATABASE.fullmatch(f"{path}={with_scheme(address)}")):
         raise argparse.ArgumentTypeError(
-            "write FILE=URL, with a URL that begins with http or https. Several nodes follow it with commas, "
+            "expected FILE=URL with an http or https URL. Separate multiple nodes with commas, "
             "as in host1:4001,host2:4001"
         )
     return os.path.expanduser(match[1]), match[2]

@@ -16,15 +16,16 @@ def add_commands(commands: Commands) -> None:
     """Add the commands of this module."""
     cluster = commands.add_parser(
         "cluster",
-        help="start a cluster on this machine, to try it out",
-        description="Start some rqlited on this machine, until you end the command. You can kill and restart them.",
+        help="start a local cluster for development",
+        description="Run a local cluster of rqlited processes until you quit. You can kill and restart "
+        "nodes interactively.",
     )
-    cluster.add_argument("--nodes", type=int, default=3, help="how many nodes (default: 3)")
+    cluster.add_argument("--nodes", type=int, default=3, help="number of nodes (default: 3)")
     cluster.add_argument(
         "--port", type=int, default=4001, help="port of the first node (default: 4001)"
     )
     cluster.add_argument(
-        "--dir", help="keep the data in this directory (default: remove it at the end)"
+        "--dir", help="keep the data in this directory (default: delete the data on exit)"
     )
     cluster.add_argument("--fk", action="store_true", help="enforce foreign keys")
     cluster.add_argument(
@@ -55,14 +56,15 @@ def _cluster(options: argparse.Namespace) -> int:
     with contextlib.suppress(KeyboardInterrupt), cluster:
         print(f"Connect to {cluster.url}", flush=True)
         if not options.dir:
-            print("The data is temporary: it is removed at the end. To keep it, use --dir.")
+            print("The data is temporary and will be deleted on exit. To keep it, use --dir.")
         while True:
             leader = cluster.leader
             for node in cluster.nodes:
                 role = "leader" if node == leader else ""
                 print(f"  {node.number}  {node.url}  {role if node.is_running else 'killed'}")
             print(
-                "Type a number and Enter to kill or start that node. Enter shows who leads; q ends.",
+                "Type a number and Enter to kill or start that node. Enter alone shows the "
+                "leader; q quits.",
                 flush=True,
             )
             typed = sys.stdin.readline()

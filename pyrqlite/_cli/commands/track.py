@@ -13,9 +13,11 @@ def add_commands(commands: Commands) -> None:
         commands,
         "track",
         _track,
-        "log the changes of tables, also those by other programs",
+        "log changes to tables, including writes by other programs",
     )
-    track.add_argument("table", nargs="*", help="the tables (default: all, also later ones)")
+    track.add_argument(
+        "table", nargs="*", help="the tables to track (default: all current and future tables)"
+    )
     track.add_argument(
         "--stop",
         action="store_true",

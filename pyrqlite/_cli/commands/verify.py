@@ -10,31 +10,33 @@ from pyrqlite._cli.arguments import Commands, add_url_command, password_of
 def add_commands(commands: Commands) -> None:
     """Add the commands of this module."""
     compare = add_url_command(
-        commands, "verify", _verify, "compare what the nodes of a cluster hold"
+        commands, "verify", _verify, "check that all nodes hold the same data"
     )
     compare.description = (
-        "Compare all nodes of a cluster with its leader, table by table. The exit code is 0 if all hold the same, "
-        "1 if not or if something could not be compared."
+        "Compare every node with the leader, table by table. The exit code is 0 if all nodes "
+        "match, and 1 if they differ or the comparison is incomplete."
     )
-    compare.add_argument("--table", action="append", default=[], help="compare this table only")
+    compare.add_argument(
+        "--table", action="append", default=[], help="compare only this table (repeatable)"
+    )
     compare.add_argument("--json", action="store_true", help="print the report as JSON")
     compare.add_argument(
         "--rows",
         type=int,
         default=20,
-        help="how many differing rows of a table to show (default: 20)",
+        help="maximum number of differing rows to show per table (default: 20)",
     )
     compare.add_argument(
         "--wait",
         type=float,
         default=30.0,
-        help="how many seconds to wait for a node that is late (default: 30)",
+        help="seconds to wait for a lagging node (default: 30)",
     )
     compare.add_argument(
         "--watch",
         type=float,
         default=1.0,
-        help="for how many seconds to look for untracked tables that other programs write (default: 1)",
+        help="seconds to watch for writes to untracked tables by other programs (default: 1)",
     )
 
 

@@ -21,8 +21,8 @@ def _refuse_files(paths: "list[str]", reason: str) -> None:
                 name = url2pathname(urlsplit(name).path)
             if os.path.normcase(os.path.realpath(name)) in map(os.path.normcase, paths):
                 raise RuntimeError(
-                    f"{name} is redirected, but {sys.executable} cannot import pyrqlite ({reason}): "
-                    "install it in the environment of the program"
+                    f"{name} is redirected, but {sys.executable} cannot import pyrqlite "
+                    f"({reason}): install it in the program's Python environment"
                 )
 
     sys.addaudithook(refuse)

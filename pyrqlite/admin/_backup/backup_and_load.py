@@ -71,9 +71,7 @@ class BackupFormat:
         if self.fmt not in _FORMS:
             raise InterfaceError(f"fmt={self.fmt!r} is not one of {', '.join(_FORMS)}")
         if self.tables and self.fmt != "sql":
-            raise InterfaceError(
-                "only a backup as SQL can be limited to some tables: use fmt='sql'"
-            )
+            raise InterfaceError("`tables` applies only to SQL dumps: use fmt='sql'")
         if isinstance(self.tables, str):
             raise InterfaceError("`tables` must be a list of names")
 
@@ -161,7 +159,8 @@ def _find_leader(session: Session, timeout: float | None) -> Flow[None]:
     except NoLeaderError as error:
         if "200 not leader" in str(error):
             error.args = (
-                f"{error}. Before rqlite 8.36.14 a follower does not forward a load: name all nodes in the URL",
+                f"{error}. Before rqlite 8.36.14, followers do not forward loads: list all nodes "
+                "in the URL",
             )
         raise
 
@@ -220,7 +219,7 @@ def _check_loaded(response: Response, source: SourceFile) -> None:
             applied = (
                 "nothing was applied"
                 if source.is_one_transaction
-                else "the statements before it may have been applied, those after it were not"
+                else "the statements before it may have been applied; later statements were not"
             )
             error.args = (f"{source.name}: {error} ({applied})",)
             raise
@@ -232,16 +231,16 @@ def _load_error(error: OutcomeUnknownError, source: SourceFile) -> DatabaseError
     if said in _NOT_LOADED:
         return request_error(said, error.node or "")
     what = (
-        "the database may have been replaced, completely or not at all. It may also be replaced later, which would "
-        "undo what is written in the meantime"
+        "the database may have been replaced; the replacement is atomic. The load may also take "
+        "effect later and overwrite any writes made in the meantime"
         if source.is_database
         else "all of its statements may have been applied, or may be applied later"
         if source.is_one_transaction
         else "some or all of its statements may have been applied, or may be applied later"
     )
     error.args = (
-        f"it is unknown whether {source.name} was loaded ({error}): {what}. Look at the data before you write or "
-        "load again.",
+        f"it is unknown whether {source.name} was loaded ({error}): {what}. Check the data before "
+        "you write or load again.",
     )
     return error
 
@@ -250,10 +249,12 @@ def boot(session: Session, upload: FileUpload, at: NodeChoice, timeout: float | 
     """Replace the database of a single node without using the log."""
     if not upload.source.is_database:
         raise ProgrammingError(
-            f"{upload.source.name} is not a SQLite file: boot() takes no other; use load() for SQL"
+            f"{upload.source.name} is not a SQLite file, which boot() requires; use load() for SQL"
         )
     if at is None and len(session.options.nodes()) > 1:
-        raise InterfaceError("several nodes are known: say which one to boot with `node`")
+        raise InterfaceError(
+            "the connection has several nodes: pass `node` to choose which one to boot"
+        )
     if session.options.name is not None:
         yield from database_name.check(session)
     timeout = call_timeout(session, timeout)
@@ -272,8 +273,8 @@ def boot(session: Session, upload: FileUpload, at: NodeChoice, timeout: float | 
 
 
 _BOOT_REFUSALS = {
-    "not leader": "is not the leader: only a single node that leads itself can be booted",
-    "not single-node": "is in a cluster with others: use load()",
+    "not leader": "is not the leader: only the leader of a single-node cluster can be booted",
+    "not single-node": "is in a cluster with other nodes: use load()",
     "EOF": "did not receive the file",
 }
 
@@ -287,8 +288,8 @@ def _boot_error(error: OperationalError) -> OperationalError:
         OperationalError(f"{error.node} {reason}; nothing was applied")
         if reason is not None
         else OutcomeUnknownError(
-            f"{error.node} failed while it loaded the database ({said}): it may have the old or the new one. "
-            "Look at the data"
+            f"{error.node} failed while loading the database ({said}): it may have the old or the "
+            "new data. Check the data before you continue"
         )
     )
     return with_origin(error, clearer)

@@ -66,8 +66,8 @@ class FileDownload:
     def _go_back(self) -> None:
         if not self._file.seekable():
             raise OperationalError(
-                f"the backup was cut after {self.done:,} bytes, and the file cannot go back to its start: "
-                "back up again"
+                f"the backup was interrupted after {self.done:,} bytes and cannot restart because "
+                "the file is not seekable: back up again"
             )
         self._file.seek(self._start or 0)
         self._file.truncate()
@@ -320,8 +320,8 @@ def inspect_source(file: BinaryIO, name: str, *, check: bool) -> SourceFile:
         return SourceFile(file, name, size, _inspect_script(file, name))
     if int.from_bytes(head[68:72]) == PLACEHOLDER_ID:
         raise ProgrammingError(
-            f"{name} is the placeholder of a redirected file, and has no data: make backups with "
-            "`pyrqlite backup`. Nothing was sent."
+            f"{name} is the placeholder for a redirected database and has no data: make backups "
+            "with `pyrqlite backup`. Nothing was sent."
         )
     wanted = database_size(head)
     if wanted is None or wanted > size:
@@ -354,8 +354,9 @@ def _check_no_journal(name: str) -> None:
         journal = os.path.realpath(name) + suffix
         if os.path.exists(journal) and os.path.getsize(journal):
             raise ProgrammingError(
-                f"{journal} holds changes that are not in the database file: close the programs that use it, or "
-                f'make a copy of it by sqlite3 {name} ".backup copy.db", and load the copy'
+                f"{journal} holds changes that are not in the database file: close the programs "
+                f'that use the database, or run `sqlite3 {name} ".backup copy.db"` and load the '
+                "copy"
             )
 
 
@@ -389,8 +390,8 @@ def _check_sound(path: str, name: str) -> None:
         problem = str(error)
     if problem != "ok":
         raise ProgrammingError(
-            f"{name} is a damaged SQLite file ({problem}): nothing was sent. `sqlite3 {name} .recover` may save "
-            "what is left of it."
+            f"{name} is a damaged SQLite file ({problem}): nothing was sent. Try `sqlite3 {name} "
+            ".recover` to salvage the data."
         )
 
 
@@ -410,7 +411,7 @@ def open_target(file: File) -> Iterator[BinaryIO]:
     path = os.path.realpath(file)
     if os.path.exists(path) and not os.path.isfile(path):
         raise ProgrammingError(
-            f"{os.fspath(file)} is not a regular file: give another name, or an open file"
+            f"{os.fspath(file)} is not a regular file: pass another path or an open binary file"
         )
     folder, name = os.path.split(path)
     descriptor, part = tempfile.mkstemp(prefix=f".{name[:100]}.", suffix=".part", dir=folder)

@@ -32,7 +32,7 @@ class SqliteCheck:
         if self._length < self.total:
             return f"it has {self._length:,} of {self.total:,} bytes"
         if self._length % page_size(self._head):
-            return "there is more data after its end"
+            return "it has unexpected trailing data"
         return None
 
 
@@ -65,5 +65,6 @@ def check_complete(check: SqliteCheck) -> None:
     problem = check.problem()
     if problem is not None:
         raise OperationalError(
-            f"the backup is not complete, since the node or the network failed: {problem}; back up again"
+            f"the backup is not complete because the node or the network failed: {problem}; back "
+            "up again"
         )

@@ -74,7 +74,7 @@ def dump(
 
 def _not_restorable(reason: str) -> NotSupportedError:
     return NotSupportedError(
-        f"SQL would not restore this database ({reason}): make a binary backup"
+        f"a SQL dump could not restore this database ({reason}): make a binary backup"
     )
 
 
@@ -176,7 +176,7 @@ def _literal(value: object, encoding: str) -> str:
         return string_literal(value.decode(encoding))
     except UnicodeDecodeError:
         if encoding != "UTF-8":
-            raise _not_restorable(f"a text is not valid {encoding}") from None
+            raise _not_restorable(f"a TEXT value is not valid {encoding}") from None
         return f"CAST(X'{value.hex()}' AS TEXT)"
 
 

@@ -47,8 +47,8 @@ class Diagnosis:
             label = "error" if finding.is_error else "advice"
             lines += ["", *_wrap(finding.problem, f"{label:8}"), *_wrap(finding.remedy, " " * 8)]
         errors = pluralize(len(self.errors), "error") if self.errors else "No errors"
-        tried = len(self.tried) or "none"
-        return "\n".join([*lines, "", f"{errors}. Behaviours of the server tried: {tried}."])
+        checks = pluralize(len(self.tried), "compatibility check")
+        return "\n".join([*lines, "", f"{errors}. Ran {checks}."])
 
 
 def _wrap(text: str, start: str) -> list[str]:

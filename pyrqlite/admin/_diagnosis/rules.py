@@ -66,9 +66,10 @@ def _availability(survey: Survey) -> Iterator[Finding]:
     if _lacks_leader(survey):
         yield Finding(
             "leader",
-            "The cluster has no leader, so it takes no writes.",
-            "More than half of the voters must run and reach each other. Start those that are missing. "
-            'If they are gone for good, see "Recover from the loss of two nodes" in the documentation.',
+            "The cluster has no leader, so it cannot accept writes.",
+            "A leader needs a quorum: more than half of the voters must be running and "
+            'connected. Start the missing voters. If they are permanently lost, see "Recover '
+            'from the loss of two nodes" in the documentation.',
         )
     down = [member for member in survey.members if not member.reachable]
     # A node that is down does not tell its address for clients, so the user's addresses cannot be paired with ids.
@@ -81,31 +82,31 @@ def _availability(survey: Survey) -> Iterator[Finding]:
         )
         problem = f"The cluster cannot reach {_nodes(names)}."
         if survey.silent and not has_wrong_address:
-            problem += f" No node answers at {abbreviate(map(str, survey.silent))}."
-        remedy = "Start rqlited there, or mend the network."
+            problem += f" No node responds at {abbreviate(map(str, survey.silent))}."
+        remedy = "Start rqlited there, or fix the network."
         if not _lacks_leader(survey):
-            remedy += " If it is gone for good: `pyrqlite remove URL ID`."
+            remedy += " If the node is permanently lost, run `pyrqlite remove URL ID`."
         yield Finding("down", problem, remedy)
     if has_wrong_address:
         reasons = (f"{address} ({reason})" for address, reason in survey.silent.items())
         yield Finding(
             "address",
-            f"No node answers at {abbreviate(reasons)}.",
+            f"No node responds at {abbreviate(reasons)}.",
             "Start rqlited there, or correct the URL.",
         )
     if survey.blocked:
         yield Finding(
             "blocked",
             f"No status within {survey.wait:g} s from {abbreviate(map(str, survey.blocked))}, "
-            "although rqlited runs. "
-            "It is busy with a write, or stuck in one.",
-            "Check again. If it stays so, read the node's log, and look at its disk and CPU.",
+            "although rqlited is running. A slow or stuck write is blocking the node.",
+            "Run the check again. If the problem persists, inspect the node's log, disk and CPU.",
         )
     if survey.foreign_nodes:
         yield Finding(
             "stranger",
-            f"The URL names a node outside of this cluster: {abbreviate(map(str, survey.foreign_nodes))}.",
-            "It was removed, or has never joined, and has other data. Take it out of the URL.",
+            "The URL includes a node that is not in this cluster: "
+            f"{abbreviate(map(str, survey.foreign_nodes))}.",
+            "The node was removed or never joined, so its data differs. Remove it from the URL.",
         )
     blocked = {*map(str, survey.blocked)}
     seen = {node.name for node in survey.examined}
@@ -113,8 +114,10 @@ def _availability(survey: Survey) -> Iterator[Finding]:
     if unseen := [each.id for each in survey.members if each.reachable and each.id not in seen]:
         yield Finding(
             "unexamined",
-            f"Not examined, for lack of an address that works from here: {_nodes(unseen)}.",
-            "To compare all nodes, run this where their advertised addresses work, or name each in the URL.",
+            "Not examined, because no known address is reachable from this host: "
+            f"{_nodes(unseen)}.",
+            "Run the check from a host that can reach the advertised addresses, or list every "
+            "node in the URL.",
             is_error=False,
         )
 
@@ -129,29 +132,31 @@ def _permissions(survey: Survey) -> Iterator[Finding]:
         yield Finding(
             "login",
             f"The password is wrong, or the user lacks the permission `query`{where('query')}.",
-            "Check user and password, and the file that rqlited gets with -auth.",
+            "Check the user name and password against rqlited's -auth file.",
         )
         return
     if "execute" in denied:
         yield Finding(
             "read-only",
             f"The user lacks the permission `execute`{where('execute')}, and so can only read.",
-            "To write, and to try the server's behaviours, add it in the file of -auth.",
+            "To allow writes and compatibility checks, grant the permission in rqlited's -auth "
+            "file.",
             is_error=bool(where("execute")),  # writes would fail after a change of the leader
         )
     if "status" in denied:
         yield Finding(
             "status",
-            f"The user lacks the permission `status`{where('status')}. So the driver finds no other nodes, "
-            "and this check sees neither voters nor flags.",
-            "Add it in the file of -auth, or check as another user.",
+            f"The user lacks the permission `status`{where('status')}. The driver cannot discover "
+            "other nodes, and this check cannot inspect voters or flags.",
+            "Grant the permission in rqlited's -auth file, or run the check as another user.",
             is_error=False,
         )
     elif not survey.members:
         yield Finding(
             "status",
-            "No node lists the members of the cluster, so only those of the URL were examined.",
-            "If a proxy is in between, let it pass /status and /nodes.",
+            "No node returned the cluster's member list, so only the nodes in the URL were "
+            "examined.",
+            "If you connect through a proxy, configure it to forward /status and /nodes.",
             is_error=False,
         )
 
@@ -164,30 +169,32 @@ def _progress(survey: Survey) -> Iterator[Finding]:
     if stuck := [node for node in late if not node.is_moving]:
         yield Finding(
             "stuck",
-            f"Behind the leader's log, and no entry applied in {survey.wait:g} s: {behind(stuck)}. "
-            "Reads at the level none get old rows there.",
-            "Check again, and read the node's log. If it cannot take the leader's snapshot, "
-            "give both the same version of rqlite.",
+            f"Replication has stalled for {survey.wait:g} s. Behind the leader, in log entries: "
+            f"{behind(stuck)}. Reads at level `none` return stale rows there.",
+            "Run the check again, and read the node's log. If the node cannot install the "
+            "leader's snapshot, run the same rqlite version on both.",
         )
     if slow := [node for node in late if node.is_moving]:
         yield Finding(
             "lag",
-            f"More than {survey.wait:g} s behind the leader's log: {behind(slow)}.",
-            "Wait until it has caught up. If it does not, look at its disk, CPU and network.",
+            f"Replication lag exceeds {survey.wait:g} s. Behind the leader, in log entries: "
+            f"{behind(slow)}.",
+            "Wait for the node to catch up. If it does not, check its disk, CPU and network.",
         )
     troubled = [node for node in survey.examined if node.failure and not node.lag]
     if troubled and not _lacks_leader(survey):
         yield Finding(
             "not-ready",
             f"Not ready: {_nodes(f'{node.name} ({node.failure})' for node in troubled)}.",
-            "Read the node's log. It must reach the leader, and be able to take its snapshot.",
+            "Read the node's log. The node must be able to reach the leader and install the "
+            "leader's snapshot.",
         )
     if holding := [node.name for node in survey.examined if has_open_transaction(node)]:
         yield Finding(
             "transaction",
-            f"A client has sent BEGIN, and left the transaction open on {_nodes(holding)}. "
-            "Later writes fail, or are not committed.",
-            "Let that client send COMMIT or ROLLBACK.",
+            f"A client sent BEGIN and left the transaction open on {_nodes(holding)}. Later "
+            "writes will fail or remain uncommitted.",
+            "Send COMMIT or ROLLBACK from that client.",
         )
 
 
@@ -222,7 +229,8 @@ def _version_differences(survey: Survey) -> Iterator[Finding]:
     if found := _disagreement(versions):
         yield Finding(
             "version",
-            f"The versions differ: {found}. One write may store other values on each.",
+            f"The versions differ: {found}. The same write may store different values on each "
+            "version.",
             "Finish the upgrade, then run `pyrqlite verify`.",
         )
 
@@ -233,8 +241,9 @@ def _flag_differences(survey: Survey) -> Iterator[Finding]:
     if found := _disagreement({n.name: "-fk" if n.foreign_keys else "no -fk" for n in known}):
         yield Finding(
             "foreign-keys",
-            f"The flags differ: {found}. One node applies writes that another refuses.",
-            f"Run `pyrqlite verify`. Start the others anew, with the leader's flags and no data: {_REPAIR}.",
+            f"The flags differ: {found}. Some nodes apply writes that others reject.",
+            "Run `pyrqlite verify`. Rebuild the followers with the leader's flags and an empty "
+            f"data directory: {_REPAIR}.",
         )
     extensions = {
         node.name: " + ".join(sorted(part(node.store, "sqlite3.extensions") or ())) or "none"
@@ -244,7 +253,8 @@ def _flag_differences(survey: Survey) -> Iterator[Finding]:
     if found := _disagreement(extensions):
         yield Finding(
             "extensions",
-            f"The extensions differ: {found}. A node drops each write that needs one which it lacks.",
+            f"The extensions differ: {found}. A node that lacks an extension loses every write "
+            "that uses it.",
             "Start all nodes with the same -extensions-path, then run `pyrqlite verify`.",
         )
 
@@ -258,7 +268,8 @@ def _schema_differences(survey: Survey) -> Iterator[Finding]:
         others = (node.name for node in nodes if node.definitions in schemas - {usual})
         yield Finding(
             "schema",
-            f"The schema differs on {_nodes(others)}, in {abbreviate(names)}. Writes to these may be lost there.",
+            f"The schema differs on {_nodes(others)}, in {abbreviate(names)}. The affected nodes "
+            "may lose writes to these objects.",
             f"Run `pyrqlite verify`, and {_REPAIR}.",
         )
 
@@ -272,9 +283,9 @@ def _clocks(survey: Survey) -> Iterator[Finding]:
     if offsets:
         yield Finding(
             "clock",
-            f"This machine's clock differs from that of {_nodes(offsets)}. "
-            "The driver writes the client's time for CURRENT_TIMESTAMP and 'now'.",
-            "Set the clocks, for example with NTP.",
+            f"This machine's clock is out of sync with {_nodes(offsets)}. The driver writes the "
+            "client's time for CURRENT_TIMESTAMP and 'now'.",
+            "Synchronize the clocks, for example with NTP.",
         )
     causes = schema_causes(survey.schema) if survey.schema else ()
     ties = [" ".join(cause.key[1:]) for cause in causes if cause.key[0] == "stored ties"]
@@ -287,14 +298,15 @@ def _clocks(survey: Survey) -> Iterator[Finding]:
         yield Finding(
             "trigger",
             f"Each node reads its own clock, time zone or random source in {abbreviate(clocks)}. "
-            "So the nodes store other values, and others again after a restart.",
-            "Make these values in the program, and bind them.",
+            "The stored values can differ between nodes and change after a restart.",
+            "Compute these values in the application and pass them as parameters.",
         )
     if ties:
         yield Finding(
             "ties",
-            f"If rows tie, each node may take other ones in {abbreviate(ties)}.",
-            "End the ORDER BY before each LIMIT with a unique key.",
+            "If rows tie in the sort order, each node may select different rows in "
+            f"{abbreviate(ties)}.",
+            "Give each LIMIT an ORDER BY that ends with a unique key.",
             is_error=False,
         )
 
@@ -310,8 +322,8 @@ def _voters(survey: Survey) -> Iterator[Finding]:
     elif voters == 1 and not survey.connection.options.is_embedded:
         yield Finding(
             "voters",
-            "The cluster has one voter, and stops if that fails.",
-            "If it must not stop, run three.",
+            "The cluster has one voter, and stops if that node fails.",
+            "For high availability, run three voters.",
             is_error=False,
         )
 
@@ -327,15 +339,16 @@ def _maintenance(survey: Survey) -> Iterator[Finding]:
     if names := [node.name for node in nodes if node.arguments and _optimizes(node.arguments)]:
         yield Finding(
             "optimize",
-            f"Automatic optimize is on for {_nodes(names)}. A node then chooses plans of its own, "
-            "and a write may take other rows there.",
-            "Start rqlited with -auto-optimize-int=0, and send ANALYZE as a statement from time to time.",
+            f"Automatic optimize is on for {_nodes(names)}. Query plans can then differ between "
+            "nodes, so the same write may affect different rows.",
+            "Start rqlited with -auto-optimize-int=0, and execute ANALYZE periodically instead.",
             is_error=False,
         )
     if names := [node.name for node in nodes if "auto_vacuum" in node.store]:
         yield Finding(
             "vacuum",
-            f"Automatic VACUUM is on for {_nodes(names)}. It gives rows other rowids on one node alone.",
-            "Start rqlited without -auto-vacuum-int, and send VACUUM as a statement if you need it.",
+            f"Automatic VACUUM is on for {_nodes(names)}. It can renumber rowids on one node but "
+            "not on the others.",
+            "Start rqlited without -auto-vacuum-int, and execute VACUUM yourself when needed.",
             is_error=False,
         )

@@ -214,36 +214,44 @@ BEHAVIOURS = (
     Behaviour("values", "A parameter `x'00ff'` is a blob, and numbers keep all 64 bits.", _values),
     Behaviour(
         "rollback",
-        "With `transaction`, a statement that fails ends the request and undoes it. Earlier results are returned.",
+        "With `transaction`, a failed statement stops the request and rolls it back. Earlier "
+        "results are returned.",
         _rollback,
         is_basic=True,
     ),
     Behaviour(
         "every item",
-        "Without `transaction`, the request goes on after an error.",
+        "Without `transaction`, the request continues after an error.",
         _every_statement,
         is_basic=True,
     ),
     Behaviour(
         "several statements",
-        "An item runs its statements until one fails, and reports SQLite's message.",
+        "A multi-statement SQL string runs until a statement fails, and reports SQLite's error "
+        "message.",
         _several_statements,
         is_basic=True,
     ),
-    Behaviour("counts", "An item reports the count and the rowid of its last write.", _counts),
+    Behaviour(
+        "counts",
+        "A multi-statement SQL string reports the row count and rowid of its last write.",
+        _counts,
+    ),
     Behaviour(
         "returning",
-        "If the first statement of an item has RETURNING, the item returns the rows of its last one.",
+        "If the first statement in a SQL string has RETURNING, the last statement's rows are "
+        "returned.",
         _returning,
     ),
     Behaviour(
         "no rewriting",
-        "With `noparse`, or after an empty statement, clocks and `random()` are not replaced.",
+        "With `noparse`, or after an empty statement, time functions and `random()` are not "
+        "rewritten.",
         _no_rewriting,
     ),
     Behaviour(
         "redirect",
-        "With `redirect`, a follower answers a write with 301, and does not pass it on.",
+        "With `redirect`, a follower responds to a write with HTTP 301 instead of forwarding it.",
         _redirect,
     ),
     Behaviour(
@@ -253,7 +261,8 @@ BEHAVIOURS = (
     ),
     Behaviour(
         "chain",
-        "Without `transaction`, a request may BEGIN, COMMIT and ROLLBACK transactions that span its items.",
+        "Without `transaction`, a request may BEGIN, COMMIT and ROLLBACK transactions that span "
+        "several SQL strings.",
         _chain,
     ),
     Behaviour(
@@ -278,14 +287,26 @@ def run_probes(survey: Survey) -> tuple[list[str], list[Finding]]:
         try:
             has_it = probe(server)
         except _NoResultsError as error:
-            remedy = "Check again. If that fails too, use a version of rqlite that the driver is tested with."
-            findings.append(Finding("trial", f'The trial "{name}" has no result: {error}.', remedy))
+            remedy = (
+                "Run the check again. If it still fails, use an rqlite version that the driver "
+                "is tested with."
+            )
+            findings.append(
+                Finding(
+                    "trial", f'The compatibility check "{name}" did not complete: {error}.', remedy
+                )
+            )
             break
         if has_it is not None:
             tried.append(name)
         if has_it is False:
-            problem = f'The server fails the trial "{name}". The driver needs this: {rule}'
-            remedy = 'Do not write to it with this driver. Use a version that "Versions of rqlite" lists.'
+            problem = (
+                f'The server failed the compatibility check "{name}". Expected behaviour: {rule}'
+            )
+            remedy = (
+                'Do not write to this server with pyrqlite. Use a version listed under "Versions '
+                'of rqlite" in the documentation.'
+            )
             findings.append(Finding("behaviour", problem, remedy))
             if is_basic or server.has_begun:
                 break
@@ -304,5 +325,5 @@ def _clean_up(server: _ProbeClient) -> list[Finding]:
     with suppress(_NoResultsError):
         if server.failures(EXECUTE, [drop]) == [False]:
             return []
-    problem = "The trials may have left an empty table."
+    problem = "The compatibility checks may have left an empty table."
     return [Finding("trial", problem, f"Run `{drop}`.", is_error=False)]

@@ -135,7 +135,7 @@ def _ask(asked: Sequence[tuple[Node, Request]], wait: float) -> Flow[list[Reply]
     sends = [Send(Node(*node), request._replace(timeout=wait)) for node, request in asked]
     results: list[SendResult] = yield SendAll(sends, wait, lambda _: False)
     found = {id(result.node): result.outcome for result in results}
-    outcomes = (found.get(id(send.node), f"no answer within {wait:g} s") for send in sends)
+    outcomes = (found.get(id(send.node), f"no response within {wait:g} s") for send in sends)
     return [each if isinstance(each, Response) else str(each) for each in outcomes]
 
 
@@ -165,7 +165,7 @@ def reason_of(reply: Reply) -> str:
         return reply
     said = " ".join(reply.body[:120].decode(errors="replace").split())
     if reply.status == 200:
-        return f"it answers {said!r}"
+        return f"unexpected response {said!r}"
     return str(http_error(reply.status, said, "it"))
 
 

@@ -50,8 +50,9 @@ ComparedRows = list[tuple[Any, ...]]
 
 _ENDPOINT = EXECUTE._replace(is_transaction=True)
 _NEEDS_ADDRESSES = (
-    "To compare the nodes, each must be reached at an address of its own. Behind a load balancer, run this where "
-    "their advertised addresses work, or name an address for each node and add ?discovery=false"
+    "To be compared, each node needs an address of its own. Behind a load balancer, run the "
+    "comparison from a host that can reach the advertised addresses, or list every node in the "
+    "URL and add ?discovery=false"
 )
 
 
@@ -113,7 +114,7 @@ def _members(connection: Connection, wait: float) -> list[ComparedNode]:
             break
         # A node that has just started lists no others until it hears from the leader.
         if time.monotonic() > deadline:
-            raise OperationalError("none of the nodes leads the cluster: name its leader, too")
+            raise OperationalError("none of the nodes is the leader: include the leader in the URL")
         time.sleep(0.1)
     members = {node.id: _member(connection, node) for node in listed}
     addresses = Counter(member.address for member in members.values())
@@ -130,7 +131,10 @@ def _ask_node(connection: Connection, url: str) -> NodeInfo:
     except OperationalError as error:
         return NodeInfo(url, "", url, True, False, False, error=str(error))
     if len(connection.options.nodes()) == 1 < len(store.get("nodes") or ()):
-        raise OperationalError(f"{url} is only one address of several nodes. {_NEEDS_ADDRESSES}")
+        raise OperationalError(
+            f"the cluster has several nodes, but only one address was given ({url}). "
+            f"{_NEEDS_ADDRESSES}"
+        )
     leads = (store.get("leader") or {}).get("node_id") == store["node_id"]
     return NodeInfo(store["node_id"], store["addr"], url, True, leads, True)
 
@@ -147,7 +151,7 @@ def _member(connection: Connection, node: NodeInfo) -> ComparedNode:
             member.problem = str(error)
             return member
         if address is None:
-            member.problem = "`translate_address` leaves it out"
+            member.problem = "`translate_address` returned None for this node"
         else:
             member.address = str(address)
     return member
@@ -326,7 +330,8 @@ class _Comparison:
             except ProgrammingError:  # there is no such table
                 if waited >= self._wait:
                     raise _LateError(
-                        f"it is late: it did not apply a write in {self._wait:g} seconds; raise `wait`"
+                        f"the node is lagging: it did not apply a write in {self._wait:g} "
+                        "seconds; increase `wait`"
                     ) from None
             time.sleep(delay)
             waited += delay

@@ -155,11 +155,14 @@ class Report:
             problem = f": NOT COMPARED, {member.problem}" if member.problem else ""
             yield f"node {member.id} at {member.address}{role}{problem}"
         if self.untracked is None:
-            yield "Writes of other programs could not be checked: a script or a change of the schema ran meanwhile."
+            yield (
+                "Writes by other programs could not be checked: a script or schema change ran "
+                "during the check."
+            )
         for name in self.untracked or ():
-            yield f"table {name}: another program writes it. Track it with `pyrqlite track`."
+            yield f"table {name}: another program writes to it. Track it with `pyrqlite track`."
         if len(self.nodes) < 2:
-            yield "There is one node only: nothing to compare."
+            yield "The cluster has only one node: nothing to compare."
             return
         yield from _rows("schema", self.schema, 10_000)
         for table in self.tables:
@@ -179,7 +182,7 @@ class Report:
     def _repair_advice(self) -> Iterator[str]:
         if self.fewer_writes:
             yield f"These nodes have applied fewer writes than others: {', '.join(self.fewer_writes)}."
-        yield "Any node may have rows that the others lack. Before you repair one, back up every node:"
+        yield "Any node may have rows that the others lack. Before any repair, back up every node:"
         for number, member in enumerate(self.nodes, 1):
             yield f"    pyrqlite backup node-{number}.db --node {member.address or 'URL'}"
         leader = self.nodes[0]
@@ -193,7 +196,10 @@ class Report:
                 yield "Restore the most complete backup with `pyrqlite load`."
             return
         if not self.fewer_writes and len(self.differing_nodes) >= len(self.compared) - 1:
-            yield "No node agrees with the leader. If its rows are wrong, let it step down, and verify again."
+            yield (
+                "No node agrees with the leader. If the leader's rows are wrong, run `pyrqlite "
+                "step-down` and verify again."
+            )
         for node in self.differing_nodes:
             yield from self._rejoin_advice(node)
 
@@ -203,12 +209,12 @@ class Report:
             return f"The nodes DIFFER ({counts})."
         if not self.complete:
             return f"No difference was found, but not everything could be compared ({counts})."
-        return f"All nodes hold the same ({counts})."
+        return f"All nodes hold the same data ({counts})."
 
     def _rejoin_advice(self, node: str) -> Iterator[str]:
         """Tell how the node gets the leader's database."""
         leader = self.nodes[0]
-        yield f"To give {node} the leader's data, let it join the cluster anew:"
+        yield f"To give {node} the leader's data, remove it from the cluster and rejoin it:"
         yield f"    curl -X DELETE {leader.address}/remove -d '{json.dumps({'id': node})}'"
         yield f"    curl -X POST {leader.address}/db/execute -d '{_ANY_WRITE}'"
         yield f"    curl -X POST '{leader.address}/snapshot?trailing_logs=1'"

@@ -59,7 +59,7 @@ def test_addresses_that_refuse_or_never_answer() -> None:
         url = f"http://127.0.0.1:{free_port()},127.0.0.1:{silent.getsockname()[1]}"
         [error] = check(f"{url}?deadline=0.1", wait=SHORT).findings
     assert "refused" in error.problem
-    assert "no answer within" in error.problem
+    assert "no response within" in error.problem
 
 
 def test_two_voters_and_a_replica(three: Stage) -> None:

@@ -31,8 +31,8 @@ INSERT INTO T VALUES (1, 1), (2, 2), (3, 3);
         (["UPDATE t SET a = 5 WHERE id = 1"], ["DELETE FROM t WHERE id = 2"], ["table T: another program"]),
         (["INSERT INTO t (a) VALUES (4)", "DELETE FROM t WHERE id = 1", "INSERT INTO log VALUES (1)"], [], []),
         (["UPDATE t SET a = 0", "INSERT INTO words VALUES ('a')"], ["INSERT INTO tracked VALUES (1)"], []),
-        (["DROP TABLE log"], [], ["Writes of other programs could not"]),
-        (["DROP TABLE t", "CREATE TABLE t (id, a)"], [], ["Writes of other programs could not"]),
+        (["DROP TABLE log"], [], ["Writes by other programs could not"]),
+        (["DROP TABLE t", "CREATE TABLE t (id, a)"], [], ["Writes by other programs could not"]),
     ],
 )  # fmt: skip
 def test_writes_while_it_watches(

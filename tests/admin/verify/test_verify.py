@@ -54,7 +54,7 @@ def join_anew(
     assert main(["verify", cluster.leader().url, "--watch", "0"]) == 1
     lines = capsys.readouterr().out.splitlines()
     start = lines.index(
-        f"To give {node.raft_address} the leader's data, let it join the cluster anew:"
+        f"To give {node.raft_address} the leader's data, remove it from the cluster and rejoin it:"
     )
     *commands, last = lines[start + 1 : start + 5]
     for command in commands:
@@ -304,4 +304,4 @@ def test_a_read_replica_and_users(rqlited_binary: Any, tmp_path: Any) -> None:
 
 def test_a_single_node(rqlited_node: RqlitedNode, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["verify", rqlited_node.url]) == 0
-    assert "one node only: nothing to compare" in capsys.readouterr().out
+    assert "only one node: nothing to compare" in capsys.readouterr().out

@@ -131,7 +131,7 @@ def test_failures(url: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]) 
 
 def test_boot_takes_one_node(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["boot", "http://node1:4001,node2:4001", "not read.db"]) == 1
-    assert "name one in the URL" in capsys.readouterr().err
+    assert "specify one node in the URL" in capsys.readouterr().err
 
 
 def test_url_from_the_environment(
@@ -166,7 +166,7 @@ def test_explicit_address_overrides_the_environment(
         ("remove node3:4002 --yes", "does not use RQLITE_URL"),
         ("track --stop", "does not use RQLITE_URL"),
         ("track --stop t", "does not use RQLITE_URL"),
-        ("backup localhost:4001", "name a file"),
+        ("backup localhost:4001", "a file name is required"),
         ("nodes otherhost", "unrecognized arguments"),
     ],
 )

@@ -111,7 +111,7 @@ class TestDownloads:
             download.begin(None)
         download.write(b"more than ten bytes")
         assert stream.taken == b"more than ten bytes"
-        with pytest.raises(LocalFailure, match="cut after 19 bytes"):
+        with pytest.raises(LocalFailure, match="interrupted after 19 bytes"):
             download.begin(None)
 
     @pytest.mark.parametrize("error", [OSError("the disk is full"), TimeoutError("x")])

@@ -110,7 +110,7 @@ class TestOneNode:
         assert nodes.play(_node_operations.status(made, listed, "a", None)) == 1
         assert nodes.hosts == ["outside"]
         other = NodeInfo("4", "", "http://other:4001", True, False, True)
-        with pytest.raises(InterfaceError, match="leaves out"):
+        with pytest.raises(InterfaceError, match="returned None"):
             Nodes().play(_node_operations.status(made, other, "a", None))
 
     def test_that_does_not_answer(self) -> None:
@@ -125,7 +125,7 @@ class TestOneNode:
         "node", ["c:1", "", "ftp://c", NodeInfo("3", "", None, True, False, False)]
     )
     def test_without_an_address(self, node: Any) -> None:
-        with pytest.raises(InterfaceError, match="names no node"):
+        with pytest.raises(InterfaceError, match="invalid `node` argument"):
             Nodes().play(_node_operations.status(session(), node, None, None))
 
     def test_without_tls(self) -> None:
@@ -177,7 +177,7 @@ class TestStepDown:
     def test_user_who_may_not_list_nodes(self) -> None:
         replies = Reply(401), OK, Reply(200, b'{"id": "3"}')
         Nodes(*replies).play(_node_operations.step_down(session(), "3", True, None))
-        with pytest.raises(OperationalError, match="'3' leads, and not '4'"):
+        with pytest.raises(OperationalError, match="the new leader is '3', not '4'"):
             Nodes(*replies).play(_node_operations.step_down(session(), "4", True, None))
 
     def test_request(self) -> None:
@@ -234,7 +234,7 @@ class TestRemove:
     def test_unknown(self) -> None:
         error = failure(_node_operations.remove_node(session(), "7", 5.0, None), listed())
         assert type(error) is ProgrammingError
-        assert "there are 1, 2" in str(error)
+        assert "valid ids are 1, 2" in str(error)
 
     def test_without_permission_to_list(self) -> None:
         nodes = Nodes(Reply(401), OK)

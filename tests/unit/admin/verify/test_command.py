@@ -52,9 +52,9 @@ def test_what_it_prints(cluster: FakeCluster, capsys: pytest.CaptureFixture[str]
         "    row id=2",
         "        n2: missing",
         "The nodes DIFFER (3 nodes, 2 tables).",
-        "Any node may have rows that the others lack. Before you repair one, back up every node:",
+        "Any node may have rows that the others lack. Before any repair, back up every node:",
         *(f"    pyrqlite backup node-{n}.db --node http://n{n}:4001" for n in (1, 2, 3)),
-        "To give n2 the leader's data, let it join the cluster anew:",
+        "To give n2 the leader's data, remove it from the cluster and rejoin it:",
         """    curl -X DELETE http://n1:4001/remove -d '{"id": "n2"}'""",
         "    curl -X POST http://n1:4001/db/execute -d "
         """'["CREATE TABLE _any_write (a)", "DROP TABLE _any_write"]'""",
@@ -142,7 +142,7 @@ def test_given_nodes_only(cluster: FakeCluster, capsys: pytest.CaptureFixture[st
 
 def test_the_embedded_server(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["verify", ":memory:"]) == 0
-    assert "There is one node only: nothing to compare." in capsys.readouterr().out
+    assert "The cluster has only one node: nothing to compare." in capsys.readouterr().out
 
 
 def test_a_cluster_that_is_not_there(capsys: pytest.CaptureFixture[str]) -> None:

@@ -89,7 +89,7 @@ class TestLag:
         assert cluster[3].applied == 1
         assert (
             report.nodes[2].problem
-            == "it is late: it did not apply a write in 5 seconds; raise `wait`"
+            == "the node is lagging: it did not apply a write in 5 seconds; increase `wait`"
         )
         assert not report.differing_nodes
         assert not report.equal
@@ -230,7 +230,7 @@ class TestNodesThatCannotBeCompared:
         cluster = FakeCluster(TABLE)
         with (
             cluster.connected(),
-            pytest.raises(OperationalError, match="none of the nodes leads"),
+            pytest.raises(OperationalError, match="none of the nodes is the leader"),
         ):
             verify("http://n2:4001,n3:4001", discovery=False, wait=0)
 
