@@ -1,7 +1,7 @@
-"""The command `pyrqlite`.
+"""The `pyrqlite` command-line tool.
 
-To add a command, write a module with `add_commands`, and list it in `_MODULES`. Each call imports all of these
-modules. So a command imports what is slow or optional when it runs.
+To add a subcommand, write a module with an `add_commands` function and list it in `_MODULES`. Every
+invocation imports all of these modules, so import slow or optional dependencies lazily.
 """
 
 from __future__ import annotations
@@ -31,9 +31,12 @@ _MODULES = (run, start_cluster, nodes, check, verify, load, backup, track, chang
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
-    """Run one command; return 0 for success, 1 for failure, 130 after Ctrl-C. A wrong call exits with 2."""
+    """Run a subcommand and return 0 on success, 1 on failure or 130 after Ctrl-C.
+
+    Usage errors exit with status 2.
+    """
     if isinstance(sys.stdout, io.TextIOWrapper) and not sys.stdout.isatty():
-        # Windows gives pipes and files an encoding that lacks most characters.
+        # On Windows, redirected output defaults to a legacy code page.
         sys.stdout.reconfigure(encoding="utf-8", errors=sys.stdout.errors)
     parser = _ArgumentParser(prog="pyrqlite", description="Administer an rqlite cluster.")
     parser.add_argument("--version", action="version", version=f"pyrqlite {pyrqlite.__version__}")
@@ -62,7 +65,7 @@ def _report(message: str, error: BaseException) -> None:
 
 class _ArgumentParser(argparse.ArgumentParser):
     def error(self, message: str) -> NoReturn:
-        """Exit with the message, but without the URL that it may quote."""
+        """Exit with a usage error, redacting URLs because they may contain passwords."""
         message = re.sub(r"\S*(:\S.*@|:/)\S*", "URL", message)
         if re.match(r"unrecognized arguments: .*(URL|:\d)", message):
             message += ". For several nodes, write http://host1:4001,host2:4001"

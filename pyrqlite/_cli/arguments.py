@@ -1,4 +1,4 @@
-"""What the commands have in common: the URL, its password, and confirmations."""
+"""Argument handling shared by the subcommands: URLs, passwords and confirmation prompts."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from pyrqlite.options import Options, resolve
 
 Commands: TypeAlias = "argparse._SubParsersAction[Any]"
 
-# No user or password: the scheme decides whether they are encrypted, so it is not guessed.
+# A bare address cannot include credentials: guessing the scheme could send them unencrypted.
 _HOST_AND_PORT = r"(?:[\w.-]+|\[[\da-fA-F:.]+\]):\d+"
 _BARE_ADDRESS = re.compile(rf"(?!file:){_HOST_AND_PORT}(?:,{_HOST_AND_PORT})*/?(?:\?[^@]*)?")
 
@@ -30,10 +30,10 @@ def add_url_command(
     *,
     is_destructive: bool = False,
 ) -> argparse.ArgumentParser:
-    """Add a command whose first argument is a URL.
+    """Add a subcommand whose first argument is a URL.
 
-    `run` returns the exit code; None means 0. A destructive command does not use RQLITE_URL,
-    because a forgotten variable could point it at the wrong cluster.
+    `run` returns the exit code; None means 0. A destructive command ignores RQLITE_URL, because a
+    forgotten variable could point it at the wrong cluster.
     """
     default = "Required: RQLITE_URL is not used" if is_destructive else "Default: RQLITE_URL"
     parser: argparse.ArgumentParser = commands.add_parser(
@@ -52,7 +52,7 @@ def add_url_command(
 
 def parse_url_command(parser: argparse.ArgumentParser, words: Sequence[str]) -> argparse.Namespace:
     """Parse the arguments of a command from `add_url_command`, and fill in its URL."""
-    # Plain parse_args would take the URL for the file in `backup URL --yes FILE`.
+    # Plain parse_args would mistake the URL for the file in `backup URL --yes FILE`.
     options = parser.parse_intermixed_args(words)
     # Every address has a colon. Any other word is the next argument, as in `status store.raft`.
     if ":" not in (options.url or ""):
@@ -87,7 +87,7 @@ def connect(url: str) -> contextlib.closing[pyrqlite.Connection]:
 
 
 def password_of(url: str) -> str | Callable[[], str] | None:
-    """Return the password of the URL's user: from the URL, the environment or the terminal."""
+    """Return the password from the URL, RQLITE_PASSWORD or a prompt, in that order."""
     given = resolve(Options(url))
     if given.user is None or given.password is not None:
         return given.password
@@ -105,7 +105,7 @@ def password_of(url: str) -> str | Callable[[], str] | None:
 
 
 def confirm(options: argparse.Namespace, consequence: str) -> bool:
-    """Return whether the user accepts this, by --yes or at the terminal. Without either, exit with 2."""
+    """Ask for confirmation unless --yes was passed. Exit with status 2 if we cannot prompt."""
     if options.yes:
         return True
     if not sys.stdin.isatty():

@@ -1,4 +1,4 @@
-"""The steps that move a file to a cluster: check it, send it, and compare the cluster with it."""
+"""The stages of `pyrqlite load`: check the file, upload it, and compare the cluster with it."""
 
 from __future__ import annotations
 
@@ -27,7 +27,8 @@ from pyrqlite.errors import (
     UnreachableError,
 )
 
-# The nodes answer when they have stored the file. The timeout grows with its size, at this slow rate.
+# Nodes respond only after storing the file, so the timeout is extended assuming this conservative
+# transfer rate.
 _BYTES_PER_SECOND = 500_000
 _LARGE_FILE = 100_000_000  # bytes
 _HOW_TO_BOOT = (
@@ -37,7 +38,7 @@ _HOW_TO_COMPARE = "Run `pyrqlite compare URL FILE` to check whether the cluster 
 
 
 def load(options: argparse.Namespace) -> int:
-    """Take all steps; return 0 if the cluster then has the data of the file."""
+    """Run `pyrqlite load` or `pyrqlite boot` and return the exit code."""
     with connect(options.url) as connection, ExitStack() as stack:
         if options.is_boot and len(connection._session.options.nodes()) > 1:
             raise ProgrammingError(
@@ -79,14 +80,14 @@ def load(options: argparse.Namespace) -> int:
 
 
 def compare(options: argparse.Namespace) -> int:
-    """Take only the last step."""
+    """Run `pyrqlite compare` and return the exit code."""
     with connect(options.url) as connection, ExitStack() as stack:
         source = _open(options, stack)
         return 0 if _print_comparison(connection, source, _read(source)) else 1
 
 
 def _open(options: argparse.Namespace, stack: ExitStack) -> SourceFile:
-    """Open and check the file. If a part of its data is in its WAL, open a copy that has both."""
+    """Open and check the input file. If it has a WAL, open a merged copy instead."""
     name, check = options.file, not options.no_check
     if is_split := name != "-" and has_wal(name):
         print(
@@ -112,7 +113,7 @@ def _read(source: SourceFile) -> Contents:
 
 
 def _may_send(connection: Connection, source: SourceFile, options: argparse.Namespace) -> bool:
-    """Print what will matter on the cluster, and return whether the user wants to load the file."""
+    """Print compatibility problems, and return whether the load should proceed."""
     try:
         concerns = find_concerns(source.file.name, connection) if source.is_database else []
         tables = existing_tables(connection)
@@ -151,7 +152,7 @@ def _may_send(connection: Connection, source: SourceFile, options: argparse.Name
 def _send(
     connection: Connection, source: SourceFile, timeout: float | None, *, is_boot: bool
 ) -> bool:
-    """Send the file. Return False if the outcome is unknown, and a comparison has to show it."""
+    """Upload the file. Return False if the outcome is unknown and needs a comparison."""
     with step("Sending, then waiting for the nodes") as progress:
         upload = FileUpload(source, progress)
         try:
@@ -161,7 +162,7 @@ def _send(
                 connection._run(backup_and_load.send_file(connection._session, upload, timeout))
                 upload.finish()
         except (KeyboardInterrupt, OutcomeUnknownError) as error:
-            if upload.left:  # a node ignores a request that is not complete
+            if upload.left:  # nodes discard incomplete requests
                 error.add_note("The file was not sent completely. Nothing was changed.")
             elif source.is_database and isinstance(error, OutcomeUnknownError):
                 return False
@@ -179,9 +180,10 @@ def _send(
 
 
 def _wait_for_leader(connection: Connection, timeout: float | None) -> None:
-    """Invalidate the open transactions. That is a write, so it waits for a file that is in the log.
+    """Wait for the load to be applied, and invalidate open transactions.
 
-    A large file keeps the nodes so busy that they may hold several elections.
+    The invalidation is a write, so it queues behind the load in the Raft log. It is retried because
+    a large load can trigger several elections.
     """
     retry = tenacity.Retrying(
         retry=tenacity.retry_if_exception_type(
@@ -202,7 +204,7 @@ def _wait_for_leader(connection: Connection, timeout: float | None) -> None:
     reraise=True,
 )
 def _read_cluster(connection: Connection) -> Contents:
-    """Return what the leader has. Nodes that are still busy with the load may cut a backup."""
+    """Checksum a backup of the leader, retrying because a busy node may truncate the backup."""
     with temporary_file() as copy:
         with step("Reading the cluster") as progress:
             connection.admin.backup(copy, progress=progress)
@@ -211,7 +213,7 @@ def _read_cluster(connection: Connection) -> Contents:
 
 
 def _print_comparison(connection: Connection, source: SourceFile, wanted: Contents) -> bool:
-    """Print a line for each table; return whether the leader has what the file has."""
+    """Print one line per table, and return whether the leader matches the file."""
     found = _read_cluster(connection)
     names = sorted(wanted.keys() | found.keys())
     width = max(map(len, names))

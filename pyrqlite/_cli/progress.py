@@ -1,4 +1,4 @@
-"""Show on the standard error stream what a long command is doing."""
+"""Progress display on standard error for long-running commands."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ from contextlib import contextmanager
 
 @contextmanager
 def step(title: str) -> Iterator[Callable[[int, int | None], None]]:
-    """Show a title and a clock. Yield a function that takes the bytes so far and the total, and draws a bar.
+    """Show `title` and the elapsed time, and yield a `(bytes_done, total)` progress callback.
 
-    Without a terminal there is only the title.
+    If standard error is not a terminal, only the title is printed.
     """
     from tqdm import tqdm
 
@@ -24,7 +24,7 @@ def step(title: str) -> Iterator[Callable[[int, int | None], None]]:
     def advance(done: int, total: int | None) -> None:
         bar.n, bar.total, bar.bar_format = done, total, None
 
-    def draw() -> None:  # in a thread, so that the clock runs while the command waits
+    def draw() -> None:  # runs in a thread to keep the timer ticking
         while not ended.wait(0.2):
             bar.refresh()
 

@@ -1,1 +1,1 @@
-"""What `pyrqlite.sqlite3` is made of: a layer on top of the driver, which no module below it imports."""
+"""The implementation of `pyrqlite.sqlite3`. Lower layers never import this package."""

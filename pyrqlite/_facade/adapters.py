@@ -1,6 +1,7 @@
-"""Parameters and results as `sqlite3` treats them, with the adapters and converters that are registered there.
+"""Apply the adapters and converters registered with the standard `sqlite3` module.
 
-Any library of a program may have called the standard module. Those of the driver count where that has none.
+Any library in the application may have registered them there. The driver's own registry is the
+fallback.
 """
 
 from __future__ import annotations
@@ -14,18 +15,18 @@ from pyrqlite import types
 from pyrqlite._database.state.cursor_result import CursorResult
 from pyrqlite._sql.parameters import Placeholders
 
-# Before that version, `sqlite3` binds a sequence to named placeholders in their order.
+# Before Python 3.14, `sqlite3` binds a sequence to named placeholders by position.
 _TAKES_SEQUENCE_FOR_NAMES = sys.version_info < (3, 14)
 
 
 def adapted(placeholders: Placeholders, parameters: Any) -> Any:
-    """Return the parameters after the adapters of `sqlite3`, and with None for NaN: SQLite stores NULL."""
+    """Apply `sqlite3` adapters to the parameters, and turn NaN into NULL as SQLite does."""
     if isinstance(parameters, (str, bytes)):
-        parameters = tuple(parameters)  # programs pass "5" for ("5",)
+        parameters = tuple(parameters)  # `sqlite3` accepts "5" as ("5",)
     names = placeholders.names
     if not placeholders.has_names or None in names:
         return adapt_values(placeholders.arrange(parameters))
-    # `:a` and `@a` may get two values, which no mapping can hold.
+    # A sequence can bind different values to `:a` and `@a`, which a mapping cannot represent.
     is_sequence = isinstance(parameters, (tuple, list)) and len(parameters) == len({*names}) == len(
         names
     )
@@ -48,7 +49,7 @@ def adapt_values(values: Sequence[Any]) -> tuple[Any, ...]:
 def converters_of(
     columns: Sequence[tuple[str, str]], detect_types: int
 ) -> list[types.Converter | None]:
-    """Return for each column the converter that `detect_types` asks for, or None."""
+    """Return each column's converter according to `detect_types`, or None if it has no match."""
     known: Mapping[str, types.Converter] = {**types.converters, **converters}
     return [
         next(filter(None, map(known.get, types.converter_names(*column, detect_types))), None)
@@ -57,7 +58,7 @@ def converters_of(
 
 
 def converted(cursor_result: CursorResult, detect_types: int) -> Sequence[tuple[Any, ...]]:
-    """Return the rows of an outcome after the converters that `detect_types` asks for."""
+    """Return the result's rows with the converters selected by `detect_types` applied."""
     found = converters_of(cursor_result.columns or (), detect_types)
     if not any(found):
         return cursor_result.rows

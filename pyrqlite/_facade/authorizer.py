@@ -1,6 +1,7 @@
-"""Enforce what SQLite checks when it compiles a statement: an authorizer, `mode=ro`, no texts in double quotes.
+"""Enforce the authorizer, `mode=ro` and the double-quoted string settings on the client.
 
-The client's SQLite compiles the statement for a copy of the schema. Only then does the server get it.
+SQLite applies these checks at compile time, so a local SQLite compiles each statement against a
+copy of the schema before the statement is sent to the server.
 """
 
 from __future__ import annotations
@@ -30,17 +31,18 @@ _VERDICTS = (sqlite3.SQLITE_OK, sqlite3.SQLITE_DENY, sqlite3.SQLITE_IGNORE)
 
 
 class StatementChecks:
-    """What a connection demands of its statements."""
+    """The compile-time restrictions configured on a connection."""
 
     def __init__(self, is_read_only: bool) -> None:
         self.is_read_only = is_read_only
         self.authorizer: Authorizer | None = None
-        # Whether "x" is a text if there is no such column: in definitions, and in other statements.
+        # Whether double-quoted string literals are allowed. The key is True for DDL and False for
+        # other statements.
         self.has_quoted_strings = {True: True, False: True}
 
     @property
     def has_any(self) -> bool:
-        """Whether statements are checked."""
+        """Whether any restriction is active."""
         return (
             self.is_read_only
             or self.authorizer is not None
@@ -48,7 +50,7 @@ class StatementChecks:
         )
 
     def ask(self, action: int, *names: Any) -> int:
-        """Return the answer of the authorizer. As in `sqlite3`, an error is a denial."""
+        """Call the authorizer. As in `sqlite3`, an exception counts as SQLITE_DENY."""
         if self.authorizer is None:
             return sqlite3.SQLITE_OK
         try:
@@ -65,9 +67,9 @@ class StatementChecks:
             raise error
 
     def check(self, session: EngineSession, statement: Statement) -> Flow[bool]:
-        """Raise the error of a statement that may not run. Return whether the authorizer hides some of a query."""
+        """Raise if the statement is not allowed. Return True if SQLITE_IGNORE applies to it."""
         if self.is_read_only:
-            session.state.settings |= {"query_only"}  # whatever a PRAGMA has said since
+            session.state.settings |= {"query_only"}  # even if a PRAGMA has turned it off
         if not self.has_quoted_strings[statement.kind is StatementKind.DDL]:
             yield from self._check_quotes(session, statement)
         if self.authorizer is None or statement.kind is StatementKind.EMPTY:
@@ -88,7 +90,7 @@ class StatementChecks:
             if action == sqlite3.SQLITE_READ and names[0].lower().startswith("pragma_"):
                 pragmas.add(names[0].lower())
             if action == sqlite3.SQLITE_PRAGMA and verdict == sqlite3.SQLITE_OK:
-                return sqlite3.SQLITE_IGNORE  # to compile it is to run it
+                return sqlite3.SQLITE_IGNORE  # a PRAGMA can take effect at compile time
             return verdict
 
         schema = yield from schema_of(session, is_confirmed=True)
@@ -105,9 +107,10 @@ class StatementChecks:
                     "permissions instead"
                 )
             if statement.kind in (StatementKind.READ, StatementKind.WRITE):
-                sandbox.copy.accepts(f"EXPLAIN {statement.text}")  # for the functions of the server
+                sandbox.copy.accepts(f"EXPLAIN {statement.text}")  # stubs server-only functions
             sandbox.compile(statement, record)
-        # SQLite asks for these only when they run.
+        # SQLite authorizes pragma functions and VACUUM at run time, so compiling does not check
+        # them.
         for name in sorted(pragmas - schema.tables.keys()):
             self.allow(sqlite3.SQLITE_PRAGMA, name.removeprefix("pragma_"))
         match statement.tree:
@@ -140,7 +143,7 @@ class StatementChecks:
                 finally:
                     for option in options:
                         sandbox.sqlite.config(option, 1)
-        if message.startswith("no such column"):  # the server words all other errors
+        if message.startswith("no such column"):  # leave other errors to the server
             raise statement_error(message)
 
 
@@ -148,7 +151,7 @@ class StatementChecks:
 def _sandbox_for(
     session: EngineSession, statement: Statement, schema: Schema
 ) -> Iterator[ConnectionSandbox]:
-    """Return a block with the connection's sandbox, in which all exists that a statement may use."""
+    """Yield the connection's sandbox, with every schema object the statement may use."""
     sandbox = state_of(session).open(session)
     placement = Placement(statement, sandbox, schema)
     has_rows = statement.kind in (StatementKind.READ, StatementKind.WRITE)
@@ -159,7 +162,10 @@ def _sandbox_for(
 
 
 def _may_matter(name: str, table: str, statement: Statement) -> bool:
-    """Return whether an object that the copy lacks may take part. A query would fail without it."""
+    """Return whether the statement may use an object that is missing from the schema copy.
+
+    Indirect use by a query needs no check, because the query would fail to compile.
+    """
     if statement.kind is StatementKind.WRITE and name != table:
         return True  # a trigger or an index, which any write may reach
     return any(each.text.lower() == name.lower() for each in statement.tree.walk(tree.Name))

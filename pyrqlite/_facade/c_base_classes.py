@@ -1,25 +1,26 @@
-"""The C classes of `sqlite3` as base classes, so that `isinstance` and `sqlite3.Row` accept those of the driver.
+"""The `sqlite3` C classes, used as bases so that `isinstance` and `sqlite3.Row` accept ours.
 
-C code expects their fields to be set. It must never run a statement of the program, which would then be lost.
+The C code requires its fields to be initialized. It must never execute an application's statement,
+because the statement would not reach the cluster.
 """
 
 from __future__ import annotations
 
 import sqlite3
 
-# A redirection replaces the names in the module.
+# Keep the originals, because redirection patches these names in `sqlite3`.
 StandardConnection = sqlite3.Connection
 StandardCursor = sqlite3.Cursor
 standard_connect = sqlite3.connect
 
 
 class DriverMarker:
-    """Marks the connection and the cursor of the driver, so that a test for them need not import it."""
+    """Identifies driver connections and cursors without importing the driver."""
 
     __slots__ = ()
 
 
 def init_connection(connection: StandardConnection) -> None:
-    """Make the C part of a connection a closed one."""
+    """Initialize the connection's C base class in the closed state."""
     StandardConnection.__init__(connection, ":memory:", check_same_thread=False)
     StandardConnection.close(connection)

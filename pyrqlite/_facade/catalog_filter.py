@@ -1,4 +1,4 @@
-"""Show a program the catalog that it would find in its file: without the tables and triggers of the driver."""
+"""Rewrite catalog queries to hide the driver's internal tables and triggers."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from pyrqlite._sql.schema import INTERNAL_PREFIX
 from pyrqlite._sql.statement import Statement, parse
 from pyrqlite._sql.text_edits import Edit
 
-# The tables that list objects, and their columns with names.
+# The catalog tables, each with the columns that hold object names.
 _LISTS = {
     "sqlite_master": ("name", "tbl_name"),
     "sqlite_schema": ("name", "tbl_name"),
@@ -24,12 +24,19 @@ _LISTS = {
 def as_in_file(
     statement: Statement, path: str | None, has_keys: bool, has_private: bool
 ) -> str | None:
-    """Return SQL that tells what a statement would tell of a file; None if it does.
+    """Rewrite a catalog query to return the same result as on a plain SQLite file.
 
-    `path` is a redirected file. `has_keys` says whether the connection has foreign keys on, and
-    `has_private` whether it has TEMP objects or attached files.
+    Return None if no rewrite is needed. `path` is the redirected file, if any. `has_keys` is the
+    connection's foreign key setting, and `has_private` is true if the connection has TEMP objects
+    or attached databases.
+
+    >>> query = parse("SELECT name FROM sqlite_master")
+    >>> print(as_in_file(query, path=None, has_keys=True, has_private=False))
+    SELECT name FROM sqlite_master
+    WHERE ("sqlite_master".name GLOB '_pyrqlite_*') IS NOT 1
+    AND ("sqlite_master".tbl_name GLOB '_pyrqlite_*') IS NOT 1
     """
-    if isinstance(statement.tree, tree.CreateView | tree.CreateTrigger):  # their text is stored
+    if isinstance(statement.tree, tree.CreateView | tree.CreateTrigger):  # stored in the schema
         return None
     return (_cached if statement.recurs else _rewrite)(statement, path, has_keys, has_private)
 
@@ -58,7 +65,7 @@ _cached = sized_cache(_rewrite)
 
 
 def _databases(path: str, has_private: bool) -> str:
-    """The server would name its own file, and a program might open that."""
+    """Emulate `database_list` with the redirected path, which applications may reopen."""
     if has_private:
         return f"SELECT seq, name, iif(seq, file, {quote_string(path)}) AS file FROM pragma_database_list"
     return f"SELECT 0 AS seq, 'main' AS name, {quote_string(path)} AS file"
@@ -73,7 +80,10 @@ def _replace(root: tree.AstNode, name: str, query: str) -> Iterator[Edit]:
 
 
 def _filters(select: tree.Select) -> Iterator[Edit]:
-    """Add conditions. A subquery in place of the table would lack the rowid, by which programs sort."""
+    """Yield edits that add filter conditions to a SELECT.
+
+    Replacing the table with a subquery would lose the rowid, which applications sort by.
+    """
     if select.from_ is None:
         return
     conditions = []
@@ -95,7 +105,7 @@ def _sources(join: tree.From) -> Iterator[tree.Source]:
 
 
 def _is_of_user(source: tree.Source) -> str:
-    """Return the condition for the rows of a list of objects; nothing for another source."""
+    """Return a condition that excludes internal objects, or "" for a non-catalog source."""
     if not isinstance(table := source.relation, tree.TableRef):
         return ""
     if table.name.schema is not None and table.name.schema.folded == "temp":

@@ -1,4 +1,4 @@
-"""The names of databases that `sqlite3.connect` takes, and which files are redirected to a cluster."""
+"""Resolve the database names that `sqlite3.connect` accepts, including redirected paths."""
 
 from __future__ import annotations
 
@@ -13,39 +13,39 @@ Password = str | Callable[[], str] | None
 
 
 class FileFingerprint(NamedTuple):
-    """What tells a file from another one at its path."""
+    """File metadata used to detect that a file was modified or replaced."""
 
     inode: int
     size: int
     modified: int  # in nanoseconds
-    checksum: int  # of its first bytes
+    checksum: int  # CRC-32 of the start of the file
 
 
 class FileRedirect(NamedTuple):
-    """Where a redirected file is."""
+    """The cluster that a file is redirected to, and the file's known state."""
 
     url: str  # without a password
     password: Password
-    marker: str  # a file in which the processes that open it note its state
-    state: FileFingerprint  # as far as this process knows
+    marker: str  # path of the file through which processes share the fingerprint
+    state: FileFingerprint  # the last fingerprint known to this process
 
 
-# By the real paths of the files.
+# Active redirections, keyed by real path.
 routes: dict[str, FileRedirect] = {}
 
 
 class OpenTarget(NamedTuple):
-    """What a connection opens."""
+    """A resolved database name."""
 
     name: str  # for `pyrqlite.connect`
     is_read_only: bool = False
-    # If a file is redirected:
+    # Set only for a redirected file.
     path: str | None = None
     password: Password = None
 
 
 def redirected_path(database: DatabaseName) -> str | None:
-    """Return the real path of a file that is redirected; None for any other database."""
+    """Return the database's real path if it is redirected, otherwise None."""
     if not routes or (path := real_path(database)) is None:
         return None
     path = os.path.normcase(path)
@@ -55,7 +55,7 @@ def redirected_path(database: DatabaseName) -> str | None:
 def real_path(database: DatabaseName) -> str | None:
     """Return the real path of a database; None if it is temporary or in memory."""
     name = os.fsdecode(database)
-    # Many builds of SQLite read a URI even without uri=True.
+    # Many SQLite builds accept URIs even without uri=True.
     path, options = _split_uri(name) if name.startswith("file:") else (name, {})
     if path in ("", ":memory:") or options.get("mode") == "memory":
         return None
@@ -63,7 +63,7 @@ def real_path(database: DatabaseName) -> str | None:
 
 
 def open_target(database: DatabaseName, uri: bool) -> OpenTarget:
-    """Return what a name means. Raises OperationalError if it asks for a file that is missing."""
+    """Resolve a database name. Raise OperationalError if `mode=ro` or `rw` finds no file."""
     name = os.fsdecode(database) or ":memory:"
     if name.lower().startswith(("http://", "https://")) or name.startswith(":memory:"):
         return OpenTarget(name)
@@ -83,12 +83,12 @@ def open_target(database: DatabaseName, uri: bool) -> OpenTarget:
 
 
 def _split_uri(name: str) -> tuple[str, dict[str, str]]:
-    from urllib.parse import parse_qs, unquote  # each redirected process imports this module
+    from urllib.parse import parse_qs, unquote  # lazy, to keep child startup fast
 
     path, _, query = name.removeprefix("file:").partition("#")[0].partition("?")
     if path.startswith("//"):  # the host is empty, or localhost
         path = "/" + path[2:].partition("/")[2]
     path = unquote(path)
     if path.startswith("/") and path[2:4] in (":/", ":\\") and not os.path.isdir(path[:3]):
-        path = path[1:]  # /C:/app.db is on a drive of Windows
+        path = path[1:]  # /C:/app.db is a Windows drive path
     return path, {key: values[-1] for key, values in parse_qs(query).items()}

@@ -1,6 +1,6 @@
-"""End the wait for a statement, because of `interrupt()` or of a progress handler.
+"""Cancel running statements for `interrupt()` and progress handlers.
 
-A write that was sent cannot be taken back. So it runs to its end, and the program learns its outcome.
+A write cannot be recalled once it is sent, so it runs to completion and reports its outcome.
 """
 
 from __future__ import annotations
@@ -16,23 +16,23 @@ from pyrqlite.errors import DatabaseError
 
 T = TypeVar("T")
 
-# The server does not tell its progress. SQLite takes about so long for an instruction.
+# The server does not report progress, so we estimate SQLite VM instructions from elapsed time.
 _SECONDS_PER_INSTRUCTION = 2e-8
-_MIN_INSTRUCTIONS = 5  # of any statement
+_MIN_INSTRUCTIONS = 5  # every statement executes at least this many
 _MAX_SLEEP = 0.01
 
 
 class Interrupts:
-    """What can end the statements of a connection."""
+    """A connection's interrupt counter and progress handler."""
 
     def __init__(self) -> None:
-        self.calls = 0  # of `interrupt()`
+        self.calls = 0  # number of `interrupt()` calls
         self.handler: Callable[[], object] | None = None
-        self.instructions = 0  # between two calls of the handler
+        self.instructions = 0  # VM instructions between handler calls
 
 
 class ProgressMonitor:
-    """The progress of one statement."""
+    """Decides when to interrupt one running statement."""
 
     def __init__(self, interrupts: Interrupts) -> None:
         self._interrupts = interrupts
@@ -41,7 +41,7 @@ class ProgressMonitor:
         self.is_stopped = False
 
     def must_stop(self) -> bool:
-        """Return whether the statement has to end. If the handler is due, this calls it."""
+        """Call the progress handler if it is due, and return whether the statement must stop."""
         handler, delay = (
             self._interrupts.handler,
             self._interrupts.instructions * _SECONDS_PER_INSTRUCTION,
@@ -59,7 +59,7 @@ class ProgressMonitor:
         self._asked_at = monotonic()
 
     def watch(self, flow: Flow[T]) -> Flow[T]:
-        """Run a flow until the statement has to end. Then raise OperationalError, "interrupted"."""
+        """Run `flow`, raising OperationalError("interrupted") if the statement is cancelled."""
         handler = self._interrupts.handler
         try:
             if handler is not None and self._interrupts.instructions <= _MIN_INSTRUCTIONS:
@@ -109,5 +109,5 @@ class ProgressMonitor:
 
 
 def interrupted() -> DatabaseError:
-    """Return the error of SQLite for a statement that was ended."""
+    """Return the error that SQLite raises for an interrupted statement."""
     return statement_error("interrupted")

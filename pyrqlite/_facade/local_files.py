@@ -1,7 +1,8 @@
-"""Warn of the database files that a program writes beside its redirected ones: they are lost with the machine.
+"""Warn when an application writes to SQLite files that are not redirected, and so not replicated.
 
-The processes of a run share a folder, with one record for each file: its path, and its state at the first open.
-They compare the file with that when they open it again, and the owner of the redirection does at the end.
+The processes in a run share a directory with one record per file, holding its path and its state
+when first opened. The file is compared with its record on each later open and when the redirection
+ends.
 """
 
 from __future__ import annotations
@@ -15,32 +16,32 @@ from pyrqlite._facade.database_paths import DatabaseName, FileRedirect, real_pat
 
 
 def records_folder(route: FileRedirect) -> str:
-    """Return the folder of the records. It exists as long as the redirection."""
+    """Return the records directory, which exists for the lifetime of the redirection."""
     return f"{route.marker}-local"
 
 
 def watch_local_file(database: DatabaseName) -> None:
-    """Record a file that is not redirected, before it is opened. Warn if this run has written it."""
+    """Record a local file's state before its first open. On later opens, warn if it changed."""
     route = next(iter([*routes.values()]), None)
     if route is None or (path := real_path(database)) is None:
         return
-    from hashlib import sha256  # each redirected process imports this module
+    from hashlib import sha256  # lazy, to keep child startup fast
 
     record = os.path.join(records_folder(route), sha256(os.fsencode(path)).hexdigest())
     if os.path.exists(record):
         warn_if_written(record)
         return
-    # Another process may be faster, or the program has become another user.
+    # Another process may create the record first, or this process may have switched users.
     with suppress(OSError), open(record, "x") as file:
         json.dump([path, _state_of(path)], file)
 
 
 def warn_if_written(record: str) -> None:
-    """Warn if the file of this record has changed, unless a process has done that already."""
-    with suppress(OSError, ValueError), open(record) as file:  # it may be empty still
+    """Warn, once across all processes, if the recorded file has changed."""
+    with suppress(OSError, ValueError), open(record) as file:  # the record may still be empty
         path, first_state = json.load(file)
         if _state_of(path) not in ([], first_state):
-            os.mkdir(f"{record}-warned")  # fails for all but the first
+            os.mkdir(f"{record}-warned")  # succeeds only in the first process
             print(
                 f"pyrqlite: warning: the program has written {path}, which is not redirected, so that data "
                 "is only on this machine. If you need it, redirect the file to a cluster of its own",
@@ -50,10 +51,13 @@ def warn_if_written(record: str) -> None:
 
 
 def _state_of(path: str) -> list[int]:
-    """Return size and time of the file and its WAL. It opens neither: to close it would drop SQLite's locks."""
+    """Return the size and modification time of the database and its WAL.
+
+    The files are not opened, because closing them would release SQLite's POSIX locks.
+    """
     state = []
     for name in (path, f"{path}-wal"):
         with suppress(OSError):
-            if (status := os.stat(name)).st_size:  # a reader makes an empty WAL
+            if (status := os.stat(name)).st_size:  # ignore the empty WAL that readers create
                 state += [status.st_size, status.st_mtime_ns]
     return state

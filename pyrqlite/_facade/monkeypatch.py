@@ -1,6 +1,7 @@
-"""Put the stand-ins into `sqlite3` while files are redirected.
+"""Patch the proxy classes into `sqlite3` while any file is redirected.
 
-Each child process runs this when it starts, and many open no database. So nothing here imports the driver itself.
+Every child process runs this at startup, and many never open a database, so this module avoids
+importing the full driver.
 """
 
 from __future__ import annotations
@@ -27,12 +28,12 @@ from pyrqlite.errors import hides_locals
 
 VARIABLE = "PYRQLITE_REDIRECTS"
 PASSWORDS = "PYRQLITE_REDIRECT_PASSWORDS"
-_FACTORY_POSITION = 4  # among the arguments after the database
+_FACTORY_POSITION = 4  # index among the arguments after `database`
 
 
 @hides_locals
 def inherit() -> None:
-    """Take the routes of the parent process."""
+    """Load the parent process's redirections from the environment, and patch `sqlite3`."""
     passwords = json.loads(os.environ.get(PASSWORDS, "{}"))
     for path, (url, marker, state) in json.loads(os.environ[VARIABLE]).items():
         routes[path] = FileRedirect(url, passwords.get(path), marker, FileFingerprint(*state))
@@ -45,14 +46,14 @@ def patch() -> None:
 
 
 def _connect(database: DatabaseName, *arguments: Any, **options: Any) -> Any:
-    """Open a connection, as `sqlite3.connect` does: to a cluster if the file is redirected."""
+    """Open a connection like `sqlite3.connect`, using the cluster if the file is redirected."""
     if len(arguments) > _FACTORY_POSITION:
         factory = arguments[_FACTORY_POSITION]
     else:
         factory = options.get("factory", StandardConnection)
     if factory is StandardConnection or redirected_path(database) is not None:
         factory = with_stand_in(factory, Connection)
-    else:  # the stand-in does this itself
+    else:  # the proxy class would call this itself
         watch_local_file(database)
     return factory(database, *arguments, **options)
 

@@ -1,8 +1,11 @@
-"""The file at a redirected path. Programs ask whether it exists, and they copy, replace and delete it.
+"""Maintain a placeholder file at a redirected path, and detect changes to it.
 
-None of that reaches the cluster. So each `connect` compares the file with the state that the run knows: that at its
-start, or the one that a process of it has noted since. A file that is missing at the start tells nothing, because
-a new machine has none either. So a run that has deleted it, and has got no error, leaves a tombstone for the next.
+Applications check for, copy, replace and delete their database files, and none of these operations
+reaches the cluster. Each `connect` therefore compares the file with its last known fingerprint,
+which all processes in a run share through a marker file.
+
+A file that is missing at startup is normal on a new machine. If a run deletes the file and never
+receives an error for it, the run leaves a tombstone so that the next run can report the deletion.
 """
 
 from __future__ import annotations
@@ -21,9 +24,9 @@ from pyrqlite._facade.database_paths import FileFingerprint, FileRedirect, route
 from pyrqlite._sql.schema import PLACEHOLDER_ID, filter_user_objects
 from pyrqlite.errors import NotSupportedError, hides_locals
 
-_PAGE_SIZE = 512  # the smallest
-# Two pages, and a byte that SQLite ignores. So the size tells it from a database, without a read: that would
-# change the time of access, which `is_unchanged` needs.
+_PAGE_SIZE = 512  # SQLite's minimum
+# Two pages plus a byte that SQLite ignores. The odd size identifies a placeholder without reading
+# it, which would change the access time that `is_unchanged` relies on.
 _SIZE = 2 * _PAGE_SIZE + 1
 _CONTENT = f"""
     PRAGMA page_size = {_PAGE_SIZE};
@@ -32,16 +35,17 @@ _CONTENT = f"""
     SELECT 'This file has no data, and a copy of it is no backup. The data is on an rqlite cluster. '
         || 'To make a backup, run: pyrqlite backup URL FILE' AS note;
 """
-# SQLite only reads a file whose "write version" is above 2. So no program begins anew in it by mistake.
+# SQLite treats a file with a write version above 2 as read-only, which prevents accidental writes
+# to the placeholder.
 _WRITE_VERSION, _READ_ONLY = 18, 3
 _STATE_RECORD = struct.Struct("QQqQ")
-NO_FILE = FileFingerprint(0, 0, 0, 0)  # it is missing, or empty
-DELETED = FileFingerprint(0, _SIZE, 0, 0)  # no file has it
+NO_FILE = FileFingerprint(0, 0, 0, 0)  # a missing or empty file
+DELETED = FileFingerprint(0, _SIZE, 0, 0)  # never matches a real file
 _held: set[tuple[str, int]] = set()  # paths and inodes
 
 
 def make_placeholder(path: str) -> None:
-    """Write the placeholder, if the file is missing or empty. Do nothing if the folder is not ours."""
+    """Write the placeholder if the file is missing or empty, ignoring file system errors."""
     if has_content(path):
         return
     with closing(apsw.Connection(":memory:")) as database:
@@ -49,11 +53,11 @@ def make_placeholder(path: str) -> None:
         content = bytearray(database.serialize("main")).ljust(_SIZE, b"\0")
     content[_WRITE_VERSION] = _READ_ONLY
     with suppress(OSError), open(path, "ab", buffering=0) as file:
-        with suppress(ImportError, OSError):  # not each system has this lock
+        with suppress(ImportError, OSError):  # flock is not available everywhere
             import fcntl
 
             fcntl.flock(file, fcntl.LOCK_EX)
-        if not os.fstat(file.fileno()).st_size:  # of workers that start together, one writes
+        if not os.fstat(file.fileno()).st_size:  # another worker may have won the race
             file.write(content)
 
 
@@ -63,7 +67,7 @@ def has_content(path: str) -> bool:
 
 
 def may_have_data(path: str) -> bool:
-    """Return whether the file is more than a placeholder."""
+    """Return whether the file's size suggests a real database rather than a placeholder."""
     return _size_of(path) not in (0, _PAGE_SIZE, _SIZE)  # one page has no room for a table
 
 
@@ -75,7 +79,7 @@ def _size_of(path: str) -> int:
 
 
 def state_of(path: str) -> FileFingerprint:
-    """Return the state of the file, for a later comparison."""
+    """Return the file's fingerprint, or NO_FILE if it is missing or empty."""
     with suppress(OSError):
         if (status := os.stat(path)).st_size:
             return FileFingerprint(
@@ -91,21 +95,22 @@ def _checksum(path: str) -> int:
 
 
 def is_unchanged(path: str, known: FileFingerprint) -> bool:
-    """Return whether nobody has written, replaced or deleted the file. `touch` and `chmod` do not count."""
+    """Return whether the file still matches `known`, ignoring `touch` and `chmod`."""
     try:
         status = os.stat(path)
     except OSError:
         return known == NO_FILE
     if not status.st_size or (status.st_ino, status.st_size) != (known.inode, known.size):
         return not status.st_size and known == NO_FILE
-    # A program may copy its "backup" over the file, with the same bytes. Only `touch` sets both times.
+    # Restoring a "backup" of the placeholder writes identical bytes but must count as a change.
+    # Unlike a copy, `touch` also updates the access time.
     return status.st_mtime_ns == known.modified or (
         status.st_atime_ns >= status.st_mtime_ns and _checksum(path) == known.checksum
     )
 
 
 def recorded_state(route: FileRedirect) -> FileFingerprint | None:
-    """Return the state that a process has noted in the marker; None if there is none, or it cannot be read."""
+    """Return the fingerprint stored in the marker file, or None if it is unavailable."""
     with suppress(OSError, struct.error), open(route.marker, "rb") as marker:
         return FileFingerprint(*_STATE_RECORD.unpack_from(marker.read()))
     return None
@@ -113,7 +118,7 @@ def recorded_state(route: FileRedirect) -> FileFingerprint | None:
 
 @hides_locals
 def check_placeholder(path: str) -> None:
-    """Raise NotSupportedError if a program expects other data at a redirected path than its cluster has."""
+    """Raise NotSupportedError if a redirected file was changed in a way the cluster missed."""
     route = routes[path]
     recorded = recorded_state(route)
     if not is_unchanged(path, known := recorded or route.state):
@@ -142,12 +147,12 @@ def check_placeholder(path: str) -> None:
 def _has_old_tables(path: str, route: FileRedirect) -> bool:
     with closing(pyrqlite.connect(route.url, password=route.password, autocommit=True)) as cluster:
         has_any = cluster_has_tables(cluster)
-    # Meanwhile another process may have begun anew on the empty cluster.
+    # Another process may have just recreated the placeholder and set up the empty cluster.
     return has_any and not is_unchanged(path, recorded_state(route) or routes[path].state)
 
 
 def cluster_has_tables(connection: pyrqlite.Connection) -> bool:
-    """Return whether a cluster has tables or views of a user."""
+    """Return whether the cluster has any user tables or views."""
     from pyrqlite.admin._import.preflight import existing_tables
 
     replica = connection._session.database.replica
@@ -158,7 +163,7 @@ def cluster_has_tables(connection: pyrqlite.Connection) -> bool:
 
 
 def _record_state(path: str, route: FileRedirect) -> None:
-    """Tell this process and the others of the run which state the file has."""
+    """Record the file's current fingerprint for all processes in this run."""
     state = state_of(path)
     routes[path] = route._replace(state=state)
     _write_marker(route, _STATE_RECORD.pack(*state))
@@ -166,24 +171,24 @@ def _record_state(path: str, route: FileRedirect) -> None:
 
 
 def _write_marker(route: FileRedirect, content: bytes) -> None:
-    # It may be gone, or the program has become another user.
+    # The marker may have been removed, or the process may have switched users.
     with suppress(OSError), open(route.marker, "r+b") as marker:
         marker.write(content)
 
 
 def was_refused(route: FileRedirect) -> bool:
-    """Return whether a process of the run has got the error for a deleted file."""
+    """Return whether any process in this run has raised the deleted-file error."""
     return _size_of(route.marker) > _STATE_RECORD.size
 
 
 def leave_tombstone(path: str) -> None:
-    """Tell the next run that the program has deleted its file."""
+    """Record for the next run that the application deleted its database file."""
     with suppress(OSError), open(f"{path}-deleted", "w") as file:
         file.write("pyrqlite: a program has deleted its file, but the cluster has kept its data.\n")
 
 
 def take_tombstone(path: str) -> bool:
-    """Remove the tombstone, and return whether there was one."""
+    """Remove the tombstone and return whether it existed."""
     with suppress(OSError):
         os.remove(f"{path}-deleted")
         return True
@@ -191,9 +196,10 @@ def take_tombstone(path: str) -> bool:
 
 
 def hold(path: str, state: FileFingerprint) -> None:
-    """Keep the inode of the file in use. Else Linux gives its number to the next file, which then looks the same.
+    """Hold the file open so that Linux cannot reuse its inode number for a replacement file.
 
-    The descriptor is never closed: a daemon may have done that, and have another file under its number.
+    We never close the descriptor, because a daemonizing process may already have closed it and
+    reused its number.
     """
     if state != NO_FILE and (path, state.inode) not in _held and sys.platform == "linux":
         _held.add((path, state.inode))
@@ -202,6 +208,6 @@ def hold(path: str, state: FileFingerprint) -> None:
 
 
 def shell_quote(text: str) -> str:
-    """Quote a path or a URL for a command that the user will copy. cmd.exe knows no single quotes."""
+    """Quote a path or URL for a suggested shell command, using double quotes for cmd.exe."""
     quoted = shlex.quote(text)
     return f'"{text}"' if sys.platform == "win32" and quoted != text else quoted

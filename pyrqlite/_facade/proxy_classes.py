@@ -1,10 +1,10 @@
-"""Build the stand-ins for `sqlite3.Connection` and `sqlite3.Cursor`, whose objects use a file or a cluster.
+"""Build proxies for `sqlite3.Connection` and `sqlite3.Cursor` that use a file or a cluster.
 
-Programs subclass the standard classes, and call their methods by name: `sqlite3.Cursor.execute(self, ...)`. So each
-method of a stand-in forwards the call, to the C class or to an object of the driver. That object is separate, so
-that no attribute of a subclass can collide with one of the driver.
+Applications subclass the standard classes and call base methods explicitly, as in
+`sqlite3.Cursor.execute(self, ...)`. Each proxy method therefore forwards to either the C class or a
+wrapped driver object. Wrapping prevents subclass attributes from colliding with the driver's.
 
-The stand-ins themselves are in `proxy_connection.py` and `proxy_cursor.py`.
+The proxies are defined in `proxy_connection.py` and `proxy_cursor.py`.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from pyrqlite._facade.c_base_classes import DriverMarker, StandardConnection, St
 
 
 def forwarding(cls: type[Any]) -> type[Any]:
-    """Give a stand-in the methods and attributes of its C class that it does not have yet."""
+    """Class decorator that adds a forwarder for each C member the proxy does not override."""
     for name, member in vars(cls.__mro__[1]).items():
         if name in vars(cls) or (name.startswith("_") and name not in _SPECIAL_METHODS):
             continue
@@ -58,13 +58,16 @@ def _attribute(name: str, standard: Any) -> property:
 
 
 def driver_connection(connection: Any) -> Any:
-    """Return the driver's connection that this one is, or wraps; None if it is a connection to a file."""
+    """Return the underlying driver connection, or None for a connection to a local file."""
     is_own = isinstance(connection, DriverMarker) and isinstance(connection, StandardConnection)
     return connection if is_own else getattr(connection, "_pyrqlite", None)
 
 
 def with_stand_in(factory: Callable[..., Any], stand_in: Any) -> Callable[..., Any]:
-    """Return a factory of the program. If it is a subclass of a C class, the stand-in comes between the two."""
+    """Insert the proxy `stand_in` between an application's subclass and its C base class.
+
+    The C class itself is replaced by the proxy. Other factories are returned unchanged.
+    """
     if not isinstance(factory, type) or stand_in in factory.__mro__:
         return factory
     if issubclass(factory, DriverMarker):

@@ -1,6 +1,6 @@
-"""The stand-in for `sqlite3.Connection`: it opens a cluster if its file is redirected, else the file.
+"""A proxy for `sqlite3.Connection` that opens a cluster when the file is redirected.
 
-Each child of `pyrqlite run` imports this module at its start, so it must not import the driver until it is needed.
+Every child of `pyrqlite run` imports this module at startup, so it imports the driver lazily.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 @cache
 def _driver() -> Any:
-    """Return the module `sqlite3_connection`. It loads the whole driver, so we import it on first use."""
+    """Import `sqlite3_connection` on first use, because it loads the whole driver."""
     with fork_barrier():
         from pyrqlite._facade import sqlite3_connection
 
@@ -31,7 +31,7 @@ def _driver() -> Any:
 
 @forwarding
 class Connection(StandardConnection, metaclass=ABCMeta):
-    """A connection to a cluster if its file is redirected, else to the file."""
+    """A connection to a local file or, if the file is redirected, to its cluster."""
 
     _pyrqlite: driver.Connection | None = None
 
@@ -49,27 +49,27 @@ class Connection(StandardConnection, metaclass=ABCMeta):
             super().__init__(database, *arguments, **options)
 
     def cursor(self, factory: Any = Cursor) -> Any:
-        """Return a new cursor. `factory` makes one of another class."""
+        """Return a new cursor, created by `factory`."""
         if self._pyrqlite is None:
             return super().cursor(StandardCursor if factory is Cursor else factory)
         return make_cursor(self._pyrqlite, self, factory)
 
-    # In C these make their cursor without a call of `cursor`.
+    # The C versions of these methods bypass `cursor()`, so they need overrides.
 
     def execute(self, sql: str, parameters: Any = (), /) -> Any:
-        """Run one statement on a new cursor and return that."""
+        """Execute a statement on a new cursor and return the cursor."""
         return Connection.cursor(self).execute(sql, parameters)
 
     def executemany(self, sql: str, parameters: Any, /) -> Any:
-        """Run one statement for each set of parameters on a new cursor and return that."""
+        """Execute a statement once per parameter set on a new cursor and return the cursor."""
         return Connection.cursor(self).executemany(sql, parameters)
 
     def executescript(self, sql_script: str, /) -> Any:
-        """Run a script on a new cursor and return that."""
+        """Execute a script on a new cursor and return the cursor."""
         return Connection.cursor(self).executescript(sql_script)
 
     def backup(self, target: Any, **options: Any) -> None:
-        """Copy the database to that of another connection."""
+        """Copy this database into the `target` connection."""
         source = self._pyrqlite
         if source is not None:
             source.backup(driver_connection(target) or target, **options)
@@ -78,4 +78,4 @@ class Connection(StandardConnection, metaclass=ABCMeta):
 
 
 class ClusterMixin(Connection):
-    """What `pyrqlite.sqlite3.connect` adds to a subclass of the standard connection."""
+    """Mixed into custom connection classes by `pyrqlite.sqlite3.connect` to use the driver."""

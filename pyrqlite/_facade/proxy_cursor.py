@@ -1,6 +1,6 @@
-"""The stand-in for `sqlite3.Cursor`: it forwards each call to the C class, or to a cursor of the driver.
+"""A proxy for `sqlite3.Cursor` that forwards calls to the C class or to a driver cursor.
 
-Each child of `pyrqlite run` imports this module at its start, so it must not import the driver until it is needed.
+Every child of `pyrqlite run` imports this module at startup, so it imports the driver lazily.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 @cache
 def _driver() -> Any:
-    """Return the module `sqlite3_cursor`. It loads the whole driver, so we import it on first use."""
+    """Import `sqlite3_cursor` on first use, because it loads the whole driver."""
     with fork_barrier():
         from pyrqlite._facade import sqlite3_cursor
 
@@ -29,7 +29,7 @@ def _driver() -> Any:
 
 @forwarding
 class Cursor(StandardCursor, metaclass=ABCMeta):
-    """A cursor of either kind of connection."""
+    """A cursor on either a local file or a cluster."""
 
     _pyrqlite: driver.Cursor | None = None
 
@@ -55,7 +55,7 @@ class Cursor(StandardCursor, metaclass=ABCMeta):
 
 
 def make_cursor(inner: driver.HookedConnection, owner: Any, factory: Callable[[Any], Any]) -> Any:
-    """Return what `owner.cursor(factory)` returns, if `inner` is its connection to the cluster."""
+    """Implement `owner.cursor(factory)`, where `inner` is the underlying driver connection."""
     inner._session  # noqa: B018  (raises on a closed connection)
     cursor = with_stand_in(factory, Cursor)(owner)
     if not isinstance(cursor, StandardCursor):

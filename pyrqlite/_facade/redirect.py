@@ -1,7 +1,7 @@
-"""Let the standard `sqlite3` open a cluster in place of chosen files, in this process and in its children.
+"""Redirect selected `sqlite3` database files to a cluster, in this process and its children.
 
-Children get the routes in an environment variable. `startup/sitecustomize.py`, which Python finds on PYTHONPATH,
-reads it. The passwords are in another one: tools that print the environment hide it because of its name.
+Children inherit the routes through an environment variable, which `startup/sitecustomize.py` reads.
+Passwords use a separate variable, named so that tools which print the environment redact it.
 """
 
 from __future__ import annotations
@@ -48,12 +48,15 @@ _STARTUP = os.path.join(os.path.dirname(os.path.abspath(__file__)), "startup")
 
 
 class Redirection:
-    """A file that is redirected. It ends with its `with` block, by `close`, or with the process."""
+    """An active redirection from a SQLite file to a cluster.
+
+    It lasts until its `with` block exits, `close()` is called, or the process ends.
+    """
 
     @hides_locals
     def __init__(self, path: DatabaseName, url: str, password: Password = None) -> None:
         self._path = os.path.realpath(os.fsdecode(path))
-        self._owner: int | None = None  # the process that ends it and warns
+        self._owner: int | None = None  # PID of the process responsible for cleanup and warnings
         if not url.lower().startswith(("http://", "https://")):
             raise InterfaceError(
                 "a file can only be redirected to a cluster: the URL must start with http:// or "
@@ -88,13 +91,17 @@ class Redirection:
         os.mkdir(records_folder(routes[self._path]), 0o700)
         _publish()
         self._owner = os.getpid()
-        # It must not end there: other exit handlers may run later, and would write to the file.
+        # At exit, report but keep redirecting. Later exit handlers would otherwise write to the
+        # local file.
         atexit.register(self._report_in_owner)
         remark = ", which has tables already" if is_new_here else ""
         _print_message(f"{self._path} is redirected to {cluster}{remark}")
 
     def close(self) -> None:
-        """End the redirection; open connections stay on the cluster. Warn if nobody has opened the path."""
+        """End the redirection, and warn if the path was never opened.
+
+        Connections that are already open continue to use the cluster.
+        """
         atexit.unregister(self._report_in_owner)
         if os.getpid() == self._owner:
             self.report()
@@ -107,7 +114,7 @@ class Redirection:
             self.report()
 
     def report(self) -> None:
-        """Warn of what shows that the program's data is not on the cluster.
+        """Print warnings if the application's data may not have reached the cluster.
 
         :meta private:
         """
@@ -116,7 +123,7 @@ class Redirection:
         route = routes[self._path]
         recorded, has_marker = recorded_state(route), os.path.exists(route.marker)
         is_told = was_refused(route)
-        with suppress(OSError):  # it is gone, or the program has become another user
+        with suppress(OSError):  # already removed, or the process switched users
             os.remove(route.marker)
             folder = records_folder(route)
             for name in os.listdir(folder):
@@ -154,15 +161,16 @@ def _print_message(message: str) -> None:
 
 
 def _prepare_file(path: str, connection: pyrqlite.Connection, cluster: str) -> bool:
-    """Give a cluster with tables its placeholder, and the folders of that. Return whether there was none.
+    """Create the placeholder and its parent directories if the cluster has tables.
 
-    Raises OperationalError if the program would begin anew, although its file has data.
+    Return True if the cluster has tables and the file was missing or empty. Raise OperationalError
+    if the file has data but the cluster is empty.
     """
     from pyrqlite.admin._import.standalone_file import has_tables
 
     if cluster_has_tables(connection):
         is_missing = not has_content(path)
-        with suppress(OSError):  # the warning follows
+        with suppress(OSError):  # reported by the warning below
             os.makedirs(os.path.dirname(path), exist_ok=True)
         make_placeholder(path)
         if not has_content(path):
@@ -205,7 +213,7 @@ def _publish() -> None:
 
 @cache
 def guard_files() -> None:
-    """Keep modules from a redirected file which have taken `connect` from `sqlite3` before."""
+    """Block redirected files for code that imported `sqlite3.connect` before it was patched."""
     sys.addaudithook(_refuse_file)
 
 

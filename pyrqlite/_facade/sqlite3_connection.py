@@ -1,4 +1,4 @@
-"""The connection of `pyrqlite.sqlite3`: the driver's, with the methods that only `sqlite3` has."""
+"""The `pyrqlite.sqlite3` connection class."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ from pyrqlite._sql.statement import parse
 from pyrqlite.errors import hides_locals
 from pyrqlite.options import LEGACY_TRANSACTION_CONTROL, allow_foreign_keys, make_options
 
-# The server is built with SQLite's defaults. Newer versions allow more arguments of a function.
+# rqlite is built with SQLite's default limits. Newer versions allow more function arguments.
 _LIMITS = {
     sqlite3.SQLITE_LIMIT_LENGTH: 1_000_000_000,
     sqlite3.SQLITE_LIMIT_SQL_LENGTH: 1_000_000_000,
@@ -48,21 +48,21 @@ _LIMITS = {
     sqlite3.SQLITE_LIMIT_TRIGGER_DEPTH: 1_000,
     sqlite3.SQLITE_LIMIT_WORKER_THREADS: 0,
 }
-# The options of `setconfig`, by SQLite's numbers: Python 3.11 has no names for them.
+# SQLITE_DBCONFIG codes, spelled as numbers because Python 3.11 has no constants for them.
 _FOREIGN_KEYS, _LEGACY_ALTER_TABLE, _QUOTED_STRINGS, _QUOTED_STRINGS_IN_DDL = 1002, 1012, 1013, 1014
 _PRAGMAS = {_FOREIGN_KEYS: "foreign_keys", _LEGACY_ALTER_TABLE: "legacy_alter_table"}
-# The server's value, which no client can change: triggers, reset, writable schema, views.
+# Options fixed by the server: ENABLE_TRIGGER, RESET_DATABASE, WRITABLE_SCHEMA and ENABLE_VIEW.
 _FIXED = {1003: True, 1009: False, 1011: False, 1015: True}
-# These tune or protect a local file, and change no result. With their defaults.
+# Defaults for options that only tune or protect a local file and do not affect results.
 _HARMLESS = dict.fromkeys((1004, 1005, 1006, 1007, 1008, 1010, 1016), False) | {1017: True}
 
 
 class Connection(HookedConnection, StandardConnection, DriverMarker):  # type: ignore[misc]  # all methods are the driver's
-    """The driver's connection, with the methods that only `sqlite3` has."""
+    """A driver connection that also implements the `sqlite3.Connection` interface."""
 
     _cursor_class: ClassVar[type[Cursor]] = Cursor
     _interface = "pyrqlite.sqlite3"
-    # These hide those of the C part.
+    # Shadow the C base class's descriptors.
     row_factory: Any = None
     text_factory: Callable[[bytes], Any] = str
 
@@ -81,7 +81,7 @@ class Connection(HookedConnection, StandardConnection, DriverMarker):  # type: i
         autocommit: int = LEGACY_TRANSACTION_CONTROL,
         **options: Any,
     ) -> None:
-        """Open the connection: `connect` describes the arguments."""
+        """Open the connection. See `pyrqlite.sqlite3.connect` for the arguments."""
         init_connection(self)
         if autocommit not in (True, False, LEGACY_TRANSACTION_CONTROL):
             raise ValueError(
@@ -118,13 +118,13 @@ class Connection(HookedConnection, StandardConnection, DriverMarker):  # type: i
         client.is_read_only, client.is_redirected = target.is_read_only, redirected_path
 
     def cursor(self, factory: Any = None, *arguments: Any, **options: Any) -> Any:
-        """Return a new cursor. `factory` may be a subclass of this module's `Cursor`, or of the standard one."""
+        """Return a new cursor. `factory` may subclass either our `Cursor` or `sqlite3.Cursor`."""
         if factory is None:
             return super().cursor(None, *arguments, **options)  # type: ignore[call-overload]
         return make_cursor(self, self, factory)
 
     def commit(self) -> None:
-        """Apply the open transaction. The errors are those of `pyrqlite.Connection.commit`."""
+        """Commit the open transaction. See `pyrqlite.Connection.commit` for possible errors."""
         self._allow_end("COMMIT")
         super().commit()
 
@@ -134,7 +134,7 @@ class Connection(HookedConnection, StandardConnection, DriverMarker):  # type: i
         super().rollback()
 
     def _check_for_server(self, query: str) -> None:
-        """Raise an error unless the authorizer allows all of a query that no cursor of this module runs."""
+        """Authorize a query that bypasses our cursor, and so cannot honour SQLITE_IGNORE."""
         if self._run(self._checks.check(self._session, parse(query))):
             raise pyrqlite.NotSupportedError(
                 "the authorizer returned SQLITE_IGNORE, which is supported only by execute(): "
@@ -143,18 +143,19 @@ class Connection(HookedConnection, StandardConnection, DriverMarker):  # type: i
 
     @property
     def total_changes(self) -> int:
-        """How many rows this connection has inserted, updated and deleted.
+        """The number of rows inserted, updated or deleted through this connection.
 
-        After a write whose count is not known, as to a virtual table, this is not an int. You can still subtract
-        and compare two values that have no such write between them. Any other use raises NotSupportedError.
+        After a write with an unknown row count, such as a write to a virtual table, the value is no
+        longer an int. You can still subtract or compare two values if no such write occurred
+        between them. Any other use raises NotSupportedError.
         """
         return cast(int, self._total_changes.read(self._session))
 
     def set_trace_callback(self, trace_callback: Callable[[str], object] | None) -> None:
-        """Have a function called with each statement, before it runs."""
+        """Register a callback that receives each statement's SQL before it runs."""
         self._trace = trace_callback
 
-    # Copies of the database
+    # Backup and serialization
 
     @contextmanager
     def _backup_file(self) -> Iterator[str]:
@@ -173,7 +174,7 @@ class Connection(HookedConnection, StandardConnection, DriverMarker):  # type: i
 
     @contextmanager
     def _copy(self) -> Iterator[Path]:
-        """Copy the database to a temporary file, without the tables of the driver."""
+        """Copy the database to a temporary file, without the driver's internal tables."""
         with fork_barrier():
             from pyrqlite.admin._import.standalone_file import make_plain
 
@@ -182,19 +183,32 @@ class Connection(HookedConnection, StandardConnection, DriverMarker):  # type: i
             yield Path(file)
 
     def backup(self, target: Any, **options: Any) -> None:
-        """Copy the database to a connection of `sqlite3`, or of this module. `options` are those of `sqlite3`.
+        """Copy this database into another connection.
 
-        Raises ProgrammingError if a transaction is open, and the errors of `Admin.backup` and `Admin.load`.
+        See `Admin.backup` and `Admin.load` for errors during the transfer.
+
+        Args:
+            target: A `sqlite3` or `pyrqlite.sqlite3` connection.
+            **options: Passed to `sqlite3.Connection.backup`.
+
+        Raises:
+            ~pyrqlite.ProgrammingError: A transaction is open.
         """
         # The standard library only copies pages here: its SQLite may be too old to read the schema.
         with self._copy() as file, closing(StandardConnection(file)) as copy:
             copy_pages(copy, target, options)
 
     def iterdump(self, *, filter: str | None = None) -> Generator[str, None, None]:
-        """Yield the statements that make the same database. `filter` is a LIKE pattern for names.
+        """Yield the SQL statements that recreate the database.
 
-        Raises ProgrammingError if a transaction is open, DatabaseError if the authorizer does not let it read all
-        of these tables, and the errors of `Admin.backup`.
+        See `Admin.backup` for errors during the download.
+
+        Args:
+            filter: A LIKE pattern for the names of the objects to dump.
+
+        Raises:
+            ~pyrqlite.ProgrammingError: A transaction is open.
+            ~pyrqlite.DatabaseError: The authorizer denies access to a selected table.
         """
         with fork_barrier():
             from pyrqlite.admin._backup.sql_dump import dump
@@ -213,35 +227,45 @@ class Connection(HookedConnection, StandardConnection, DriverMarker):  # type: i
     def serialize(self, *, name: str = "main") -> bytes:
         """Return the database as the bytes of a SQLite file.
 
-        Raises ProgrammingError if a transaction is open, and the errors of `Admin.backup`.
+        See `Admin.backup` for errors during the download.
+
+        Raises:
+            ~pyrqlite.ProgrammingError: A transaction is open.
         """
         _check_main(name)
-        self._checks.allow(sqlite3.SQLITE_PRAGMA, "page_count")  # as SQLite asks
+        self._checks.allow(sqlite3.SQLITE_PRAGMA, "page_count")  # SQLite makes the same check
         with self._copy() as file:
             return file.read_bytes()
 
     def deserialize(self, data: Any, /, *, name: str = "main") -> None:
-        """Replace the database by the bytes of a SQLite file, for all clients.
+        """Replace the database with `data`, the bytes of a SQLite file.
 
-        Raises ProgrammingError if a transaction is open, and the errors of `Admin.load`.
+        This affects every client of the cluster. See `Admin.load` for errors during the upload.
+
+        Raises:
+            ~pyrqlite.ProgrammingError: A transaction is open.
         """
         _check_main(name)
         _load(self, io.BytesIO(data))
 
     def getlimit(self, category: int, /) -> int:
-        """Return a limit of SQLite, such as `SQLITE_LIMIT_VARIABLE_NUMBER`; ProgrammingError if there is none."""
+        """Return a SQLite limit, such as `SQLITE_LIMIT_VARIABLE_NUMBER`.
+
+        Raises:
+            ~pyrqlite.ProgrammingError: `category` is unknown.
+        """
         if category not in _LIMITS:
             raise pyrqlite.ProgrammingError("'category' is out of bounds")
         return _LIMITS[category]
 
     def setlimit(self, category: int, limit: int, /) -> int:
-        """Return the limit, and do not change it: it belongs to the server."""
+        """Return the current limit without changing it. Limits are fixed by the server."""
         return self.getlimit(category)
 
     if sys.version_info >= (3, 12):
 
         def getconfig(self, op: int, /) -> bool:
-            """Return an option of `setconfig`; ValueError if there is none."""
+            """Return a `SQLITE_DBCONFIG_*` option. Raise ValueError if `op` is unknown."""
             if op in _PRAGMAS:
                 return bool(pyrqlite.Cursor(self).execute(f"PRAGMA {_PRAGMAS[op]}").fetchone()[0])
             if op in (_QUOTED_STRINGS, _QUOTED_STRINGS_IN_DDL):
@@ -251,9 +275,13 @@ class Connection(HookedConnection, StandardConnection, DriverMarker):  # type: i
             return (_FIXED | self._config)[op]
 
         def setconfig(self, op: int, enable: bool = True, /) -> bool:
-            """Set an option such as `SQLITE_DBCONFIG_DQS_DML`. Those that only tune or protect a file do nothing.
+            """Set a connection option, such as `SQLITE_DBCONFIG_DQS_DML`.
 
-            Raises NotSupportedError if the server would have to change, and ValueError if there is no such option.
+            Options that only tune or protect a local file are accepted but have no effect.
+
+            Raises:
+                ~pyrqlite.NotSupportedError: The option is fixed by the server.
+                ValueError: `op` is unknown.
             """
             enable = bool(enable)
             if op == _FOREIGN_KEYS:
@@ -271,27 +299,33 @@ class Connection(HookedConnection, StandardConnection, DriverMarker):  # type: i
                 )
             return enable
 
-    # What calls the program
+    # Callbacks
 
     def set_authorizer(self, authorizer_callback: Authorizer | None) -> None:
-        """Have a function allow or deny the actions of each statement. That costs one more read for each.
+        """Register a callback that allows or denies each action in a statement.
 
-        A statement raises NotSupportedError if the function answers SQLITE_IGNORE and it is not a query.
+        This adds one read per statement. SQLITE_IGNORE is supported only in queries; in other
+        statements it raises NotSupportedError. See
+        https://www.sqlite.org/c3ref/set_authorizer.html.
         """
         self._session  # noqa: B018
         self._checks.authorizer = authorizer_callback
 
     def set_progress_handler(self, progress_handler: Callable[[], Any] | None, n: int) -> None:
-        """Have a function called while a statement waits for the server. If it returns True, that `interrupt`s.
+        """Register a callback to run periodically while a statement waits for the server.
 
-        It is called after the time that SQLite takes for `n` instructions, but at most 100 times a second.
+        A true return value interrupts the statement. The interval approximates `n` SQLite VM
+        instructions, with at most 100 calls per second.
         """
         self._session  # noqa: B018
         self._interrupts.handler = progress_handler if n > 0 else None
         self._interrupts.instructions = n
 
     def interrupt(self) -> None:
-        """Let the statements that other threads run now raise OperationalError. A write that was sent goes on."""
+        """Interrupt statements that other threads are running on this connection.
+
+        They raise OperationalError. A write that has already been sent runs to completion.
+        """
         self._session  # noqa: B018
         self._interrupts.calls += 1
 
@@ -302,7 +336,7 @@ class Connection(HookedConnection, StandardConnection, DriverMarker):  # type: i
         """Do nothing: rqlited loads extensions when it starts, with -extensions-path."""
 
     def blobopen(self, table: str, column: str, row: int, /, **options: Any) -> NoReturn:
-        """Raise NotSupportedError: a value is read and written as a whole."""
+        """Raise NotSupportedError, because rqlite has no incremental blob I/O."""
         raise pyrqlite.NotSupportedError(
             "blobopen() is not supported on a cluster: read the blob with SELECT (use substr() "
             "for a slice) and write it with UPDATE"
@@ -321,7 +355,7 @@ def _load(target: pyrqlite.Connection, file: Path | io.BytesIO) -> None:
 
 
 def copy_pages(source: StandardConnection, target: Any, options: Mapping[str, Any]) -> None:
-    """Copy the database of a standard connection to that of any connection."""
+    """Back up a standard `sqlite3` connection into a standard or pyrqlite connection."""
     if not isinstance(target, pyrqlite.Connection):
         StandardConnection.backup(source, target, **options)
         return

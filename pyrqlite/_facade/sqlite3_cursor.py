@@ -1,4 +1,4 @@
-"""The cursor of `pyrqlite.sqlite3`. It adds the authorizer, interrupts and the values of that module."""
+"""The `pyrqlite.sqlite3` cursor, which adds authorization, interrupts and `sqlite3` adapters."""
 
 from __future__ import annotations
 
@@ -31,16 +31,16 @@ from pyrqlite.errors import OperationalError
 from pyrqlite.options import LEGACY_TRANSACTION_CONTROL
 from pyrqlite.types import Converter
 
-# Set the fields of a cursor's C part, which `sqlite3.Row` reads.
+# These helpers set the C-level cursor fields that `sqlite3.Row` reads.
 
 
 class _Scratch(StandardConnection):
     def __del__(self) -> None:
-        self.close()  # not earlier: programs write when they exit
+        self.close()  # as late as possible, because exit handlers may still use cursors
 
 
 class _Describer:
-    """An empty database that belongs to the C part of all cursors, and runs nothing but `describe`."""
+    """An empty database that backs the C base of every cursor and only allows `describe`."""
 
     _lock: Any
 
@@ -54,13 +54,13 @@ class _Describer:
         self._connection.set_authorizer(lambda *_: self._verdict)
 
     def init_cursor(self, cursor: StandardCursor) -> None:
-        """Set the fields of a cursor's C part."""
+        """Initialize the cursor's C base class."""
         with self._lock:
             StandardCursor.__init__(cursor, self._connection)
-            self._connection.cursor()  # only this call forgets the cursors that are gone
+            self._connection.cursor()  # makes sqlite3 prune its references to dead cursors
 
     def describe(self, cursor: StandardCursor, names: Sequence[str]) -> None:
-        """Give a cursor's C part these columns. `sqlite3.Row` reads its keys there."""
+        """Set the C-level column names, from which `sqlite3.Row` takes its keys."""
         columns = ",".join(f"NULL AS {quote_name(name)}" for name in names)
         with self._lock:
             self._verdict = sqlite3.SQLITE_OK
@@ -75,7 +75,7 @@ init_cursor, describe = _describer.init_cursor, _describer.describe
 
 
 class HookedConnection(pyrqlite.Connection):
-    """What a cursor needs of the connection of `pyrqlite.sqlite3`: the hooks that watch each statement."""
+    """The connection state that cursors use for tracing, authorization and interrupts."""
 
     _path: str | None
     _trace: Callable[[str], object] | None
@@ -88,20 +88,24 @@ class HookedConnection(pyrqlite.Connection):
             self._checks.allow(sqlite3.SQLITE_TRANSACTION, verb)
 
     def _call_trace(self, statement: str) -> None:
-        """Call the function that `set_trace_callback` has set. Its errors do not stop the program."""
+        """Call the trace callback, ignoring any exception it raises."""
         if self._trace is not None:
             with suppress(Exception):  # as in `sqlite3`
                 self._trace(statement)
 
 
 class Cursor(pyrqlite.Cursor, StandardCursor, DriverMarker):  # type: ignore[misc]  # all methods are the driver's
-    """The driver's cursor. As in `sqlite3`, a statement without a result has no rows, and that is no error."""
+    """A `sqlite3`-compatible cursor.
+
+    As in `sqlite3`, fetching after a statement with no result set returns no rows instead of
+    raising an error.
+    """
 
     _connection: HookedConnection
     _uses_replica_fast_path = False
-    # The names that its C part has.
+    # The column names last passed to `describe`.
     _described: tuple[str, ...] | None = None
-    # These hide those of the C part.
+    # Shadow the C base class's descriptors.
     rowcount = -1
     row_factory: Any = None
 
@@ -115,7 +119,7 @@ class Cursor(pyrqlite.Cursor, StandardCursor, DriverMarker):  # type: ignore[mis
         if not isinstance(operation, str):
             operation, parameters = bind_template(operation, parameters)
         self._begin(operation, options)
-        shared = None  # an equivalent statement that is cached for many lengths
+        shared = None  # an equivalent statement, cached independently of list lengths
         if not self._connection._checks.has_any:
             shared = first_row(operation, parameters)
             if shared is None and (padded := pad_lists(operation, parameters)):
@@ -144,7 +148,10 @@ class Cursor(pyrqlite.Cursor, StandardCursor, DriverMarker):  # type: ignore[mis
         return options_of_call
 
     def _watched(self, statement: Statement, run: Flow[None]) -> Flow[None]:
-        """Run a statement until it is interrupted. As in SQLite, an interrupted write ends its transaction."""
+        """Run a statement interruptibly.
+
+        As in SQLite, interrupting a write rolls back its transaction.
+        """
         progress, client = (
             ProgressMonitor(self._connection._interrupts),
             state_of(self._connection._session),
@@ -170,10 +177,11 @@ class Cursor(pyrqlite.Cursor, StandardCursor, DriverMarker):  # type: ignore[mis
         if authorizer is None and as_in_file(
             statement, connection._path, has_keys, client.has_tables
         ):
-            # `statement` may be padded, and the parameters are not.
+            # Parse the original text, because `statement` may have padded IN lists that do not
+            # match the parameters.
             text = as_in_file(parse(text), connection._path, has_keys, client.has_tables) or text
         run = partial(super()._execute, text, parameters, options)
-        outer, client.authorizer = client.authorizer, authorizer  # a function may run a statement
+        outer, client.authorizer = client.authorizer, authorizer  # callbacks can re-enter
         try:
             if options.get("queue", self._defaults.queue):
                 yield from run()
@@ -189,7 +197,7 @@ class Cursor(pyrqlite.Cursor, StandardCursor, DriverMarker):  # type: ignore[mis
         yield from super()._executemany(write.text, rows, options)
 
     def _check(self, statement: Statement) -> Flow[bool]:
-        """Raise the error of a statement that may not run. Return whether the authorizer hides some of it."""
+        """Raise if the statement is not allowed. Return True if SQLITE_IGNORE applies to it."""
         connection = self._connection
         session, checks = connection._session, connection._checks
         if not checks.has_any:
@@ -226,7 +234,7 @@ class Cursor(pyrqlite.Cursor, StandardCursor, DriverMarker):  # type: ignore[mis
         return self
 
     def _one_by_one(self, script: str) -> Flow[None]:
-        cursor = Cursor(self._connection)  # nobody sees the results
+        cursor = Cursor(self._connection)  # a throwaway cursor discards the results
         for statement in split(script):
             yield from cursor._execute(statement, None, {})
 

@@ -1,4 +1,4 @@
-"""`Connection.total_changes`, also for programs that read it before and after each statement."""
+"""Emulate `Connection.total_changes`, including before-and-after comparisons of its value."""
 
 from __future__ import annotations
 
@@ -27,9 +27,10 @@ def _binary_operator(operation: Callable[[int, int], Any]) -> Callable[..., Any]
 
 
 class PartialCount:
-    """The count since a write whose own count is not known: the gap.
+    """The number of changes since a *gap*, a write whose row count is unknown.
 
-    Two with the same gap can be subtracted and compared. Any other use raises NotSupportedError.
+    Two counts that follow the same gap can be subtracted and compared. Any other use raises
+    NotSupportedError.
     """
 
     def __init__(self, gap: object, count: int) -> None:
@@ -46,14 +47,14 @@ class PartialCount:
 
 
 class TotalChanges:
-    """The count of one connection."""
+    """Tracks `total_changes` for one connection."""
 
     def __init__(self) -> None:
         self._is_read = False
         self._gap: object | None = None
 
     def read(self, session: EngineSession) -> int | PartialCount:
-        """Return the count. After a gap, the connection counts from 0 again."""
+        """Return the total, or a PartialCount if an earlier write's row count is unknown."""
         self._is_read = True
         if session.state.total_changes is None:
             session.state.total_changes, self._gap = 0, object()
@@ -61,7 +62,7 @@ class TotalChanges:
         return count if self._gap is None else PartialCount(self._gap, count)
 
     def hide_from(self, session: EngineSession, sql: str) -> None:
-        """Keep a count that has a gap from the SQL function `total_changes()`."""
+        """Mark a partial count as unknown if `sql` calls `total_changes()`."""
         trees = () if self._gap is None else (parse(text).tree for text in split(sql))
         if any("total_changes" in operations_in(each) for each in trees):
             session.state.total_changes = None
@@ -69,7 +70,10 @@ class TotalChanges:
     def counted(
         self, session: EngineSession, statement: Statement, run: Callable[[], Flow[object]]
     ) -> Flow[None]:
-        """Run a statement. Only a transaction counts the rows of triggers and foreign keys, so it may get one."""
+        """Run a statement, wrapping it in a transaction if an exact count requires that.
+
+        Rows changed by triggers and foreign key actions are only counted inside a transaction.
+        """
         if not (yield from self._needs_transaction(session, statement)):
             yield from run()
             return
@@ -86,5 +90,6 @@ class TotalChanges:
         if not (self._is_read and is_alone and statement.kind is StatementKind.WRITE):
             return False
         write = WritePlan.of(statement, (yield from current_schema(session)))
-        # A transaction cannot keep the rows before a failure.
+        # OR FAIL keeps the rows written before an error, but the wrapping transaction would roll
+        # them back.
         return write.counts.has_side_effects and write.resolution != "FAIL"

@@ -1,12 +1,12 @@
 """Read the change log, for the change feed and for the replica.
 
-Triggers append the keys of changed rows to a table. A reader fetches these keys and their current rows in one
-snapshot. A reset in the log means that a table has to be read again in full.
+Triggers append the keys of changed rows to a log table. A reader fetches those keys and their
+current rows in one snapshot. A *reset* entry means that a whole table must be read again.
 
-    enable_tracking    install and drop the triggers
-    log_reader         read the log in pages, and detect a position that it no longer continues
-    initial_snapshot   read all rows of a table, for a new feed or after a reset
-    change_stream      merge both into a sequence of `Change` objects
-    position           where a feed resumes, and the text that programs save
-    feed_base          the buffering and polling that the blocking feed and the asyncio feed share
+    enable_tracking    installs and drops the triggers
+    log_reader         reads the log in pages and detects invalid positions
+    initial_snapshot   reads a whole table, for a new feed or after a reset
+    change_stream      merges log pages and snapshots into a sequence of `Change` objects
+    position           serializes feed positions as resume tokens
+    feed_base          buffers and polls for the sync and asyncio feeds
 """

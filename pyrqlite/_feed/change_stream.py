@@ -1,7 +1,8 @@
-"""Turn the log into a feed: changed rows in the order of the log, and after each reset all rows of its table.
+"""Turn the change log into a stream of `Change` objects.
 
-A reset is handled at its place in the log, and earlier changes of its table are left out. Each change gets the
-position from which all later ones would come again.
+Changed rows are emitted in log order. A reset is followed by all rows of its table, and earlier
+changes to that table are skipped. Each change carries the position from which a feed resumes with
+the next change.
 """
 
 from __future__ import annotations
@@ -31,25 +32,26 @@ from pyrqlite._transport.sans_io import Flow, Sleep
 from pyrqlite.errors import AccessDeniedError, OperationalError, PositionLostError, ProgrammingError
 from pyrqlite.row import Row
 
-# A client that changes the schema renews the triggers next. A read-only user waits for that, in these seconds.
+# Retry delays in seconds. A read-only user cannot refresh the triggers after DDL, and waits for the
+# client that ran the DDL to refresh them.
 _RENEWAL_DELAYS = (0.1, 0.4, 1.5, 3.0)
-# In place of a position: begin at the end of the log, without the rows that exist.
+# A special position that starts at the end of the log and skips existing rows.
 NOW = "now"
 
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """The latest state of a row, or the reset of a table."""
+    """A change feed event: the latest state of a row, or a table reset."""
 
-    #: The name of the table, as the schema spells it.
+    #: The table name, as spelled in the schema.
     table: str
-    #: The values of the primary key, or the rowid if there is none. It is empty for a reset.
+    #: The primary key values, or the rowid if the table has no primary key. Empty for a reset.
     key: tuple[Any, ...]
-    #: All columns, as they are stored. None if the row is gone, and for a reset.
+    #: The row's stored values. None for a deleted row or a reset.
     row: Row | None
-    #: Forget all rows of this table. Those that it has follow.
+    #: If true, discard your copy of this table. The feed sends the table's current rows next.
     is_reset: bool
-    #: Save it when you have handled this change, and pass it as `after`.
+    #: The resume token. Save it after handling this change, and pass it as `after` to resume.
     position: str
 
 
@@ -65,7 +67,7 @@ class _ChangeEntry(NamedTuple):
 
 
 class _FeedTable:
-    """What the feed fetches of a table: also its generated columns."""
+    """The keys and columns that the feed fetches from a table, including generated columns."""
 
     def __init__(self, table: Table) -> None:
         self.name = table.name
@@ -86,14 +88,14 @@ def _key_in(values: tuple[Any, ...], table: LoggedTable) -> tuple[Any, ...]:
 
 
 class FeedReader:
-    """Reads a feed in batches. If a read fails or is interrupted, the next one goes on without a gap."""
+    """Reads a feed in batches. A failed or interrupted read can be retried without a gap."""
 
     def __init__(self, after: str | None, tables: Sequence[str] | None) -> None:
         self._names = None if tables is None else tuple(dict.fromkeys(map(fold, tables)))
         self._tables: dict[str, _FeedTable] = {}
-        # None until the schema is loaded, and when it has changed.
+        # None whenever the schema needs to be loaded.
         self._log: LogReader | None = None
-        # The schema was loaded after the reset with this `seq`.
+        # The `seq` of the latest reset that the loaded schema accounts for.
         self._known_reset = 0
         self.begins_now = after == NOW
         self.position = (
@@ -112,11 +114,11 @@ class FeedReader:
         return position._replace(tables=names, anchor=position.anchor if has_same_tables else None)
 
     def begin(self, session: Session) -> Flow[None]:
-        """Track the tables, and give a new feed its position. `read` does so too if it is needed."""
+        """Track the tables and set a new feed's start position. `read` also does this lazily."""
         self.position, self._log = yield from self._follow_schema(session)
 
     def read(self, session: Session) -> Flow[tuple[list[Change], bool]]:
-        """Return the next changes, perhaps none, and whether the log has no more."""
+        """Return the next batch, which may be empty, and whether the feed has caught up."""
         for _ in range(MAX_PREPARATIONS):
             try:
                 if self._log is None or self.position is None:
@@ -144,7 +146,7 @@ class FeedReader:
         raise OperationalError("the schema changes too often to read the feed: try again later")
 
     def _skip_other_tables(self, session: Session) -> Flow[bool]:
-        """Move past what the log has dropped, if none of it was about our tables. Return whether that was so."""
+        """Skip trimmed log entries if they only concern other tables. Return True on success."""
         position = self.position
         if position is None or position.subset is None:
             return False
@@ -154,7 +156,7 @@ class FeedReader:
         return log is not None
 
     def _follow_schema(self, session: Session) -> Flow[tuple[FeedPosition, LogReader]]:
-        """Load the schema. Return the position for that, and a reader of its tables."""
+        """Load the schema, and return the updated position and a matching log reader."""
         schema = yield from _schema_with_triggers(session)
         position = self.position
         if position is None:
@@ -188,7 +190,7 @@ class FeedReader:
         return position, LogReader({name: each.logged for name, each in self._tables.items()})
 
     def _check_resets(self, resets: Mapping[str, int]) -> None:
-        """Raise NewSchemaError for a new reset: after a restore, another schema may have the same version."""
+        """Force a schema reload after a new reset, since a restore can reuse a schema version."""
         if (last := max(resets.values(), default=0)) > self._known_reset:
             self._known_reset = last
             raise NewSchemaError
@@ -202,7 +204,8 @@ class FeedReader:
             if self._names is None or fold(name) in self._names
         )
         stop = min([page.position.seq, *(seq for seq, _ in resets)])
-        # If the changes of a half handled row are others now, a later row of the log gives them all again.
+        # Skipping `handled` changes is safe: if the rows have changed since, a later log entry
+        # emits them all again.
         entries = sorted(
             (seq, number, entry)
             for name in page.changes.keys() - {fold(name) for _, name in resets}
@@ -223,7 +226,7 @@ class FeedReader:
             table = self._tables.get(fold(name))
             if table is not None and table.name == name:
                 after = after._replace(copy=CopyProgress(fold(name), "one", ()))
-        # Each position is that before the next change.
+        # Each change carries the position just before the next change.
         positions = [*(at(seq - 1, number) for seq, number, _ in entries[1:]), after]
         return [
             entry.at(each) for (*_, entry), each in zip(entries, positions, strict=False)
@@ -245,7 +248,7 @@ class FeedReader:
         names = self._to_copy(copy)
         if copy != copy.with_done(
             names[: copy.done]
-        ):  # in the new order, going on might skip a table
+        ):  # the table order changed, so resuming could skip a table
             copy = CopyProgress("", copy.which)
         if copy.done == len(names):
             return [], before._replace(copy=None)
@@ -263,7 +266,7 @@ class FeedReader:
             )
 
         following = at(None, copy.with_done(names[: copy.done + 1]))
-        if name in map(fold, head.resets):  # it is copied when the feed gets there
+        if name in map(fold, head.resets):  # the table will be copied when its reset is reached
             return [], following
         changes = [_ChangeEntry(table.name).at(at(()))] if after is None else []
         changes += (table.entry(row).at(at(_key_in(row, table.order))) for row in rows)
@@ -278,7 +281,7 @@ class FeedReader:
 
 
 def _schema_with_triggers(session: Session) -> Flow[Schema]:
-    """Load the schema without a Raft entry: a program may open a feed for each poll."""
+    """Load the schema without a Raft entry, since applications may open a feed for each poll."""
     for delay in _RENEWAL_DELAYS:
         try:
             return (yield from renewed_schema(session, "linearizable"))

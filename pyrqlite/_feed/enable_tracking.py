@@ -1,6 +1,6 @@
-"""Start and stop tracking tables: install or drop the triggers that write the change log.
+"""Start and stop tracking tables, by installing or dropping the change log triggers.
 
-Changes of an untracked table reach neither a feed nor a replica.
+Feeds and replicas only see changes to tracked tables.
 """
 
 from __future__ import annotations
@@ -21,10 +21,11 @@ from pyrqlite.errors import ProgrammingError
 
 
 def track(session: Session, table: str | None = None) -> Flow[Schema]:
-    """Give a table its triggers; for None, all tables, also later ones. Return the schema after that.
+    """Track `table`, or all current and future tables if None, and return the new schema.
 
-    The database also gets its number. `schema_cache.tracked_names.has_all` tells whether all are tracked already.
-    Raises ProgrammingError if the table cannot be tracked, AccessDeniedError without `query` and `execute`.
+    Also assigns the database ID. To check whether all tables are already tracked, use
+    `schema_cache.tracked_names.has_all`. Raises ProgrammingError if the table cannot be tracked,
+    and AccessDeniedError without the `query` and `execute` permissions.
     """
     schema = yield from renewed_schema(session)
     if table is not None:
@@ -42,8 +43,8 @@ def track(session: Session, table: str | None = None) -> Flow[Schema]:
 
 
 def untrack(session: Session, table: str | None = None) -> Flow[Schema]:
-    """Drop the triggers of a table; for None, of all tables. The log goes with the last of them."""
-    yield from renewed_schema(session)  # a renamed table gets its name
+    """Stop tracking `table`, or all tables if None. Untracking the last table drops the log."""
+    yield from renewed_schema(session)  # pick up table renames first
     return (yield from _change_names(session, tracked_tables.untrack(table)))
 
 

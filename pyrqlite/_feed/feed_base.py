@@ -1,7 +1,7 @@
-"""The buffering and polling that the blocking feed and the asyncio feed share.
+"""Buffering and polling shared by the sync and asyncio feeds.
 
-Changes are read in batches and returned one by one. The feed's position moves only past returned changes, so that
-a program which saves it skips none.
+Changes are read in batches and returned one at a time. The position never advances past a buffered
+change, so an application that saves it cannot miss changes.
 """
 
 from __future__ import annotations
@@ -18,12 +18,12 @@ from pyrqlite._feed.change_stream import Change, FeedReader
 from pyrqlite._transport.sans_io import Flow, Sleep
 from pyrqlite.errors import ProgrammingError
 
-# Seconds between two requests at the end of the log. They grow while nothing changes.
+# Poll interval bounds in seconds. The interval doubles while the feed is idle.
 _FIRST_DELAY, _MAX_DELAY = 0.02, 0.25
 
 
 class BaseFeed:
-    """The changes that were read but not returned yet, and the reader of more."""
+    """Base class for feeds, holding the reader and a buffer of undelivered changes."""
 
     def __init__(self, after: str | None, tables: Iterable[str] | None, follow: bool) -> None:
         names = None if tables is None else [tables] if isinstance(tables, str) else [*tables]
@@ -40,19 +40,20 @@ class BaseFeed:
 
     @property
     def position(self) -> str | None:
-        """The position after the changes that were returned so far; None before a new feed has begun.
+        """The resume token for the changes returned so far, or None before a new feed starts.
 
-        It also moves on while only other tables change, so it is newer than that of the last change.
+        Pass it as `after` to resume the feed. It also advances when only unrelated tables change,
+        so it can be newer than the last change's `position`.
         """
         return self._position
 
     @property
     def closed(self) -> bool:
-        """Whether no more changes will come: the feed was closed, or has reached the end with `follow=False`."""
+        """Whether the feed was closed or, with `follow=False`, has returned its last change."""
         return self._is_closed or (self._has_ended and not self._changes)
 
     def _take(self) -> Change | None:
-        """Return the next change if it was read already."""
+        """Return the next buffered change, or None."""
         if self._is_closed or not self._changes:
             return None
         change = self._changes.popleft()
@@ -65,14 +66,14 @@ class BaseFeed:
             self._position = self._reader.position.text()
 
     def _begin(self, shared: EngineSession) -> Flow[None]:
-        """Fix the moment that `after="now"` means."""
+        """Resolve `after="now"` to a concrete position."""
         if self._reader.begins_now and self._position is None:
             session = _outside_of_transaction(shared)
             yield from on_one_cluster(session, self._reader.begin(session))
             self._catch_up()
 
     def _delays(self, timeout: float | None) -> Iterator[float]:
-        """Yield the seconds to sleep before each read, until a change has come or the time is up."""
+        """Yield the delay in seconds before each read, until a change arrives or time runs out."""
         if timeout is not None and not timeout >= 0:
             raise ProgrammingError(f"the timeout must be 0 or more seconds, not {timeout}")
         deadline = inf if timeout is None else monotonic() + timeout
@@ -88,7 +89,7 @@ class BaseFeed:
             yield Sleep(delay)
         session = _outside_of_transaction(shared)
         changes, is_end = yield from on_one_cluster(session, self._reader.read(session))
-        if changes:  # a consumer that reads the row of a change must not get an older one
+        if changes:  # later replica reads must be at least as fresh as these changes
             session.database.notify_replicas()
         self._changes += changes
         self._catch_up()

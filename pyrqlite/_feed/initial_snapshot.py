@@ -1,7 +1,8 @@
-"""Read all rows of a table in pages, for a new feed or after a reset.
+"""Read a whole table in pages, for a new feed or after a reset.
 
-The log lacks the rows that existed before. The pages come from different snapshots. That is safe, because a row
-that changes meanwhile is also in the log, which is read afterwards.
+The change log does not cover pre-existing rows. Each page comes from a different snapshot, which is
+safe because concurrent changes also appear in the change log, and the feed reads the log
+afterwards.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ from pyrqlite.types import Value
 
 
 class CopyPage(NamedTuple):
-    """Some rows of a table, in the order of its key."""
+    """One page of a table's rows, in key order."""
 
     head: LogHead
     rows: Rows
@@ -32,9 +33,9 @@ class CopyPage(NamedTuple):
 
 
 def parents_first(schema: Schema, names: Collection[str]) -> list[str]:
-    """Order tables (folded) so that each follows those that it refers to, as far as cycles allow.
+    """Sort case-folded table names so that parents precede children, as far as cycles allow.
 
-    Otherwise the oldest comes first, so that a new table does not disturb a snapshot that is under way.
+    Ties go to the older table, so that creating a table does not disturb a snapshot in progress.
     """
     stack = sorted(names, key=lambda name: schema.objects[name][0].place, reverse=True)
     unseen = {*names}
@@ -52,7 +53,7 @@ def parents_first(schema: Schema, names: Collection[str]) -> list[str]:
 
 
 def in_copy_order(table: Table) -> LoggedTable:
-    """Return a table with the key by which it is copied. That is the rowid if the primary key may have a NULL."""
+    """Return the table with its pagination key, using the rowid if the primary key is nullable."""
     logged = logged_table(table)
     if table.rowid_name is None or all(column.not_null for column in table.primary_key):
         return logged
@@ -66,7 +67,10 @@ def read_copy(
     after: Sequence[Value],
     subset: Subset | None,
 ) -> Flow[CopyPage]:
-    """Return the rows after a key, or the first ones if it is empty. The limits and errors are those of a page."""
+    """Return the page that follows the key `after`, or the first page if `after` is empty.
+
+    Size limits and errors are the same as for `LogReader.read_page`.
+    """
     packing = EXACT
     while True:
         sent = log_reader.packing_for(session, packing)
@@ -75,7 +79,7 @@ def read_copy(
             session, position, position.seq, [query], subset=subset
         )
         if sent != log_reader.packing_for(session, packing):
-            continue  # only this answer has shown that a node is old
+            continue  # the response revealed an older server, which needs a different packing
         try:
             rows = sorted(log_reader.rows_in(result), key=lambda row: row[0])
         except WrongForm:
@@ -88,7 +92,7 @@ def read_copy(
 
 
 def _query(table: LoggedTable, after: Sequence[Value], packing: str) -> str:
-    """Return the query for a page. Each row has the bytes so far, which grow with each, and the columns."""
+    """Build the query for a page. Each row is a running byte total followed by the columns."""
     source = f"{quote_name(table.name)} AS t"
     key = [f"t.{quote_name(each)}" for each in table.key]
     columns = [f"t.{quote_name(each)}" for each in table.columns]

@@ -1,15 +1,18 @@
-"""Read the change log in pages. Each page is one snapshot: the changed keys, their rows, and the clock.
+"""Read the change log in pages.
 
-Each request also checks that the log continues the reader's position. Otherwise a reader would silently miss
+Each page is a consistent snapshot of the changed keys, their current rows and the version clock.
+Every request also validates the reader's position. Otherwise, the reader would silently miss
 changes after the log was trimmed or the database was restored.
 
-rule                                                without it
-a reader that expects nothing asks only for the     the leader compiles a large query for each table in each poll
-end of the log
-after a write, or while others write, it asks for   a poll takes two round trips
-the rows at once
-a reader of some tables keeps their newest row of   many changes of other tables end its feed, or hide a restore
-the log, its *anchor*
+rule                                            without it
+An idle reader fetches only the end of the      The leader compiles a large query per table on
+log.                                            every poll.
+
+A reader that expects changes fetches the rows  Each poll takes two round trips.
+in its first request.
+
+A reader of selected tables remembers their     Heavy writes to other tables invalidate its
+newest log entry, called the *anchor*.          position or hide a restore.
 """
 
 from __future__ import annotations
@@ -36,13 +39,14 @@ from pyrqlite.errors import PositionLostError
 
 PAGE_ROWS = 5000
 PAGE_BYTES = 1 << 22
-# A table that has changed within this time is fetched with each page, so that one request is enough.
+# Tables that changed within this period are fetched with every page, to save a round trip.
 _RECENT_SECONDS = 10.0
-# So many polls look for an announced write. The first may overtake it.
+# The number of polls that fetch rows eagerly after `expect`. The first poll may overtake the write.
 _EAGER_POLLS = 2
-# What tells a row of the log from one with the same number after a restore. The text of a REAL may vary.
+# A fingerprint that detects a sequence number reused after a restore. REAL keys are excluded
+# because their text form can vary.
 _MARK = "quote(stamp) || name || iif(typeof(k0) = 'real', '', substr(hex(k0), 1, 80))"
-# Its one row is for `LogPosition.at_end`. It also runs on a downloaded file.
+# Returns the row that `LogPosition.at_end` takes. Also run against downloaded database files.
 LAST_ROW = f"SELECT seq, {_MARK} AS mark FROM {CHANGES} ORDER BY seq DESC LIMIT 1"
 _HEAD = one_line(f"""
     SELECT last.*, schema_version, clock.*,
@@ -55,7 +59,8 @@ _HEAD = one_line(f"""
         )
     FROM ({LAST_ROW}) AS last, pragma_schema_version, ({version_table.DATABASE_AND_CLOCK}) AS clock
 """)
-# Most polls send only this, and compiling it is most of their cost. Its first row is the last one that was read.
+# Most polls send only this query, and compiling it dominates their cost. Its first row is the last
+# entry already read.
 _PROBE = one_line(f"""
     SELECT seq, {_MARK} AS m, schema_version, (SELECT n FROM {VERSIONS} WHERE name = '{READS_ALL}') AS n, name
     FROM pragma_schema_version CROSS JOIN {CHANGES} WHERE seq >= ? LIMIT 200
@@ -63,88 +68,100 @@ _PROBE = one_line(f"""
 
 
 class Anchor(NamedTuple):
-    """The newest row of the log, up to `LogPosition.last`, that is about the tables of a reader.
-    Trimming keeps it."""
+    """The newest log entry for a reader's tables, up to `LogPosition.last`.
+
+    Trimming preserves the newest entry for each table.
+    """
 
     seq: int
     mark: int
 
 
 class Subset(NamedTuple):
-    """The tables of a reader that does not follow all, by folded names, and their anchor if it is known."""
+    """The case-folded names of the tables that a reader follows, and their anchor if known."""
 
     names: Sequence[str]
     anchor: Anchor | None
 
     def rows_after(self, seq: int) -> str:
-        """Return the query for their rows in the log. The log's own first row counts, so there is an anchor."""
+        """Return a query for these tables' log entries after `seq`.
+
+        The log's initial entry also matches, so that an anchor always exists.
+        """
         names = ", ".join(map(quote_string, [CHANGES, *self.names]))
         return f"SELECT seq, {_MARK} AS mark FROM {CHANGES} WHERE seq > {seq} AND name IN ({names})"
 
     def newest_after(self, seq: int) -> str:
-        """Return the query for the last of `rows_after`."""
+        """Return a query for these tables' newest log entry after `seq`."""
         return f"{self.rows_after(seq)} ORDER BY seq DESC LIMIT 1"
 
 
 class LogPosition(NamedTuple):
-    """How far a reader has come.
+    """A reader's position in the change log.
 
-    Its rows may be as new as `last`, the end of the log at that time. A restore that loses that row invalidates it.
+    The rows already read may reflect changes up to `last`, the end of the log when they were
+    fetched. A restore that loses entry `last` therefore invalidates the position.
     """
 
-    seq: int  # the last row of the log that it has read
+    seq: int  # the last log entry read
     last: int
-    mark: int  # a digest of the row `last`
+    mark: int  # the fingerprint of entry `last`
     schema_version: int
 
     @classmethod
     def at_end(cls, row: Sequence[Any], schema_version: int) -> LogPosition:
-        """Return the position at the end of the log, from the row of LAST_ROW."""
+        """Build the position at the end of the log from the result of LAST_ROW."""
         return cls(row[0], row[0], _digest(row[1]), schema_version)
 
 
 class ChangedKey(NamedTuple):
-    """A key in the log, and its row now. Values are exact; bytes that are not UTF-8 are lone surrogates."""
+    """A logged key and its current row. Invalid UTF-8 is decoded with `surrogateescape`."""
 
-    seq: int  # where the page has it first
+    seq: int  # the key's first occurrence in this page
     key: tuple[Any, ...]
-    # The values of `LoggedTable.columns`; None if it is gone. Its key is equal by the collations.
+    # The values of `LoggedTable.columns`, or None if the row was deleted. The row's key matches
+    # `key` under the column collations, but may not be identical.
     row: tuple[Any, ...] | None
 
 
 class LogPage(NamedTuple):
-    """A part of the log."""
+    """One page of the change log."""
 
-    position: LogPosition  # after it
+    position: LogPosition  # the position after this page
     is_end: bool
-    database: int  # its number; 0 if it has none
+    database: int  # the database ID, or 0 if unassigned
     clock: int
-    # The tables to read anew, as they are spelled, with the `seq` of their last reset. That may be after this page.
+    # Tables that must be re-read, mapped to the `seq` of their last reset, which may lie beyond
+    # this page. The names are not case-folded.
     resets: Mapping[str, int]
-    # By the folded name of the table, in the order of `seq`. A key with a NULL comes once for each of its rows.
+    # Changes by case-folded table name, in `seq` order. A key containing NULL appears once per
+    # matching row.
     changes: Mapping[str, Sequence[ChangedKey]]
     anchor: Anchor | None = None
 
 
 class NewSchemaError(Exception):
-    """The leader has another schema than the position. The position itself is not lost."""
+    """The schema has changed and must be reloaded. The position is still valid."""
 
 
 class LogReader:
-    """Reads the changes of some tables. It remembers which have changed lately, so keep it between pages."""
+    """Reads changes to a set of tables.
+
+    Reuse the instance between pages: it remembers recently changed tables to save round trips.
+    """
 
     def __init__(self, tables: Mapping[str, LoggedTable]) -> None:
-        """`tables` are some of `logged_tables`, of the schema that the positions have."""
+        """`tables` must come from `logged_tables`, for the schema version being read."""
         self.tables = tables
         self._changed_at: dict[str, float] = {}
-        self._was_quiet = False  # the last poll has found no change
-        # So many of the next polls ask for rows at once.
+        self._was_quiet = False  # whether the last poll found no changes
+        # The number of upcoming polls that skip the probe and fetch rows directly.
         self._eager_polls = 0
-        # The number of the database, from the last fetch. A probe only shows that the log is still the same.
+        # The database ID from the last fetch. The probe query does not return it.
         self._database: int | None = None
 
     def expect(self, names: Iterable[str]) -> None:
-        """Announce a write to these tables, so that the next poll asks for their rows at once."""
+        """Announce a write to these tables, so that the next poll fetches their rows directly."""
         self._record_changes(names)
         self._eager_polls = _EAGER_POLLS
 
@@ -158,15 +175,16 @@ class LogReader:
         level: str = "weak",
         subset: Subset | None = None,
     ) -> Flow[LogPage]:
-        """Return the changes after a position: at most PAGE_ROWS, and about PAGE_BYTES.
+        """Return the changes after `position`, up to PAGE_ROWS entries and about PAGE_BYTES.
 
-        Raises PositionLostError if the log does not continue it, NewSchemaError if `schema_version` is another one.
+        Raises PositionLostError if the position is no longer valid, and NewSchemaError if the
+        schema version has changed.
         """
         page = yield from self._probe(session, position, level, subset)
         if page is None:
             page = yield from self._fetch(session, position, level, subset)
             self._database = page.database
-        if page.changes:  # after two such polls in a row, the next probably finds changes too
+        if page.changes:  # after two consecutive polls with changes, expect more
             self._eager_polls = 0 if self._was_quiet else 1
         elif self._eager_polls:
             self._eager_polls -= 1
@@ -176,12 +194,12 @@ class LogReader:
     def _probe(
         self, session: Session, position: LogPosition, level: str, subset: Subset | None
     ) -> Flow[LogPage | None]:
-        """Return an empty page if no change is expected, and the log still ends at the position; else None."""
+        """Check cheaply for changes. Return an empty page if idle, or None if a fetch is needed."""
         if self._eager_polls or self._database is None or position.seq < position.last:
             return None
         [result] = (yield from send_query(session, [[_PROBE, position.seq]], level)).results
         if result.error is not None or not result.values:
-            return None  # `read_with_head` finds out why
+            return None  # `read_with_head` will diagnose the cause
         (*last, version, clock, _), *newer = result.values
         self._record_changes(row[-1] for row in newer)
         if newer or LogPosition.at_end(last, version) != position:
@@ -218,7 +236,7 @@ class LogReader:
             return self._page(head, stop, budget, found)
 
     def _page(self, head: LogHead, stop: int, budget: int, found: Mapping[str, Rows]) -> LogPage:
-        """Return the page that ends where the first table has used up its bytes."""
+        """Build a page, ending it at the first entry where a table exceeds its byte budget."""
         full = (row[0] for rows in found.values() for row in rows if row[1] > budget)
         seq = min(stop, head.end.seq, *full)
         changes = {}
@@ -231,7 +249,7 @@ class LogReader:
             ]
             if keys:
                 changes[name] = sorted(keys, key=lambda each: each.seq)
-        if head.anchor is not None and head.anchor.seq <= seq:  # the rest is about other tables
+        if head.anchor is not None and head.anchor.seq <= seq:  # only other tables' entries remain
             seq = head.end.seq
         position = head.end._replace(seq=seq)
         return LogPage(
@@ -246,7 +264,7 @@ class LogReader:
 
 
 class LogHead(NamedTuple):
-    """The state of the log in one snapshot: its end, and which tables have changed or were reset."""
+    """The end of the change log and the changed or reset tables, as of one snapshot."""
 
     end: LogPosition
     database: int
@@ -264,9 +282,10 @@ def read_with_head(
     level: str = "weak",
     subset: Subset | None = None,
 ) -> Flow[tuple[LogHead, Sequence[WireResult]]]:
-    """Run queries in a snapshot whose log continues a position. `LogHead.changed` is about its rows up to `stop`.
+    """Run `queries` and validate `position` in the same snapshot.
 
-    Raises PositionLostError if the log does not continue the position, NewSchemaError if the schema has changed.
+    `LogHead.changed` covers log entries up to `stop`. Raises PositionLostError if the position is
+    no longer valid, and NewSchemaError if the schema has changed.
     """
     wire_statements = [[_HEAD, position.seq, stop, position.last], *queries]
     if subset is not None:
@@ -288,8 +307,8 @@ def read_with_head(
                 f"cannot resume from this position because {why}. Start a new feed without a "
                 "position"
             )
-        level = "linearizable"  # this node may still replay its Raft log
-    # After a restore or a failover, another schema may have the same version.
+        level = "linearizable"  # the node may still be replaying its Raft log
+    # After a restore or failover, a different schema may have the same version number.
     if version != position.schema_version or any(
         (each.error or "").startswith(("no such table", "no such column")) for each in results
     ):
@@ -302,7 +321,7 @@ def read_with_head(
 def read_end(
     session: Session, schema_version: int, names: Sequence[str] | None
 ) -> Flow[tuple[LogPosition, Anchor | None]]:
-    """Return the position at the end of the log, and the anchor of some tables (folded) there."""
+    """Return the position at the end of the log, and the anchor for the case-folded `names`."""
     queries = [LAST_ROW] if names is None else [LAST_ROW, Subset(names, None).newest_after(0)]
     last, *newest = (yield from send_query(session, queries, "linearizable")).results
     end = LogPosition.at_end(last.check().values[0], schema_version)
@@ -312,16 +331,18 @@ def read_end(
 def skip_trimmed(
     session: Session, position: LogPosition, subset: Subset
 ) -> Flow[LogPosition | None]:
-    """Return a position after the trimmed part of the log; None unless that part was only about other tables.
+    """Skip trimmed log entries if they only concern other tables. Return None if unsafe.
 
-    The anchor must still be there, or a restore has undone changes that the reader has seen.
+    The anchor must still exist. If it is missing, a restore may have undone changes that the reader
+    has seen.
     """
     if (anchor := subset.anchor) is None:
         return None
     row = f"SELECT seq, {_MARK} AS mark FROM {CHANGES} WHERE seq ="
     first_kept = f"(SELECT max(seq) + 1 - {capture_triggers.KEPT_ROWS} FROM {CHANGES})"
     unread = f"{subset.rows_after(min(position.seq, anchor.seq))} ORDER BY seq LIMIT 1"
-    # Stop right before the next change of these tables: the start of the log may soon be trimmed again.
+    # Skip as far as possible, up to the next relevant change, because the log may soon be trimmed
+    # again.
     target = f"coalesce((SELECT seq - 1 FROM ({unread})), (SELECT max(seq) FROM {CHANGES}))"
     queries = [
         f"{row} {anchor.seq}",
@@ -333,7 +354,8 @@ def skip_trimmed(
     found, reached = map(_anchor_in, results)
     if found != anchor or reached is None:
         return None
-    # The reader's rows may be as new as its anchor, so later requests must not check an older row.
+    # The rows already read may be as new as the anchor, so later requests must not validate against
+    # an older entry.
     return LogPosition(reached.seq, *max(reached, anchor), position.schema_version)
 
 
@@ -346,29 +368,29 @@ def _digest(mark: str) -> int:
 
 
 def packing_for(session: Session, packing: str) -> str:
-    """Return the form of EXACT or HEX in which this server sends exact values."""
+    """Adapt the EXACT or HEX packing so that this server returns REAL values losslessly."""
     is_exact = session.database.capabilities.has_exact_json_reals
     return packing if is_exact else with_long_reals(packing)
 
 
 def packed(values: Sequence[str], packing: str) -> str:
-    """Return the columns of a query whose result is for `rows_in`."""
+    """Return a select list that packs each column into a JSON array, for `rows_in` to decode."""
     return ", ".join(f"json_group_array({packing.format(value)}) AS p" for value in values)
 
 
 def rows_in(result: WireResult) -> Rows:
-    """Return the rows of a query for `packed` columns. Raises WrongForm if they need HEX."""
+    """Decode the result of a `packed` query. Raise WrongForm if the values need HEX packing."""
     texts = result.check().values[0]
     return unpack_columns(texts, [("", "")] * len(texts), "surrogateescape")
 
 
 def size_of(values: Sequence[str]) -> str:
-    """Return SQL for about the bytes of some columns. SQLite does not read long values for that."""
+    """Return SQL that estimates the columns' size in bytes without loading large values."""
     return join_terms(" + ", (f"ifnull(octet_length({value}), 4)" for value in values))
 
 
 def has_key(table: LoggedTable) -> str:
-    """Return the condition that the row `t` of a table has the key in the `key_columns` of `c`."""
+    """Return the condition that joins the table, aliased `t`, to the key columns of `c`."""
     columns = zip(table.key, table.collations, key_columns(len(table.key)), strict=True)
     return join_terms(
         " AND ",
@@ -380,9 +402,10 @@ def has_key(table: LoggedTable) -> str:
 
 
 def _changes_query(table: LoggedTable, packing: str) -> str:
-    """Return the query for the keys in the log after ?1 and up to ?2, until their rows have more than ?3 bytes.
+    """Build the query for the keys logged in the range (?1, ?2], limited to about ?3 bytes.
 
-    Each row has `seq`, the bytes so far, whether the table has the key, the key, and the table's columns.
+    Each result row holds `seq`, a running byte total, whether the row still exists, the key, and
+    the table's columns.
     """
     keys = key_columns(len(table.key))
     columns = [f"t.{quote_name(each)}" for each in table.columns]

@@ -1,6 +1,7 @@
-"""The position at which a feed resumes, and its text form, which programs save.
+"""Feed positions and their serialization as resume tokens.
 
-It also holds the progress of an initial snapshot, so that a restart need not read whole tables again.
+A position includes the progress of the initial snapshot, so a restarted feed need not re-read whole
+tables.
 """
 
 from __future__ import annotations
@@ -19,49 +20,51 @@ _FORMAT = "1"
 
 
 class CopyProgress(NamedTuple):
-    """The tables whose rows come before the next change of the log."""
+    """Progress through the table copies that must finish before the feed returns to the log."""
 
-    # The folded name of the table that `after` is about.
+    # The case-folded name of the table being copied.
     table: str
     which: Literal["one", "all", "without key"]
-    # The key of the last row; empty after the reset, and None before it.
+    # The key of the last row emitted. None before the table's reset is emitted, and empty
+    # immediately afterwards.
     after: tuple[Value, ...] | None = None
-    # So many tables are complete. The digest of their names shows whether they are still the first in the order.
+    # The number of completed tables, and a digest of their names that detects a changed copy order.
     done: int = 0
     digest: int = 0
 
     def with_done(self, names: Sequence[str]) -> CopyProgress:
-        """Return the state in which these tables are complete."""
+        """Return a copy that records `names` as the completed tables."""
         return self._replace(done=len(names), digest=zlib.crc32("\0".join(sorted(names)).encode()))
 
 
 class FeedPosition(NamedTuple):
-    """All that a feed needs to go on."""
+    """The state needed to resume a feed."""
 
     log: LogPosition
-    # The folded names that it follows; None for all.
+    # The case-folded names of the followed tables, or None for all tables.
     tables: tuple[str, ...] | None
     copy: CopyProgress | None = None
-    # The schema has changed, and a VACUUM may have given other rowids to the tables without a primary key.
+    # Set when the schema version changes, because VACUUM may have renumbered tables without a
+    # primary key.
     may_be_renumbered: bool = False
-    # The next row of the log may give several changes. So many of them were handled.
+    # The number of changes already delivered from the next log entry, which can produce several.
     handled: int = 0
     anchor: Anchor | None = None
 
     @property
     def subset(self) -> Subset | None:
-        """The tables that it follows; None for all."""
+        """The followed tables and their anchor, or None if the feed follows all tables."""
         return None if self.tables is None else Subset(self.tables, self.anchor)
 
     def text(self) -> str:
-        """Return it as letters, digits, `.`, `-` and `_`."""
+        """Serialize the position as a URL-safe token."""
         data = json.dumps(self, separators=(",", ":"), default=lambda blob: [blob.hex()]).encode()
         encoded = base64.urlsafe_b64encode(data).decode().rstrip("=")
         return f"{_FORMAT}.{encoded}.{zlib.crc32(data):x}"
 
     @classmethod
     def parse(cls, text: str) -> FeedPosition:
-        """Return the position of `text`. Raises ProgrammingError for anything else."""
+        """Parse a token produced by `text()`. Raise ProgrammingError if it is invalid."""
         try:
             data = base64.urlsafe_b64decode(text.split(".")[1] + "==")
             log, tables, copy, may_be_renumbered, handled, anchor = json.loads(data)
@@ -76,7 +79,7 @@ class FeedPosition(NamedTuple):
             )
         except (AttributeError, LookupError, TypeError, ValueError):
             found = None
-        # The text has a checksum: a damaged one might skip changes.
+        # Re-encoding verifies the checksum. A corrupted token could otherwise skip changes.
         if found is None or found.text() != text.strip():
             raise ProgrammingError(
                 f"{text!r} is not a position: pass the `position` of a change, or 'now'"

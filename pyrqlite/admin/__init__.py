@@ -1,4 +1,4 @@
-"""Administration of a cluster."""
+"""Cluster administration: membership, backups, health checks and data verification."""
 
 from pyrqlite._cluster.node_info import NodeInfo, Readiness
 from pyrqlite.admin._admin import Admin

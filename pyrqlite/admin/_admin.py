@@ -1,4 +1,4 @@
-"""`connection.admin` of blocking connections."""
+"""The synchronous `connection.admin` API."""
 
 from __future__ import annotations
 
@@ -25,16 +25,26 @@ if TYPE_CHECKING:
 
 
 class Admin:
-    """Administration of a cluster, as `connection.admin`.
+    """Cluster administration, available as `connection.admin`.
 
-    No call is part of a transaction. `timeout` is in seconds, as in `connect`. `wait` is how many seconds the
-    node that is asked waits for other nodes. `node`, a URL or a NodeInfo, says which node to ask.
+    These operations are never part of a transaction. Many methods accept two common arguments:
+
+    - `timeout` overrides the connection's request timeout, in seconds.
+    - `node` selects the node to contact, as a URL or a :class:`NodeInfo`.
+
+    Any method can raise the errors below. See :doc:`/administration` for a guide.
 
     Raises:
+        ~pyrqlite.AccessDeniedError: The user lacks the permission named in the error's `permission`
+            attribute.
+        ~pyrqlite.NoLeaderError: The operation needs a leader and the cluster has no leader.
+        ~pyrqlite.OperationalError: No node responded.
 
-    - AccessDeniedError: the user lacks a permission; the message and `permission` say which.
-    - NoLeaderError: there is no leader, and the call needs one.
-    - OperationalError: no node answered.
+    Example:
+        >>> connection = pyrqlite.connect(":memory:")
+        >>> [node.leader for node in connection.admin.nodes()]
+        [True]
+        >>> connection.close()
     """
 
     def __init__(self, connection: Connection) -> None:
@@ -42,27 +52,48 @@ class Admin:
         self._session = connection._session
 
     def nodes(self, *, wait: float = 5.0, timeout: float | None = DEFAULT) -> list[NodeInfo]:
-        """Return all nodes, voters or not.
+        """Return all cluster members, including non-voting read replicas.
 
-        `wait` and `timeout` are in seconds. Raises OperationalError if the cluster does not answer.
+        See rqlite's `monitoring guide <https://rqlite.io/docs/guides/monitoring-rqlite/>`__.
+
+        Args:
+            wait: Seconds that the server waits for each member before reporting it as unreachable.
+            timeout: The request timeout in seconds. Defaults to the connection's timeout.
+
+        Raises:
+            ~pyrqlite.OperationalError: No node responded.
         """
         return self._run(_node_operations.nodes(self._session, wait, timeout))
 
     def leader(self, *, wait: float = 5.0, timeout: float | None = DEFAULT) -> NodeInfo:
-        """Return the leader.
+        """Return the current leader.
 
-        `wait` and `timeout` are in seconds. Raises NoLeaderError if there is none.
+        Args:
+            wait: Seconds that the contacted node waits for the leader to respond.
+            timeout: The request timeout in seconds. Defaults to the connection's timeout.
+
+        Raises:
+            ~pyrqlite.NoLeaderError: The cluster has no leader.
         """
         return self._run(_node_operations.leader(self._session, wait, timeout))
 
     def status(
         self, key: str | None = None, *, node: NodeChoice = None, timeout: float | None = DEFAULT
     ) -> Any:
-        """Return what a node reports about itself, or the part of it at a path such as `store.raft.state`.
+        """Return a node's diagnostic information from the `/status` endpoint.
 
-        If there is no such part, the result is {}.
+        See rqlite's `monitoring guide <https://rqlite.io/docs/guides/monitoring-rqlite/>`__.
 
-        `timeout` is in seconds. Raises OperationalError if the node does not answer.
+        Args:
+            key: A dotted path, such as `store.raft.state`, that selects part of the status.
+            node: The node to contact, as a URL or a :class:`NodeInfo`. Defaults to any node.
+            timeout: The request timeout in seconds. Defaults to the connection's timeout.
+
+        Returns:
+            The decoded JSON value, or an empty dictionary if `key` does not exist.
+
+        Raises:
+            ~pyrqlite.OperationalError: The node did not respond.
         """
         return self._run(_node_operations.status(self._session, node, key, timeout))
 
@@ -74,58 +105,101 @@ class Admin:
         wait: float = 5.0,
         timeout: float | None = DEFAULT,
     ) -> Readiness:
-        """Return whether a node serves requests, and with `sync` has applied what the leader had committed.
+        """Check whether a node is ready to serve requests, using the `/readyz` endpoint.
 
-        `wait` and `timeout` are in seconds.
+        See rqlite's `monitoring guide <https://rqlite.io/docs/guides/monitoring-rqlite/>`__.
+
+        Args:
+            sync: Also require the node to have applied everything the leader had committed.
+            node: The node to contact, as a URL or a :class:`NodeInfo`. Defaults to any node.
+            wait: Seconds that the node may wait for the leader or to catch up.
+            timeout: The request timeout in seconds. Defaults to the connection's timeout.
+
+        Returns:
+            A result that is truthy if the node is ready. Its `checks` attribute has the details.
+
+        Raises:
+            ~pyrqlite.OperationalError: The node did not respond.
         """
         return self._run(_node_operations.ready(self._session, node, sync, wait, timeout))
 
     def step_down(
         self, to: str | None = None, *, wait: bool = True, timeout: float | None = DEFAULT
     ) -> None:
-        """Transfer the leadership to the node with the id `to`, or to any, and with `wait` wait for it.
+        """Transfer leadership to another node.
+
+        Args:
+            to: The ID of the new leader. Defaults to any other voter.
+            wait: Whether to wait until the transfer completes.
+            timeout: The request timeout in seconds. Defaults to the connection's timeout.
 
         Raises:
-
-        - ProgrammingError: no node has this id, it leads already, or it is a read replica.
-        - OutcomeUnknownError: the response was lost; another node may lead now.
+            ~pyrqlite.ProgrammingError: The node `to` is unknown, is already the leader, or is a
+                read replica.
+            ~pyrqlite.OperationalError: There is no other voter.
+            ~pyrqlite.OutcomeUnknownError: The response was lost. Call :meth:`leader` before
+                retrying.
         """
         self._run(_node_operations.step_down(self._session, to, wait, timeout))
 
     def remove_node(self, id: str, *, wait: float = 5.0, timeout: float | None = DEFAULT) -> None:
-        """Remove a node from the cluster. It keeps running, and answers reads with its old data.
+        """Remove a node from the cluster.
+
+        The removed node keeps running and can serve stale reads until you stop it.
+
+        Args:
+            id: The node ID, as reported by :meth:`nodes`.
+            wait: Seconds to wait for each member while looking up the ID.
+            timeout: The request timeout in seconds. Defaults to the connection's timeout.
 
         Raises:
-
-        - ProgrammingError: no node has this id.
+            ~pyrqlite.ProgrammingError: No node has this ID.
         """
         self._run(_node_operations.remove_node(self._session, id, wait, timeout))
 
     def snapshot(
         self, *, trailing_logs: int = 0, node: NodeChoice = None, timeout: float | None = DEFAULT
     ) -> bool:
-        """Make a node take a snapshot and keep so many log entries; return False if nothing is new.
+        """Trigger a Raft snapshot on a node.
 
-        `timeout` is in seconds. Raises OperationalError if the node does not answer.
+        Args:
+            trailing_logs: The number of Raft log entries to keep. 0 uses the server's default.
+            node: The node to contact, as a URL or a :class:`NodeInfo`. Defaults to any node.
+            timeout: The request timeout in seconds. Defaults to the connection's timeout.
+
+        Returns:
+            True if a snapshot was taken, or False if there was nothing new to snapshot.
+
+        Raises:
+            ~pyrqlite.InterfaceError: `trailing_logs` is negative.
+            ~pyrqlite.OperationalError: The node did not respond.
         """
         return self._run(_node_operations.snapshot(self._session, node, trailing_logs, timeout))
 
     def track(self, table: str | None = None) -> None:
-        """Add triggers that log the changes of a table; without a name, of all tables, also of later ones.
+        """Install triggers that log changes to a table.
 
-        Transactions then see the writes of other programs as they see the driver's own.
+        With tracking, transactions also detect conflicting writes from programs that do not use
+        this driver. Change feeds and local replicas require tracking.
+
+        Args:
+            table: The table name. Defaults to all current and future tables.
 
         Raises:
-
-        - ProgrammingError: there is no such table, it is a view or a virtual table, or a transaction is open.
-        - AccessDeniedError: the user lacks the permission `query` or `execute`.
+            ~pyrqlite.ProgrammingError: The table does not exist or is a view or virtual table, or a
+                transaction is open.
+            ~pyrqlite.AccessDeniedError: The user lacks the `query` or `execute` permission.
         """
         self._run(_node_operations.track(self._session, table))
 
     def untrack(self, table: str | None = None) -> None:
-        """Remove the triggers of `track` from a table; without a name, from all.
+        """Remove the triggers installed by :meth:`track`.
 
-        Raises ProgrammingError if a transaction is open.
+        Args:
+            table: The table name. Defaults to all tables.
+
+        Raises:
+            ~pyrqlite.ProgrammingError: A transaction is open.
         """
         self._run(_node_operations.track(self._session, table, stop=True))
 
@@ -140,23 +214,38 @@ class Admin:
         node: NodeChoice = None,
         timeout: float | None = DEFAULT,
     ) -> int:
-        """Copy the database to a file, and return the number of bytes.
+        """Back up the database to a file.
+
+        See rqlite's `backup guide <https://rqlite.io/docs/guides/backup/>`__.
 
         Args:
+            file: A path or a binary file object. An existing file at the path is replaced only once
+                the backup is complete, and its `-wal`, `-shm` and `-journal` files are removed.
+            fmt: `binary` for a SQLite file, `delete` for a SQLite file that is not in WAL mode, or
+                `sql` for a SQL dump.
+            compress: Whether to compress the backup with gzip.
+            tables: The names of the tables to dump. Requires `fmt="sql"`. Defaults to all tables.
+            progress: Called as `progress(bytes_written, total_bytes)`. The total is None if
+                unknown.
+            node: Back up this node instead of the leader. Its data may be stale.
+            timeout: The request timeout in seconds. Defaults to the connection's timeout.
 
-        - file: a path, or an open binary file. A file at this path is replaced only by a complete backup.
-          Its `-wal`, `-shm` and `-journal` are removed.
-        - fmt: `binary` (a SQLite file), `delete` (a SQLite file that is not in WAL mode) or `sql`.
-        - compress: compress the backup with gzip.
-        - tables: copy only these tables; only for `sql`.
-        - progress: is called with the number of bytes so far, and the total or None.
-        - node: copy the data of this node, which may be older than the leader's.
+        Returns:
+            The number of bytes written.
 
         Raises:
+            ~pyrqlite.OperationalError: The backup is incomplete.
+            ~pyrqlite.ProgrammingError: A table in `tables` does not exist, or another program is
+                using the destination file.
+            ~pyrqlite.NotSupportedError: A SQL dump could not restore this database. Use a binary
+                backup.
 
-        - OperationalError: the backup is not complete.
-        - ProgrammingError: one of `tables` does not exist, or a program is using the old file.
-        - NotSupportedError: SQL would not restore this database.
+        Example:
+            >>> connection = pyrqlite.connect(":memory:", autocommit=True)
+            >>> cursor = connection.execute("CREATE TABLE star (name TEXT)")
+            >>> connection.admin.backup("stars.db") > 0
+            True
+            >>> connection.close()
         """
         form = backup_and_load.BackupFormat(fmt, compress, tables)
         with open_target(file) as target:
@@ -178,19 +267,24 @@ class Admin:
         progress: Progress | None = None,
         timeout: float | None = DEFAULT,
     ) -> None:
-        """Replace the complete database by a SQLite file, or run a file of SQL.
+        """Replace the entire database with a SQLite file, or run a SQL script.
+
+        See rqlite's `backup guide <https://rqlite.io/docs/guides/backup/>`__.
 
         Args:
-
-        - file: a path or an open binary file; it may be compressed with gzip.
-        - check: check a SQLite file for damage first, since a damaged one stops every node.
-        - progress: is called with the number of bytes so far, and the total.
+            file: A path or a binary file object, optionally gzip-compressed.
+            check: Whether to check a SQLite file for corruption first. Loading a corrupt file stops
+                every node.
+            progress: Called as `progress(bytes_sent, total_bytes)`.
+            timeout: The request timeout in seconds. Defaults to the connection's timeout.
 
         Raises:
-
-        - ProgrammingError: the file is not SQLite's and not SQL, or not complete; nothing was sent.
-        - NotSupportedError: the SQL would change the server's connection for good; nothing was sent.
-        - OutcomeUnknownError: the response was lost; the message says what may have happened.
+            ~pyrqlite.ProgrammingError: A transaction is open, or the file is not a complete SQLite
+                database or SQL script. Nothing was sent.
+            ~pyrqlite.NotSupportedError: The script would permanently change the server's connection
+                state. Nothing was sent.
+            ~pyrqlite.OutcomeUnknownError: The response was lost. The message describes the possible
+                outcomes.
         """
         _node_operations.check_no_transaction(self._session, "the database is replaced")
         with open_source(file, check=check) as source:
@@ -205,9 +299,24 @@ class Admin:
         node: NodeChoice = None,
         timeout: float | None = DEFAULT,
     ) -> None:
-        """Replace the database of a single node by a SQLite file of any size. Nodes that join later copy it.
+        """Replace a single-node cluster's database with a SQLite file of any size.
 
-        The arguments and errors are those of `load`.
+        Unlike :meth:`load`, this bypasses the Raft log. Nodes that join later receive a copy of the
+        data. See rqlite's `backup guide <https://rqlite.io/docs/guides/backup/>`__.
+
+        Args:
+            file: A path or a binary file object, optionally gzip-compressed.
+            check: Whether to check a SQLite file for corruption first. Loading a corrupt file stops
+                every node.
+            progress: Called as `progress(bytes_sent, total_bytes)`.
+            node: The node to boot. Required if the connection URL lists several nodes.
+            timeout: The request timeout in seconds. Defaults to the connection's timeout.
+
+        Raises:
+            ~pyrqlite.ProgrammingError: A transaction is open, or the file is not a complete SQLite
+                database. Nothing was sent.
+            ~pyrqlite.OperationalError: The node is not the leader of a single-node cluster.
+            ~pyrqlite.OutcomeUnknownError: The node may have either the old or the new data.
         """
         _node_operations.check_no_transaction(self._session, "the database is replaced")
         with open_source(file, check=check) as source:

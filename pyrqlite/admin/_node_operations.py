@@ -1,4 +1,4 @@
-"""What `connection.admin` does with nodes, as flows that blocking and asyncio connections run."""
+"""Node management for `connection.admin`, as flows shared by the sync and asyncio APIs."""
 
 from __future__ import annotations
 
@@ -43,12 +43,12 @@ from pyrqlite.options import duration
 
 E = TypeVar("E", bound=Exception)
 NodeChoice = str | NodeInfo | None
-# How long a node gets to answer the one that lists it.
+# Time allowed for each node to respond while the member list is built.
 _LISTING_SECONDS = 1.0
 
 
 def nodes(session: EngineSession, wait: float, timeout: float | None) -> Flow[list[NodeInfo]]:
-    """Return all nodes, voters or not; each has `wait` seconds to answer the node that lists them."""
+    """Return all nodes, allowing each `wait` seconds to respond to the reachability check."""
     response = yield from _get(
         session, None, "/nodes", {**LISTING, "timeout": duration(wait)}, timeout
     )
@@ -71,14 +71,14 @@ def leader(session: EngineSession, wait: float, timeout: float | None) -> Flow[N
 def status(
     session: EngineSession, at: NodeChoice, key: str | None, timeout: float | None
 ) -> Flow[Any]:
-    """Return what a node reports about itself, or the part of it at the dotted path `key`."""
+    """Return a node's status, or only the section at the dotted path `key`."""
     return document((yield from _get(session, at, "/status", {"key": key}, timeout)))
 
 
 def ready(
     session: EngineSession, at: NodeChoice, sync: bool, wait: float, timeout: float | None
 ) -> Flow[Readiness]:
-    """Return whether a node serves requests, and with `sync` has applied the log."""
+    """Return a node's readiness. With `sync`, the node must also have caught up."""
     parameters: Parameters = {"timeout": duration(wait), "sync": bool(sync)}
     try:
         with fail_if_unreachable():
@@ -93,10 +93,10 @@ def ready(
 def step_down(
     session: EngineSession, to: str | None, wait: bool, timeout: float | None
 ) -> Flow[None]:
-    """Transfer the leadership to the node with the id `to`, or to any.
+    """Transfer leadership to the node with ID `to`, or to any voter if `to` is None.
 
-    The server reports success even if `to` is a read replica. So the nodes are listed first. If the user may not do
-    that, the leader is asked for afterwards.
+    rqlite reports success even if `to` is a read replica, so we check the member list first. If the
+    user lacks permission to list nodes, we check who the leader is afterwards.
     """
     try:
         listed = [] if to is None else (yield from nodes(session, _LISTING_SECONDS, timeout))
@@ -148,16 +148,16 @@ def _step_down_refused(error: OutcomeUnknownError, to: str | None) -> Exception:
 
 
 def with_origin(error: OperationalError, clearer: E) -> E:
-    """Return the clearer error, with what the other one says about the response."""
+    """Copy the HTTP status, body and node from `error` to `clearer`, and return `clearer`."""
     for name in ("http_status", "body", "node"):
         setattr(clearer, name, getattr(error, name))
     return clearer
 
 
 def remove_node(session: EngineSession, id: str, wait: float, timeout: float | None) -> Flow[None]:
-    """Remove a node from the cluster; raise ProgrammingError if no node has this id.
+    """Remove a node from the cluster, or raise ProgrammingError if the ID is unknown.
 
-    The server ignores an unknown id. So the nodes are listed first, if the user may do that.
+    rqlite silently ignores an unknown ID, so we check the member list first if permissions allow.
     """
     try:
         known = [node.id for node in (yield from nodes(session, wait, timeout))]
@@ -183,7 +183,7 @@ def remove_node(session: EngineSession, id: str, wait: float, timeout: float | N
 def snapshot(
     session: EngineSession, at: NodeChoice, trailing_logs: int, timeout: float | None
 ) -> Flow[bool]:
-    """Make a node take a snapshot; return False if its log has nothing new."""
+    """Trigger a Raft snapshot. Return False if there is nothing new to snapshot."""
     if trailing_logs < 0:
         raise InterfaceError(
             f"trailing_logs={trailing_logs} is not a number of log entries: pass 0 or more"
@@ -202,13 +202,13 @@ def snapshot(
 
 
 def track(session: EngineSession, table: str | None, *, stop: bool = False) -> Flow[None]:
-    """Begin or `stop` to track a table, or all; raise ProgrammingError if a transaction is open."""
+    """Start or stop tracking `table`, or all tables if `table` is None."""
     check_no_transaction(session, "the schema is changed")
     yield from (untrack_table if stop else track_table)(session, table)
 
 
 def check_no_transaction(session: EngineSession, what: str) -> None:
-    """Raise ProgrammingError if a transaction is open; `what` is about to happen."""
+    """Raise ProgrammingError if a transaction is open. `what` describes the refused action."""
     transaction = session.transaction
     if transaction is not None and transaction.is_open:
         raise ProgrammingError(
@@ -217,19 +217,19 @@ def check_no_transaction(session: EngineSession, what: str) -> None:
 
 
 def call_timeout(session: Session, timeout: float | None) -> float | None:
-    """Return the timeout of a call: the connection's if the call gives none."""
+    """Return `timeout`, or the connection's timeout if the caller did not pass a value."""
     return call_options(session.options).replace(timeout=timeout).timeout
 
 
 def send_to(session: Session, at: NodeChoice, request: Request) -> Flow[Response]:
-    """Send a request to this node, or to any if `at` is None."""
+    """Send a request to the node `at`, or to any node if `at` is None."""
     if at is None:
         return (yield from send_request(session.cluster, request._replace()))
     return (yield from send_to_node(session, _node(session, at), request))
 
 
 def send_to_node(session: Session, node: Node, request: Request) -> Flow[Response]:
-    """Send a request to this node, and to no other."""
+    """Send a request to `node`, without failover."""
     credentials = session.cluster.credentials
     version = credentials.version
     try:
@@ -249,7 +249,7 @@ def send_to_node(session: Session, node: Node, request: Request) -> Flow[Respons
 
 
 def _node(session: Session, at: str | NodeInfo) -> Node:
-    """Return the node; raise InterfaceError if the credentials would be sent to it without TLS."""
+    """Resolve a `node` argument. Reject plain HTTP addresses if the connection uses TLS."""
     if session.options.is_embedded:
         raise InterfaceError("the embedded server has only one node: omit the `node` argument")
     advertised = None if isinstance(at, str) else at.api_address

@@ -1,4 +1,4 @@
-"""The commands that copy the database to a file."""
+"""The `pyrqlite backup` and `pyrqlite export` commands."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from pyrqlite._cli.progress import step
 
 
 def add_commands(commands: Commands) -> None:
-    """Add the commands of this module."""
+    """Register this module's subcommands."""
     backup = add_url_command(commands, "backup", _backup, "copy the database to a file")
     backup.add_argument("file", help="the output file, or - for standard output")
     backup.add_argument(
@@ -53,7 +53,7 @@ def _may_write(options: argparse.Namespace) -> bool:
 def _backup(options: argparse.Namespace) -> int:
     if options.file != "-" and not _may_write(options):
         return 1
-    # A bar would draw over a pager, and fill the mail of cron.
+    # A progress bar would garble a pager and clutter cron mail.
     shown = step("Copying") if options.file != "-" and sys.stderr.isatty() else nullcontext()
     with connect(options.url) as connection, shown as progress:
         scheme = connection._session.options.scheme or "http"

@@ -1,4 +1,4 @@
-"""The command `changes`."""
+"""The `pyrqlite changes` command."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from pyrqlite._cli.arguments import Commands, add_url_command, connect
 
 
 def add_commands(commands: Commands) -> None:
-    """Add the commands of this module."""
+    """Register this module's subcommands."""
     changes = add_url_command(commands, "changes", _changes, "print changed rows as JSON Lines")
     changes.epilog = (
         "This command installs triggers on the given tables to log the key of each changed row. "
@@ -68,7 +68,7 @@ def _object(fields: Iterable[tuple[str, str]]) -> str:
 
 
 def _value(value: object) -> str:
-    """Return a value as JSON, which has no blobs and no word for infinity."""
+    """Encode a value as JSON, representing blobs as base64 and infinity as 9e999."""
     if isinstance(value, bytes):
         return json.dumps({"base64": base64.b64encode(value).decode()})
     if isinstance(value, float) and math.isinf(value):

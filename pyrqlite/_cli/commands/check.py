@@ -1,4 +1,4 @@
-"""The command `check`."""
+"""The `pyrqlite check` command."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from pyrqlite._cli.arguments import Commands, add_url_command, password_of
 
 
 def add_commands(commands: Commands) -> None:
-    """Add the commands of this module."""
+    """Register this module's subcommands."""
     parser = add_url_command(
         commands, "check", _check, "diagnose cluster problems and suggest fixes"
     )
@@ -30,7 +30,6 @@ def add_commands(commands: Commands) -> None:
 
 
 def _check(options: argparse.Namespace) -> int:
-    """Check and print; return 1 if there is an error, else 0."""
     from pyrqlite.admin._diagnosis import check
 
     diagnosis = check(

@@ -1,4 +1,4 @@
-"""The commands `load`, `boot` and `compare`."""
+"""The `pyrqlite load`, `pyrqlite boot` and `pyrqlite compare` commands."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from pyrqlite._cli.arguments import Commands, add_url_command
 
 
 def add_commands(commands: Commands) -> None:
-    """Add the commands of this module."""
+    """Register this module's subcommands."""
     load = add_url_command(
         commands,
         "load",

@@ -1,4 +1,4 @@
-"""The commands that show and change the nodes of a cluster."""
+"""Commands that inspect and manage cluster nodes."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from pyrqlite.connection import Connection
 
 
 def add_commands(commands: Commands) -> None:
-    """Add the commands of this module."""
+    """Register this module's subcommands."""
     nodes = add_url_command(commands, "nodes", _nodes, "list the nodes of a cluster")
     nodes.add_argument("--json", action="store_true", help="print the list as JSON")
     status = add_url_command(commands, "status", _status, "print a node's status as JSON")
@@ -45,7 +45,7 @@ def add_commands(commands: Commands) -> None:
 
 
 def _nodes(options: argparse.Namespace) -> int:
-    """Print the nodes; return 1 if one cannot be reached, or none leads."""
+    """Print the nodes. Return 1 if a node is unreachable or there is no leader."""
     with connect(options.url) as connection:
         found = connection.admin.nodes()
     if options.json:
@@ -76,7 +76,7 @@ def _status(options: argparse.Namespace) -> None:
 
 
 def _first_node(connection: Connection) -> str | None:
-    """Return the first node of the URL, so that no other one answers in its place."""
+    """Return the first node in the URL, for commands that must not fail over."""
     options = connection._session.options
     return None if options.is_embedded else str(options.nodes()[0])
 

@@ -1,4 +1,4 @@
-"""The command `run`."""
+"""The `pyrqlite run` command."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _DATABASE = re.compile(r"(.+?)=(https?://.+)", re.IGNORECASE | re.DOTALL)
 
 
 def add_commands(commands: Commands) -> None:
-    """Add the commands of this module."""
+    """Register this module's subcommands."""
     parser = commands.add_parser(
         "run",
         help="run a Python program with a cluster in place of its SQLite file",
@@ -58,7 +58,7 @@ def _file_and_url(text: str) -> tuple[str, str]:
 
 
 def _run(options: argparse.Namespace) -> int:
-    """Become the program. So it gets each signal once, and its exit code is that of the command."""
+    """Exec the program, so that signals and the exit code need no forwarding."""
     from pyrqlite._database.state.database import forget_clusters
     from pyrqlite._facade.redirect import Redirection
 
@@ -79,19 +79,23 @@ def _run(options: argparse.Namespace) -> int:
 
 
 def _run_as_child(program: str, *arguments: str) -> int:
-    """Wait for the program, and return its exit code. On Windows a process cannot become another."""
+    """Run the program as a subprocess and return its exit code. Windows has no true exec."""
     import subprocess
 
-    # The console sends these to the program too, which decides whether to end.
+    # The console also sends these signals to the child, which decides whether to exit.
     for name in ("SIGINT", "SIGBREAK"):
         if hasattr(signal, name):
             signal.signal(getattr(signal, name), lambda *_: None)
-    # Windows itself finds no .cmd file, and prefers the base Python to that of a virtual environment.
+    # Without which(), Windows misses .cmd files and prefers the base Python to the virtual
+    # environment's.
     return subprocess.call([shutil.which(program) or program, *arguments])
 
 
 def _report_at_end(redirections: Sequence[Redirection]) -> None:
-    """Leave a process behind that waits for the end of the program: that closes a pipe."""
+    """Fork a watcher that prints the redirection warnings when the program exits.
+
+    The watcher waits for EOF on a pipe whose write end the program inherits.
+    """
     reader, writer = os.pipe()
     os.set_inheritable(writer, True)
     if child := os.fork():
@@ -99,8 +103,8 @@ def _report_at_end(redirections: Sequence[Redirection]) -> None:
         os.waitpid(child, 0)
         return
     try:
-        os.setsid()  # signals to the program's group are not for it
-        if not os.fork():  # a program that waits for all its children must not find it
+        os.setsid()  # avoid signals sent to the program's process group
+        if not os.fork():  # double fork, in case the program waits for all its children
             for descriptor in (0, 1, writer):
                 os.close(descriptor)
             os.read(reader, 1)

@@ -1,4 +1,4 @@
-"""The command `cluster`."""
+"""The `pyrqlite cluster` command."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from pyrqlite._cli.arguments import Commands
 
 
 def add_commands(commands: Commands) -> None:
-    """Add the commands of this module."""
+    """Register this module's subcommands."""
     cluster = commands.add_parser(
         "cluster",
         help="start a local cluster for development",
@@ -35,11 +35,11 @@ def add_commands(commands: Commands) -> None:
 
 
 def _cluster(options: argparse.Namespace) -> int:
-    """Start a cluster, and kill or start the nodes that are typed in."""
+    """Start a cluster, then kill or restart nodes as the user enters their numbers."""
     from pyrqlite.local_cluster import LocalCluster
 
     def end(number: int, frame: object) -> None:
-        signal.signal(number, signal.SIG_IGN)  # a shell sends it again
+        signal.signal(number, signal.SIG_IGN)  # the shell may repeat the signal
         sys.exit(0)
 
     signal.signal(signal.SIGTERM, end)
@@ -51,7 +51,8 @@ def _cluster(options: argparse.Namespace) -> int:
     if options.extensions_path:
         flags += ["-extensions-path", options.extensions_path]
     cluster = LocalCluster(options.nodes, options.dir, options.port, flags)
-    # If the terminal is closed, reading fails first, and the signal may interrupt the cleanup.
+    # When the terminal closes, the read fails first and SIGHUP may then interrupt the normal
+    # cleanup.
     atexit.register(cluster.stop)
     with contextlib.suppress(KeyboardInterrupt), cluster:
         print(f"Connect to {cluster.url}", flush=True)
@@ -68,7 +69,7 @@ def _cluster(options: argparse.Namespace) -> int:
                 flush=True,
             )
             typed = sys.stdin.readline()
-            if not typed:  # nobody can type: run until a signal comes
+            if not typed:  # EOF on stdin: run until a signal arrives
                 threading.Event().wait()
             if typed.strip().lower() == "q":
                 return 0

@@ -1,4 +1,4 @@
-"""The command `track`."""
+"""The `pyrqlite track` command."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from pyrqlite._cli.arguments import Commands, add_url_command, connect
 
 
 def add_commands(commands: Commands) -> None:
-    """Add the commands of this module."""
+    """Register this module's subcommands."""
     track = add_url_command(
         commands,
         "track",

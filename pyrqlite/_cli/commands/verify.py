@@ -1,4 +1,4 @@
-"""The command `verify`."""
+"""The `pyrqlite verify` command."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from pyrqlite._cli.arguments import Commands, add_url_command, password_of
 
 
 def add_commands(commands: Commands) -> None:
-    """Add the commands of this module."""
+    """Register this module's subcommands."""
     compare = add_url_command(
         commands, "verify", _verify, "check that all nodes hold the same data"
     )
@@ -41,7 +41,6 @@ def add_commands(commands: Commands) -> None:
 
 
 def _verify(options: argparse.Namespace) -> int:
-    """Compare and print; return 0 if all nodes hold the same, else 1."""
     from pyrqlite.admin._verify import verify
 
     report = verify(

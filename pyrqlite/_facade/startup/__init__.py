@@ -1,1 +1,1 @@
-"""The folder that a redirection puts on PYTHONPATH. It must hold no other module than `sitecustomize`."""
+"""Redirection adds this directory to PYTHONPATH, so it must contain only `sitecustomize`."""

@@ -1,6 +1,6 @@
-"""Redirect the files of the parent process. Python runs this when it starts.
+"""Apply the parent process's redirections at interpreter startup.
 
-It may be any Python, also one without the driver, so the syntax here is old.
+The child may be an older Python or lack pyrqlite, so this module avoids recent syntax.
 """
 
 import json
@@ -9,7 +9,7 @@ import sys
 
 
 def _refuse_files(paths: "list[str]", reason: str) -> None:
-    """Without the driver the program may run, but it must not write to a file in place of the cluster."""
+    """Block access to redirected files when pyrqlite is missing, so no write stays local."""
 
     def refuse(event: str, arguments: "tuple[str, ...]") -> None:
         if event == "sqlite3.connect":
@@ -31,14 +31,14 @@ def _refuse_files(paths: "list[str]", reason: str) -> None:
 def _redirect(routes: str) -> None:
     try:
         from pyrqlite._facade.monkeypatch import inherit
-    except Exception as error:  # also a SyntaxError of an old Python
+    except Exception as error:  # includes SyntaxError on an older Python
         _refuse_files(list(json.loads(routes)), str(error))
     else:
         inherit()
 
 
 def _run_hidden_module() -> None:
-    """Run the `sitecustomize` that Python would have found without this folder."""
+    """Run the `sitecustomize` module that this module shadows, if any."""
     folder = os.path.dirname(os.path.abspath(__file__))
     sys.path[:] = [each for each in sys.path if os.path.abspath(each) != folder]
     this = sys.modules.pop(__name__)

@@ -1,4 +1,4 @@
-"""Backups and loads, as flows that blocking and asyncio connections run."""
+"""Backup and restore operations, as flows shared by the sync and asyncio APIs."""
 
 from __future__ import annotations
 
@@ -50,9 +50,9 @@ from pyrqlite.errors import (
 )
 
 _FORMS = ("binary", "delete", "sql")
-# Sent before the file: it changes nothing, needs the same permission, and only the leader answers it.
+# A no-op load, sent to locate the leader and check permissions before uploading the file.
 _NOTHING = b"-- pyrqlite looks for the leader"
-# What a node answers with status 500 if it has loaded nothing.
+# HTTP 500 response bodies which guarantee that nothing was loaded.
 _NOT_LOADED = ("store not open", "store not ready", "timed out enqueuing operation")
 _LOAD = Request(
     "POST", "/db/load", None, RequestKind.WRITE, None, {"timeout": "30s"}, wants_redirect=True
@@ -61,7 +61,7 @@ _LOAD = Request(
 
 @dataclass(frozen=True)
 class BackupFormat:
-    """The format of a backup. `tables` limits a backup as SQL to some tables; empty means all."""
+    """Backup options. `tables` restricts a SQL dump to the named tables; empty means all."""
 
     fmt: str = "binary"
     compress: bool = False
@@ -76,9 +76,9 @@ class BackupFormat:
             raise InterfaceError("`tables` must be a list of names")
 
     def request(self, *, is_for_leader: bool = True) -> Request:
-        """Return the request for such a backup."""
-        # The driver makes SQL from a binary backup. It also compresses: a follower that forwards a compressed
-        # backup does not end its answer.
+        """Build the /db/backup request."""
+        # The driver generates SQL dumps from a binary backup. It also compresses locally, because a
+        # follower that forwards a compressed backup never finishes its response.
         parameters: dict[str, str | bool] = {
             "fmt": "binary" if self.fmt == "sql" else self.fmt,
             "noleader": not is_for_leader,
@@ -102,7 +102,7 @@ def backup(
     at: NodeChoice,
     timeout: float | None,
 ) -> Flow[int]:
-    """Copy the leader's database, or that of the node `at`, to a file; return the number of bytes."""
+    """Download the database from node `at` (default: the leader). Return the bytes written."""
     download = FileDownload(file, progress, compress=form.compress and form.fmt != "sql")
     timeout = call_timeout(session, timeout)
     request = form.request(is_for_leader=at is None)._replace(timeout=timeout, download=download)
@@ -112,7 +112,7 @@ def backup(
 
 
 def load(session: Session, upload: FileUpload, timeout: float | None) -> Flow[None]:
-    """Replace the database by a SQLite file, or run a file of SQL."""
+    """Replace the database with a SQLite file, or run a SQL script."""
     timeout = call_timeout(session, timeout)
     yield from send_file(session, upload, timeout)
     yield from invalidate_transactions(session, timeout)
@@ -120,7 +120,7 @@ def load(session: Session, upload: FileUpload, timeout: float | None) -> Flow[No
 
 
 def send_file(session: Session, upload: FileUpload, timeout: float | None) -> Flow[None]:
-    """Have the leader load a file. The caller must invalidate the open transactions afterwards."""
+    """Upload a file to the leader. The caller must invalidate open transactions afterwards."""
     source = upload.source
     yield from _find_leader(session, timeout)
     if session.options.name is not None:
@@ -128,9 +128,10 @@ def send_file(session: Session, upload: FileUpload, timeout: float | None) -> Fl
     request = _LOAD._replace(timeout=timeout, upload=upload)
     if source.script is not None:
         if source.script.settings or source.script.has_transactions:
-            # /db/load stops at the first error, and a second request might come late or never. /db/execute goes on
-            # after an error, so one entry of the log runs the file and restores the settings. It also ends a
-            # transaction that failed, which /db/load of rqlite 8.31 leaves open.
+            # /db/load stops at the first error, and a separate cleanup request might arrive late or
+            # never. /db/execute continues after an error, so one Raft entry can run the script and
+            # restore the settings. It also rolls back a failed transaction, which /db/load leaves
+            # open in rqlite 8.31.
             request = request._replace(
                 path=EXECUTE.path,
                 parameters=parameters_of(EXECUTE),
@@ -147,7 +148,7 @@ def send_file(session: Session, upload: FileUpload, timeout: float | None) -> Fl
 
 
 def is_refusal(error: BaseException) -> bool:
-    """Return whether a node has loaded nothing because it was not ready. The file can be sent again."""
+    """Return whether the node rejected the load as not ready, which makes a retry safe."""
     cause = error.__cause__
     return isinstance(cause, OutcomeUnknownError) and (cause.body or "").strip() in _NOT_LOADED
 
@@ -168,17 +169,18 @@ def _find_leader(session: Session, timeout: float | None) -> Flow[None]:
 def _with_cleanup(
     session: Session, upload: FileUpload, script: ScriptFile, timeout: float | None
 ) -> Flow[StatementsUpload]:
-    """Return the script, and statements that leave the server's connection as it was, whether it fails or not."""
-    # The savepoint gives ROLLBACK a transaction to end, if the script has left none open.
+    """Wrap the script so that the server's connection state is restored even after an error."""
+    # The savepoint keeps ROLLBACK from failing when no transaction is open.
     before, cleanup = [], ["SAVEPOINT cleanup; ROLLBACK", *script.cleanup()]
     if "foreign_keys" in script.settings:
-        # The server has to find its setting itself: it may replay the entry after a start with another one.
+        # The server must record the setting itself, because it may replay this entry after
+        # restarting with a different -fk flag.
         before, cleanup = [RECORD_SETTING], [*cleanup, *RESTORE_SETTING]
     if not script.children:
         return StatementsUpload(upload, before, cleanup)
     is_enforced = yield from _enforces_foreign_keys(session, timeout)
     checks = [check_keys(quote_string(table)) for table in script.children if is_enforced]
-    # The file may end inside of a comment of either kind.
+    # Terminate any line or block comment left open at the end of the file.
     suffix = ";".join(["\n/**/", *checks, "COMMIT"])
     return StatementsUpload(upload, before, cleanup, "PRAGMA foreign_keys=OFF;BEGIN;", suffix)
 
@@ -193,7 +195,10 @@ def _enforces_foreign_keys(session: Session, timeout: float | None) -> Flow[bool
 def _create_own_tables(
     session: Session, tables: Sequence[str], timeout: float | None
 ) -> Flow[None]:
-    """Create the driver's tables of a dump: its statements for them are skipped, but its triggers use them."""
+    """Create the internal tables that a dump's triggers need.
+
+    The dump's own statements for these tables are skipped during the load.
+    """
     if not tables:
         return
     wire_statements: list[WireStatement] = [*map(create, tables)]
@@ -246,7 +251,7 @@ def _load_error(error: OutcomeUnknownError, source: SourceFile) -> DatabaseError
 
 
 def boot(session: Session, upload: FileUpload, at: NodeChoice, timeout: float | None) -> Flow[None]:
-    """Replace the database of a single node without using the log."""
+    """Replace a single node's database, bypassing the Raft log."""
     if not upload.source.is_database:
         raise ProgrammingError(
             f"{upload.source.name} is not a SQLite file, which boot() requires; use load() for SQL"

@@ -1,6 +1,6 @@
-"""Local files: those that backups are written to, and those that are loaded.
+"""Local file handling for backups and loads.
 
-Nothing here sends requests: a request takes a file as its upload or download.
+This module sends no requests. It provides the upload and download objects that requests use.
 """
 
 from __future__ import annotations
@@ -34,12 +34,13 @@ File = str | os.PathLike[str] | BinaryIO
 Progress = Callable[[int, int | None], object]
 
 _GZIP = b"\x1f\x8b"
-# An FTS4 index may lag behind the table that has its content. That harms no node, and a backup of it has to load.
+# An FTS4 index can be out of date with its external content table. This is harmless, so such a
+# backup must still load.
 _STALE_INDEX = "malformed inverted index for FTS4"
 
 
 class FileDownload:
-    """Writes a backup to a file as it arrives, checks whether it is complete, and reports the progress."""
+    """Streams a backup to a file, checking completeness and reporting progress."""
 
     def __init__(
         self, file: BinaryIO, progress: Progress | None, *, compress: bool = False
@@ -93,14 +94,14 @@ class FileDownload:
 
 def _write(file: BinaryIO, chunk: bytes) -> None:
     written = file.write(chunk)
-    while written is not None and written < len(chunk):  # raw files may take less
+    while written is not None and written < len(chunk):  # raw files allow partial writes
         chunk = chunk[written:]
         written = file.write(chunk)
 
 
 @contextmanager
 def temporary_file() -> Iterator[BinaryIO]:
-    """Open an empty file that SQLite can open too. On Windows a NamedTemporaryFile does not allow that."""
+    """Open a temporary file that SQLite can also open, unlike NamedTemporaryFile on Windows."""
     with (
         tempfile.TemporaryDirectory(prefix="pyrqlite-") as folder,
         open(os.path.join(folder, "copy"), "w+b") as file,
@@ -140,9 +141,10 @@ def _chunks(statements: Iterator[str], compress: bool) -> Iterator[bytes]:
 
 
 class FileUpload:
-    """Reads a file as it is sent.
+    """Streams a file as a request body.
 
-    `progress` is called before each piece is sent, so that an error in it ends the upload before it is complete.
+    `progress` is called before each chunk, so an exception in the callback aborts the upload while
+    it is still incomplete.
     """
 
     def __init__(self, source: SourceFile, progress: Progress | None) -> None:
@@ -171,13 +173,13 @@ class FileUpload:
         return chunk
 
     def finish(self) -> None:
-        """Report that the node has taken the complete file."""
+        """Report final progress after the node has accepted the file."""
         if self._progress is not None:
             self._progress(self.size, self.size)
 
 
 class StatementsUpload:
-    """Sends a JSON array. It has the items `before`, a file of SQL between `prefix` and `suffix`, and `after`."""
+    """Streams a SQL script as the JSON array `[*before, prefix + script + suffix, *after]`."""
 
     def __init__(
         self,
@@ -206,13 +208,13 @@ class StatementsUpload:
 
 
 def _escape(chunk: bytes) -> bytes:
-    """Return UTF-8 as it is written in a JSON string. The piece may end in the middle of a character."""
+    """Escape UTF-8 bytes for a JSON string. The chunk may end in the middle of a character."""
     return json.dumps(chunk.decode("latin-1"), ensure_ascii=False)[1:-1].encode("latin-1")
 
 
 @contextmanager
 def _local() -> Iterator[None]:
-    """Mark errors of local files, so that no transport takes them for errors of the network."""
+    """Wrap local file errors so that the transport does not mistake them for network errors."""
     try:
         yield
     except Exception as error:
@@ -221,7 +223,7 @@ def _local() -> Iterator[None]:
 
 @contextmanager
 def _local_errors_raised() -> Iterator[None]:
-    """Raise the original errors of local files, outside of the transports."""
+    """Unwrap a LocalFailure and raise the original file error."""
     try:
         yield
     except LocalFailure as failure:
@@ -230,7 +232,10 @@ def _local_errors_raised() -> Iterator[None]:
 
 @dataclass(frozen=True)
 class SourceFile:
-    """A file to load. For SQL, `script` says what it does, and `json_size` is its size inside of a JSON string."""
+    """A file to load.
+
+    For a SQL script, `script` describes its effects and `json_size` is its JSON-escaped size.
+    """
 
     file: BinaryIO
     name: str
@@ -240,25 +245,25 @@ class SourceFile:
 
     @property
     def is_database(self) -> bool:
-        """Whether it is a SQLite file."""
+        """Whether the file is a SQLite database rather than a SQL script."""
         return self.script is None
 
     @property
     def is_one_transaction(self) -> bool:
-        """Whether all of it is applied or nothing."""
+        """Whether the load is atomic."""
         return self.script is None or self.script.is_one_transaction
 
     def state(self) -> tuple[int, int]:
-        """Return what changes if somebody writes to the file: its size and time."""
+        """Return the size and modification time, for detecting concurrent writes."""
         found = os.fstat(self.file.fileno())
         return found.st_size, found.st_mtime_ns
 
 
 @contextmanager
 def open_source(file: File, *, check: bool = True) -> Iterator[SourceFile]:
-    """Open a file to load, and decompress it if needed. Raise ProgrammingError if it would do damage.
+    """Open and decompress a file for loading. Raise ProgrammingError if it is unsafe to load.
 
-    If it is not a regular file, it is first copied to a temporary one, since its size must be known.
+    Pipes and file objects are first copied to a temporary file, because the size must be known.
     """
     with _local_errors_raised(), ExitStack() as stack:
         regular = None
@@ -311,7 +316,7 @@ def _temporary_copy(file: BinaryIO | gzip.GzipFile) -> Iterator[BinaryIO]:
 
 
 def inspect_source(file: BinaryIO, name: str, *, check: bool) -> SourceFile:
-    """Find out what a regular file holds. Raise ProgrammingError if it would do damage."""
+    """Identify and validate a regular file. Raise ProgrammingError if it is unsafe to load."""
     size = os.fstat(file.fileno()).st_size
     head = file.read(100)
     if not head:
@@ -336,7 +341,11 @@ def inspect_source(file: BinaryIO, name: str, *, check: bool) -> SourceFile:
 
 
 def _inspect_script(file: BinaryIO, name: str) -> ScriptFile:
-    """Return what a file of SQL does. A dump that needs foreign keys off gets a transaction of the driver."""
+    """Analyze a SQL script.
+
+    If the script fills child tables before their parents, mark it to run in a driver-managed
+    transaction with foreign keys off.
+    """
     script = check_script(file, name)
     if script.tables and "foreign_keys" not in script.settings:
         statements, places = outline(file, name)
@@ -349,7 +358,7 @@ def _inspect_script(file: BinaryIO, name: str) -> ScriptFile:
 
 
 def _check_no_journal(name: str) -> None:
-    """Raise ProgrammingError if a part of the database is in a journal beside the file."""
+    """Raise ProgrammingError if the database has a non-empty WAL or rollback journal."""
     for suffix in ("-wal", "-journal"):
         journal = os.path.realpath(name) + suffix
         if os.path.exists(journal) and os.path.getsize(journal):
@@ -361,20 +370,21 @@ def _check_no_journal(name: str) -> None:
 
 
 def open_database(path: str) -> closing[apsw.Connection]:
-    """Open a SQLite file to check it, or to read complete tables. This makes no file beside it."""
+    """Open a SQLite file as immutable, for integrity checks and full table scans only."""
     import apsw
 
-    # For a network share of Windows, Path.as_uri() writes a host, which SQLite refuses.
+    # For a Windows network share, Path.as_uri() includes a host name, which SQLite rejects.
     uri = f"file:{quote(os.fsencode(os.path.realpath(path)), safe='')}?immutable=1"
     flags = apsw.SQLITE_OPEN_READONLY | apsw.SQLITE_OPEN_URI
     database = apsw.Connection(uri, flags)
-    # Only the server may have a collation. With this stand-in, each row counts as greater than the one before.
+    # A collation may exist only on the server. This stub makes every row sort after the previous
+    # row.
     database.collation_needed(lambda _, name: database.create_collation(name, lambda *_: 1))
     return closing(database)
 
 
 def _check_sound(path: str, name: str) -> None:
-    """Raise ProgrammingError if the file is damaged: it would stop every node for good."""
+    """Raise ProgrammingError for a corrupt file, which would permanently stop every node."""
     import apsw
 
     try:
@@ -397,10 +407,11 @@ def _check_sound(path: str, name: str) -> None:
 
 @contextmanager
 def open_target(file: File) -> Iterator[BinaryIO]:
-    """Open a file to write to.
+    """Open a backup destination for writing.
 
-    If it is given by name, it has a temporary name in the same folder until it is complete. It then replaces the
-    old file and its journals. Raises ProgrammingError if a program is using these.
+    For a path, data goes to a temporary file in the same directory. On success, the old journals
+    are removed and the destination is replaced atomically. Raises ProgrammingError if another
+    program is using the old database and its journals.
     """
     if not isinstance(file, (str, os.PathLike)):
         _check_binary(file, "write")
@@ -429,7 +440,7 @@ def open_target(file: File) -> Iterator[BinaryIO]:
 
 
 def _remove_journals(path: str) -> None:
-    """Remove the journals of an old file: SQLite would apply them to the new one."""
+    """Remove the old database's journals, which SQLite would otherwise apply to the new file."""
     journals = [path + suffix for suffix in ("-wal", "-shm", "-journal")]
     if not any(map(os.path.exists, journals)):
         return
@@ -441,12 +452,12 @@ def _remove_journals(path: str) -> None:
 
 
 def _recover(path: str) -> None:
-    """Have SQLite apply the journals of a file that nobody uses. So it stays complete until it is replaced."""
+    """Apply pending journals, so that the old database stays intact until it is replaced."""
     import apsw
 
     try:
         with (
-            suppress(apsw.NotADBError, apsw.CorruptError),  # no program can use it
+            suppress(apsw.NotADBError, apsw.CorruptError),  # the file is unusable anyway
             closing(apsw.Connection(path, apsw.SQLITE_OPEN_READWRITE)) as database,
         ):
             database.execute("PRAGMA locking_mode = EXCLUSIVE; BEGIN EXCLUSIVE; COMMIT").fetchall()
@@ -457,9 +468,9 @@ def _recover(path: str) -> None:
 
 
 def _sync_folder(folder: str) -> None:
-    """Make the new name durable."""
+    """Fsync the directory to make a rename durable."""
     if os.name == "nt":
-        return  # Windows does not open directories, and NTFS makes their changes durable itself
+        return  # Windows cannot open directories, and NTFS journals renames itself
     descriptor = os.open(folder, os.O_RDONLY)
     try:
         os.fsync(descriptor)

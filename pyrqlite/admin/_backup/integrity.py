@@ -1,7 +1,7 @@
-"""Checks whether a backup is complete.
+"""Detect truncated backups.
 
-If a node fails during a backup, it has already sent status 200. It ends the response normally, with an error
-message after the data. So only the data shows that something is missing.
+A node that fails during a backup has already sent status 200. It appends an error message to the
+data and ends the response normally, so the failure can only be detected from the content.
 """
 
 from __future__ import annotations
@@ -13,7 +13,10 @@ _HEADER = 100
 
 
 class SqliteCheck:
-    """A SQLite file must be as long as its header says: `total` bytes, once that has arrived."""
+    """Checks a streamed SQLite file against the size declared in its header.
+
+    `total` is the declared size in bytes, or None until a valid header has arrived.
+    """
 
     def __init__(self) -> None:
         self.total: int | None = None
@@ -43,7 +46,7 @@ def page_size(header: bytes) -> int:
 
 
 def database_size(header: bytes) -> int | None:
-    """Return the size of a SQLite file by its first 100 bytes, or None if they are not the start of one.
+    """Return the file size declared in a 100-byte SQLite header, or None if it is invalid.
 
     Source: https://www.sqlite.org/fileformat.html#the_database_header
     """
@@ -56,7 +59,7 @@ def database_size(header: bytes) -> int | None:
 
 
 def is_sqlite(header: bytes) -> bool:
-    """Return whether a node takes a file that begins with these bytes for a SQLite file."""
+    """Return whether rqlite would treat a file with this header as a SQLite database."""
     return header.startswith(_MAGIC[:13])
 
 

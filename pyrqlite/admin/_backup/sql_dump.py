@@ -1,7 +1,7 @@
-"""SQL dumps, made from a binary backup.
+"""Generate a SQL dump from a binary backup.
 
-The dumps of rqlited and of `sqlite3` do not restore every database: they fail for virtual tables, and lose rowids
-or parts of values. That of apsw's shell drops the tables of the database that it is loaded into.
+Existing tools are not sufficient. Dumps from rqlited and `sqlite3` fail on virtual tables, and can
+lose rowids or truncate values. Dumps from apsw's shell drop existing tables in the target database.
 """
 
 from __future__ import annotations
@@ -18,8 +18,8 @@ from pyrqlite._sql.schema import INTERNAL_PREFIX
 from pyrqlite._sql.script_file import with_if_not_exists, with_semicolon
 from pyrqlite.errors import NotSupportedError, ProgrammingError
 
-# A virtual table may need the table or view that has its content. Triggers come after all rows, and in the order
-# in which they were created, since that decides in which order they run.
+# Virtual tables follow the tables and views that may hold their content. Triggers follow all rows
+# and keep their creation order, which determines their firing order.
 _ORDER = ("table", "view", "virtual", "shadow", "index", "trigger")
 _OBJECTS = """
     SELECT coalesce(l.type, s.type), s.name, s.tbl_name, s.sql
@@ -36,17 +36,18 @@ class _DumpObject(NamedTuple):
 
     @property
     def owner(self) -> str:
-        """The table that it is dumped with. Shadow tables hold the data of a virtual table."""
+        """The table this object is dumped with. A shadow table belongs to its virtual table."""
         return self.name.rpartition("_")[0] if self.kind == "shadow" else self.table
 
 
 def dump(
     path: str, tables: Sequence[str] = (), like: str | None = None
 ) -> Generator[str, None, None]:
-    """Yield the statements that make the database in a SQLite file again.
+    """Yield the SQL statements that recreate the database at `path`.
 
-    `tables` and the pattern `like` choose what is dumped. With either, the driver's own objects are left out.
-    Raises ProgrammingError for an unknown table, and NotSupportedError if SQL would not restore the data.
+    `tables` and the LIKE pattern `like` filter the dump. Either filter also excludes the driver's
+    internal objects. Raises ProgrammingError for an unknown table, and NotSupportedError if a dump
+    could not restore the data.
     """
     try:
         with closing(apsw.Connection(path)) as database:
@@ -61,7 +62,7 @@ def dump(
                 yield from _statements(database, each)
             yield from _sequences(database, {each.name for each in objects})
             if any(each.kind == "shadow" for each in objects):
-                # A rollback makes virtual tables forget what they have cached of their shadow tables.
+                # A rollback makes virtual tables discard their cached shadow table data.
                 yield from ("SAVEPOINT reload;", "ROLLBACK TO reload;", "RELEASE reload;")
             if not tables and like in (None, "%"):
                 for name in ("user_version", "application_id"):
@@ -98,19 +99,20 @@ def _choose(
 
 
 def _check_virtual_tables(objects: Sequence[_DumpObject]) -> None:
-    """Raise apsw.Error if one cannot be created again, for example without the table that has its content."""
+    """Raise apsw.Error if a virtual table cannot be recreated from the dumped objects."""
     with closing(apsw.Connection(":memory:")) as empty:
         for each in objects:
             if each.kind == "virtual":
                 empty.execute(each.sql)
             elif each.kind in ("table", "view"):
-                with suppress(apsw.SQLError):  # it calls a function that only the server has
+                with suppress(apsw.SQLError):  # the DDL calls a server-only function
                     empty.execute(each.sql)
 
 
 def _statements(database: apsw.Connection, found: _DumpObject) -> Iterator[str]:
     if found.kind == "virtual":
-        # This fails if the module is an extension of the server. Then its shadow tables are not known.
+        # Fail if the module exists only on the server, because we cannot identify its shadow
+        # tables.
         database.pragma("table_info", found.name)
     if found.kind == "shadow":
         yield with_semicolon(with_if_not_exists(found.sql))
@@ -123,7 +125,7 @@ def _statements(database: apsw.Connection, found: _DumpObject) -> Iterator[str]:
 
 
 def _check_constraints(database: apsw.Connection, table: str) -> None:
-    """Raise NotSupportedError if the table has a row that it would not accept again."""
+    """Raise NotSupportedError if an existing row violates the table's constraints."""
     try:
         problem = database.execute("SELECT * FROM pragma_quick_check(?) LIMIT 1", (table,)).get
     except apsw.SQLError:
@@ -139,7 +141,8 @@ def _inserts(database: apsw.Connection, table: str) -> Iterator[str]:
     if rowid := _rowid_to_keep(database, table, {fold(name) for name, _ in found}):
         columns.insert(0, rowid)
         target += f"({','.join(columns)})"
-    # Texts are read as bytes, since they need not be valid. Blobs and NULL are read as their literals.
+    # Read TEXT as bytes because its encoding may be invalid. Integers, blobs and NULL are read as
+    # SQL literals.
     values = ",".join(
         f"CASE WHEN typeof({c}) = 'text' THEN CAST({c} AS BLOB) "
         f"WHEN typeof({c}) = 'real' THEN {c} ELSE quote({c}) END"
@@ -151,7 +154,10 @@ def _inserts(database: apsw.Connection, table: str) -> Iterator[str]:
 
 
 def _rowid_to_keep(database: apsw.Connection, table: str, columns: set[str]) -> str | None:
-    """Return a name of the rowid, if the rows would get other ones without it. Full-text indexes refer to them."""
+    """Return an alias for the rowid if the dump must insert rowids explicitly, or None.
+
+    Rowids must survive a restore because full-text indexes refer to them.
+    """
     is_hidden = database.execute(
         """
         SELECT NOT wr AND (NOT EXISTS (SELECT 1 FROM pragma_table_info(?1) WHERE pk)
@@ -181,7 +187,7 @@ def _literal(value: object, encoding: str) -> str:
 
 
 def _sequences(database: apsw.Connection, tables: set[str]) -> Iterator[str]:
-    """Yield the statements that set the counters of AUTOINCREMENT."""
+    """Yield the statements that restore the AUTOINCREMENT counters."""
     if not database.table_exists("main", "sqlite_sequence"):
         return
     for name, value in list[Any](database.execute("SELECT name, quote(seq) FROM sqlite_sequence")):

@@ -1,4 +1,4 @@
-"""What `check` has found, and how it is shown."""
+"""The result of `check` and its text representation."""
 
 from __future__ import annotations
 
@@ -12,9 +12,13 @@ _MAX_NAMES = 4
 
 @dataclass(frozen=True)
 class Finding:
-    """One thing that is wrong, and what to do. `kind` is a word that stays the same, such as `down` or `voters`.
+    """A problem found by :func:`check`, with a suggested fix.
 
-    If it is not an error, it is advice.
+    Attributes:
+        kind: A stable identifier for the type of problem, such as `down` or `voters`.
+        problem: A description of the problem.
+        remedy: The suggested fix.
+        is_error: True for an error, False for advice.
     """
 
     kind: str
@@ -25,10 +29,13 @@ class Finding:
 
 @dataclass(frozen=True)
 class Diagnosis:
-    """The result of `check`; `str` gives what the command prints.
+    """The result of :func:`check`. `str(diagnosis)` is the output of `pyrqlite check`.
 
-    `findings` has the errors first. `nodes` are the ids of the nodes that were examined, or their addresses.
-    `tried` are the names of the server's behaviours that were tried.
+    Attributes:
+        summary: A one-line description of the cluster.
+        findings: All findings, errors first.
+        nodes: The ID of each examined node, or its address if the ID is unknown.
+        tried: The names of the compatibility checks that ran.
     """
 
     summary: str
@@ -38,7 +45,7 @@ class Diagnosis:
 
     @property
     def errors(self) -> tuple[Finding, ...]:
-        """The findings without the advice."""
+        """The findings that are errors rather than advice."""
         return tuple(finding for finding in self.findings if finding.is_error)
 
     def __str__(self) -> str:
@@ -63,12 +70,12 @@ def _wrap(text: str, start: str) -> list[str]:
 
 
 def pluralize(number: int, noun: str) -> str:
-    """Return a text such as `1 node` or `3 nodes`."""
+    """Format a count, as in `1 node` or `3 nodes`."""
     return f"{number} {noun}{'' if number == 1 else 's'}"
 
 
 def abbreviate(names: Iterable[str], separator: str = ", ") -> str:
-    """Return the first few of these names, and how many others there are."""
+    """Format a list of names for a message, as in "a, b, c, d and 2 more"."""
     listed = [*names]
     rest = len(listed) - _MAX_NAMES
     return separator.join(listed[:_MAX_NAMES]) + (f" and {rest} more" if rest > 0 else "")

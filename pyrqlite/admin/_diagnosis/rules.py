@@ -1,4 +1,4 @@
-"""What a survey means. Each rule gives one finding for all nodes, so that the report fits a screen."""
+"""Turn a survey into findings. Each finding covers all affected nodes, to keep reports short."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ _NO_TIME = re.compile(r"([0.]+[a-zµ]*)+")
 
 
 def summary_of(survey: Survey) -> str:
-    """Return one line that says what was examined."""
+    """Return a one-line summary of the cluster."""
     if not survey.examined:
         return "No node could be examined."
     if survey.connection.options.is_embedded:
@@ -38,7 +38,7 @@ def summary_of(survey: Survey) -> str:
 
 
 def findings_of(survey: Survey) -> Iterator[Finding]:
-    """Yield the errors and the advice."""
+    """Apply all rules to the survey and yield their findings."""
     yield from _availability(survey)
     if survey.examined:
         for rule in (_permissions, _progress, _differences, _clocks, _voters, _maintenance):
@@ -57,7 +57,7 @@ def _leader_name(survey: Survey) -> str | None:
 
 
 def _lacks_leader(survey: Survey) -> bool:
-    """Return whether there is no leader, as far as this user may know."""
+    """Return whether there is no leader. False if the user lacks permission to find out."""
     can_tell = survey.members or any("query" not in node.denied for node in survey.examined)
     return bool(can_tell) and not (survey.gateway or _leader_name(survey))
 
@@ -72,7 +72,8 @@ def _availability(survey: Survey) -> Iterator[Finding]:
             'from the loss of two nodes" in the documentation.',
         )
     down = [member for member in survey.members if not member.reachable]
-    # A node that is down does not tell its address for clients, so the user's addresses cannot be paired with ids.
+    # A node that is down reports no API address, so we cannot match configured addresses to node
+    # IDs.
     alive = {member.api_address for member in survey.members if member.reachable}
     has_wrong_address = len(survey.silent) > len(down) or bool(alive & {*map(str, survey.silent)})
     if down:
@@ -141,7 +142,7 @@ def _permissions(survey: Survey) -> Iterator[Finding]:
             f"The user lacks the permission `execute`{where('execute')}, and so can only read.",
             "To allow writes and compatibility checks, grant the permission in rqlited's -auth "
             "file.",
-            is_error=bool(where("execute")),  # writes would fail after a change of the leader
+            is_error=bool(where("execute")),  # writes would fail after a leader change
         )
     if "status" in denied:
         yield Finding(
@@ -204,7 +205,7 @@ def _versions(survey: Survey) -> dict[str, str]:
 
 
 def _disagreement(values: Mapping[str, str]) -> str | None:
-    """Return which nodes have which value; None if all have the same."""
+    """Describe which nodes have which value, or return None if all nodes agree."""
     groups = defaultdict(list)
     for name, value in values.items():
         groups[value].append(name)
@@ -213,7 +214,7 @@ def _disagreement(values: Mapping[str, str]) -> str | None:
 
 
 def _differences(survey: Survey) -> Iterator[Finding]:
-    """Report what must be equal on all nodes and is not: one write may then have different effects on them."""
+    """Report version, flag and schema mismatches, which can make the nodes' data diverge."""
     yield from _version_differences(survey)
     yield from _flag_differences(survey)
     yield from _schema_differences(survey)
@@ -329,7 +330,7 @@ def _voters(survey: Survey) -> Iterator[Finding]:
 
 
 def _optimizes(arguments: list[str]) -> bool:
-    """Return whether a rqlited with this command line runs PRAGMA optimize. Its status does not tell."""
+    """Return whether rqlited's command line enables auto-optimize, which /status omits."""
     given = re.findall(r"\0--?auto-optimize-int[=\0]([^\0]*)", "\0".join(arguments))
     return not (given and _NO_TIME.fullmatch(given[-1]))
 

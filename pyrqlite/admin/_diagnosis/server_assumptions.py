@@ -1,11 +1,12 @@
-"""The behaviours of rqlite that the driver rests on, although rqlite does not promise them; each with a trial.
+"""Probe the rqlite behaviours that the driver depends on but rqlite does not guarantee.
 
-docs/server-versions.md has the same list. A trial must do no harm, even on a server that behaves otherwise:
+docs/server-versions.md lists the same behaviours. Every probe must be harmless, even on a server
+that fails it:
 
-- It names no table of the user, and commits nothing. Its own table exists only in a transaction that fails.
-- It has the same effect on each node, also when a node applies its log again.
-- If it begins a transaction or changes a setting, the same request undoes that. So it is sent only after all
-  trials of how a request goes on have passed.
+- It touches no user table and commits nothing. Its scratch table is always rolled back.
+- It has the same effect on every node, including during Raft log replay.
+- If it begins a transaction or changes a setting, the same request undoes the change. Such probes
+  run only after the basic error-handling probes have passed.
 """
 
 from __future__ import annotations
@@ -47,23 +48,23 @@ _WRITE_ENDPOINTS = (EXECUTE, REQUEST._replace(is_parsed=False, is_transaction=Fa
 
 
 class _NoResultsError(Exception):
-    """A request has failed as a whole, for a reason that is not SQLite's."""
+    """The whole request failed, for a reason other than a SQLite error."""
 
 
 class _ProbeClient:
-    """Sends the requests of trials."""
+    """Sends probe requests to the survey's gateway node."""
 
     def __init__(self, survey: Survey) -> None:
         assert survey.gateway is not None
         self.survey = survey
         self.node = survey.gateway
-        # The trial that runs has sent a BEGIN of its own.
+        # Whether the current probe has sent an explicit BEGIN.
         self.has_begun = False
 
     def send(
         self, endpoint: Endpoint, wire_statements: Sequence[WireStatement]
     ) -> list[WireResult]:
-        """Return the results; none if SQLite has failed the request as a whole."""
+        """Return the results, or an empty list if a SQLite error failed the whole request."""
         [reply] = self.survey.ask([(self.node.address, sql_request(endpoint, wire_statements))])
         if isinstance(reply, Response) and reply.status == 200:
             with suppress(InternalError):
@@ -78,7 +79,7 @@ class _ProbeClient:
         raise _NoResultsError(reason_of(reply))
 
     def failures(self, endpoint: Endpoint, wire_statements: Sequence[WireStatement]) -> list[bool]:
-        """Return for each result whether it is an error."""
+        """Send the statements and return one flag per result, True for an error."""
         return [result.error is not None for result in self.send(endpoint, wire_statements)]
 
 
@@ -109,7 +110,8 @@ def _several_statements(server: _ProbeClient) -> bool:
 
 
 def _commit(server: _ProbeClient) -> bool:
-    # A savepoint is gone after a real COMMIT. The server has to end the second transaction in both ways.
+    # A real COMMIT discards the savepoint, so RELEASE must fail. The two requests check that the
+    # server can both roll back and commit the second transaction.
     endpoint, server.has_begun = as_transaction(EXECUTE), True
     failed = server.failures(endpoint, ["SAVEPOINT trial", COMMIT_AND_BEGIN, "RELEASE trial"])
     return failed == [False, False, True] and server.failures(endpoint, [COMMIT_AND_BEGIN]) == [
@@ -118,7 +120,7 @@ def _commit(server: _ProbeClient) -> bool:
 
 
 def _passes_chain(server: _ProbeClient, chain: Chain, inside: str, afterwards: str) -> bool:
-    """Return whether a transaction that fails is undone, and the next one still runs `inside`."""
+    """Check that a failed transaction rolls back and the next transaction runs `inside`."""
     wire_statements = chain.wire_statements([[_CREATE, _FAIL], [_ASSERT_UNDONE, inside]])
     server.has_begun = True
     failed = server.failures(EXECUTE, [*wire_statements, afterwards])
@@ -134,7 +136,7 @@ def _foreign_keys(server: _ProbeClient) -> bool | None:
     if not all(node.foreign_keys for node in server.survey.examined):
         return None
     assert_on = f"{_FAIL} FROM pragma_foreign_keys WHERE NOT foreign_keys"
-    # This changes nothing. If the server refused it, the keys would stay off.
+    # Try the restoring PRAGMA first. If the server rejected it later, foreign keys would stay off.
     if server.failures(EXECUTE, [f"{AS_WRITE}; {assert_on}; PRAGMA foreign_keys = ON"]) != [False]:
         return False
     return _passes_chain(server, KEYS_OFF, ASSERT_OFF, assert_on)
@@ -143,7 +145,7 @@ def _foreign_keys(server: _ProbeClient) -> bool | None:
 def _recursive_triggers(server: _ProbeClient) -> bool:
     chain = chain_of(EXECUTE._replace(pragmas=frozenset({RECURSIVE_TRIGGERS})))
     assert chain is not None
-    if server.failures(EXECUTE, [RECURSION_OFF]) != [False]:  # it could not be undone
+    if server.failures(EXECUTE, [RECURSION_OFF]) != [False]:  # we could not restore the setting
         return False
     fail_if = f"{_FAIL} FROM pragma_recursive_triggers WHERE"
     return _passes_chain(
@@ -164,7 +166,8 @@ def _returning(server: _ProbeClient) -> bool:
 
 
 def _no_rewriting(server: _ProbeClient) -> bool:
-    # A column is named after its expression. So this compiles only if the calls are unchanged; it uses no value.
+    # SQLite names a column after its expression, so this query compiles only if the calls were not
+    # rewritten. It never evaluates them.
     text = (
         """SELECT t."random()", t."date('now')" FROM (SELECT random(), date('now')) AS t WHERE 0"""
     )
@@ -185,7 +188,7 @@ def _values(server: _ProbeClient) -> bool:
 def _redirect(server: _ProbeClient) -> bool | None:
     survey = server.survey
     seeds = survey.connection.options.nodes()
-    # The only address of the user may be a load balancer's, which may choose the leader next time.
+    # A single configured address may be a load balancer, which could route the probe to the leader.
     followers = [
         node.address
         for node in survey.examined
@@ -201,12 +204,16 @@ def _redirect(server: _ProbeClient) -> bool | None:
 
 
 class Behaviour(NamedTuple):
-    """What the server has to do. `probe` returns whether it does; None if this cluster has no use for it."""
+    """A required server behaviour.
+
+    `probe` returns whether the server conforms, or None if the rule does not apply to this cluster.
+    """
 
     name: str
     rule: str
     probe: Callable[[_ProbeClient], bool | None]
-    # Later trials are safe only if the server has this behaviour. That also holds if its trial sends BEGIN.
+    # If a basic probe fails, later probes are unsafe and are skipped. The same applies to a probe
+    # that has sent BEGIN.
     is_basic: bool = False
 
 
@@ -279,7 +286,7 @@ BEHAVIOURS = (
 
 
 def run_probes(survey: Survey) -> tuple[list[str], list[Finding]]:
-    """Return the names of the behaviours that were tried, and a finding for each that the server lacks."""
+    """Return the names of the probes that ran, and a finding for each failure."""
     server = _ProbeClient(survey)
     tried: list[str] = []
     findings: list[Finding] = []
@@ -317,11 +324,11 @@ def run_probes(survey: Survey) -> tuple[list[str], list[Finding]]:
 
 
 def _clean_up(server: _ProbeClient) -> list[Finding]:
-    """End the transaction and remove the table, which a server that behaves otherwise may have kept."""
+    """Close any transaction and drop any scratch table that a failed probe left behind."""
     drop = f"DROP TABLE IF EXISTS {_TABLE}"
     if server.has_begun:
-        with suppress(_NoResultsError):  # a server that refuses it has refused the BEGIN too
-            server.send(EXECUTE, ["COMMIT"])  # ROLLBACK would undo what others have written since
+        with suppress(_NoResultsError):  # a server that rejects COMMIT also rejected BEGIN
+            server.send(EXECUTE, ["COMMIT"])  # ROLLBACK would undo other clients' writes
     with suppress(_NoResultsError):
         if server.failures(EXECUTE, [drop]) == [False]:
             return []

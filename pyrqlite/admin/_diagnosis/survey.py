@@ -1,7 +1,7 @@
-"""What the nodes of a cluster say of themselves.
+"""Collect status, configuration and schema information from every node.
 
-Each request goes to one address, without failover, and all of a round go at once. So the time of a survey does not
-depend on how many nodes are silent. Nothing here enters the Raft log.
+Each request goes to one address, without failover. The requests in a round are sent concurrently,
+so timeouts for unresponsive nodes do not add up. The survey writes nothing to the Raft log.
 """
 
 from __future__ import annotations
@@ -39,64 +39,65 @@ from pyrqlite.options import duration
 OWN_DATA = QUERY._replace(level="none")
 _FACTS = "SELECT (julianday('now') - 2440587.5) * 86400, foreign_keys FROM pragma_foreign_keys"
 _DEFINITIONS = f"SELECT name, sql FROM {SCHEMA.source}"
-# A response, or why there is none.
+# A response, or an error message if no response arrived.
 Reply = Response | str
 
 
 @dataclass
 class SurveyedNode:
-    """A node that answers at an address. What it has not told is empty, or None."""
+    """A node that responded to the survey. Fields it did not report are empty or None."""
 
     address: Node
     version: str = ""
-    # The part `store` of its status.
+    # The `store` section of /status.
     store: dict[str, Any] = field(default_factory=dict)
-    # The permissions that it has refused.
+    # The permissions that the user lacks on this node.
     denied: set[str] = field(default_factory=set)
-    # Its command line. That may have secrets.
+    # rqlited's command line, which may contain secrets.
     arguments: list[str] | None = field(default=None, repr=False)
-    # How many seconds its clock is at least ahead of the client's; negative if it is behind.
+    # A conservative estimate of clock skew in seconds. Positive if the node is ahead of the client.
     clock_offset: float = 0.0
     foreign_keys: bool | None = None
     definitions: frozenset[tuple[str, str]] | None = None
-    # Why it is not ready, or does not answer a query.
+    # The error from the readiness check or from a query.
     failure: str | None = None
-    # Whether a leader answers through it.
+    # Whether the leader can be reached through this node.
     finds_leader: bool = False
-    # How many entries it lacks, of those that the leader had when the survey began; and whether it applies any.
+    # The number of log entries behind the leader's position at the start of the survey. `is_moving`
+    # is true if the node has made progress since.
     lag: int = 0
     is_moving: bool = False
 
     @property
     def name(self) -> str:
-        """Its id; its address if it has not told that."""
+        """The node ID, or the address if the ID is unknown."""
         return str(self.store.get("node_id") or self.address)
 
     @property
     def leads(self) -> bool:
-        """Whether it says that it is the leader."""
+        """Whether the node reports itself as the leader."""
         return bool(part(self.store, "raft.state") == "Leader")
 
     @property
     def position(self) -> tuple[int, int]:
-        """The last entry that Raft has passed on, and the last write that SQLite has finished."""
+        """Raft's applied index, and the index of the last write that SQLite completed."""
         return part(self.store, "raft.applied_index") or 0, self.store.get("fsm_index") or 0
 
 
 @dataclass
 class Survey:
-    """All that was learned about a cluster. `wait` is in seconds."""
+    """The information collected about a cluster. `wait` is the timeout per round in seconds."""
 
     connection: Connection
     wait: float
-    # The nodes as the cluster lists them; none if it does not.
+    # The cluster's member list. Empty if unavailable.
     members: list[NodeInfo] = field(default_factory=list)
     examined: list[SurveyedNode] = field(default_factory=list)
-    # The addresses of the user that do not answer as rqlite does, with the reason.
+    # Configured addresses that returned no valid rqlite response, with the reason.
     silent: dict[Node, str] = field(default_factory=dict)
-    # The addresses of nodes that run, but do not finish a write.
+    # Addresses of running nodes that are blocked by a write.
     blocked: list[Node] = field(default_factory=list)
-    # Those of the user that lead to a node outside of the cluster.
+    # Configured addresses whose nodes are not members of this cluster.
     foreign_nodes: list[Node] = field(default_factory=list)
     schema: Schema | None = None
 
@@ -108,30 +109,30 @@ class Survey:
 
     @property
     def gateway(self) -> SurveyedNode | None:
-        """The leader, or else a node that passes requests on to it."""
+        """The leader if it was examined, otherwise a node that forwards requests to it."""
         return self.leader or next((node for node in self.examined if node.finds_leader), None)
 
     @property
     def takes_writes(self) -> bool:
-        """Whether this user can write now, and would not end a transaction of another client."""
+        """Whether the user can write without disturbing another client's open transaction."""
         if self.gateway is None or any(map(has_open_transaction, self.examined)):
             return False
         return not self.gateway.denied & {"query", "execute"}
 
     def ask(self, asked: Sequence[tuple[Node, Request]]) -> list[Reply]:
-        """Send all requests at once, and return their replies after at most `wait` seconds."""
+        """Send the requests concurrently and return the replies within `wait` seconds."""
         return self.connection._run(_ask(asked, self.wait)) if asked else []
 
     def ask_each(
         self, addresses: Sequence[Node], requests: Sequence[Request]
     ) -> list[tuple[Node, list[Reply]]]:
-        """Send each request to each address, all at once. Return the addresses with their replies."""
+        """Send every request to every address concurrently. Return (address, replies) pairs."""
         replies = iter(self.ask([(address, each) for address in addresses for each in requests]))
         return [(address, [next(replies) for _ in requests]) for address in addresses]
 
 
 def _ask(asked: Sequence[tuple[Node, Request]], wait: float) -> Flow[list[Reply]]:
-    # A copy of the node for each request tells their results apart.
+    # Each request gets its own Node object, so that results can be matched by identity.
     sends = [Send(Node(*node), request._replace(timeout=wait)) for node, request in asked]
     results: list[SendResult] = yield SendAll(sends, wait, lambda _: False)
     found = {id(result.node): result.outcome for result in results}
@@ -140,19 +141,19 @@ def _ask(asked: Sequence[tuple[Node, Request]], wait: float) -> Flow[list[Reply]
 
 
 def part(tree: Any, path: str) -> Any:
-    """Return the part of a status at a dotted path; None if there is none."""
+    """Return the value at a dotted path in a status document, or None if it is missing."""
     for key in path.split("."):
         tree = tree.get(key) if isinstance(tree, dict) else None
     return tree
 
 
 def has_open_transaction(node: SurveyedNode) -> bool:
-    """Return whether a request has left a transaction open on the node's connection for writes."""
+    """Return whether a transaction was left open on the node's SQLite write connection."""
     return part(node.store, "sqlite3.transaction.rw") is True
 
 
 def sql_request(endpoint: Endpoint, wire_statements: Sequence[WireStatement]) -> Request:
-    """Return the request for these statements. A follower passes it on, if it needs the leader."""
+    """Build a SQL request that a follower may forward to the leader."""
     kind = RequestKind.REPEATABLE_WRITE
     return Request(
         "POST", endpoint.path, dumps(wire_statements), kind, None, parameters_of(endpoint)
@@ -160,7 +161,7 @@ def sql_request(endpoint: Endpoint, wire_statements: Sequence[WireStatement]) ->
 
 
 def reason_of(reply: Reply) -> str:
-    """Return why a reply is not the one that was wanted."""
+    """Describe a failed or unexpected reply."""
     if isinstance(reply, str):
         return reply
     said = " ".join(reply.body[:120].decode(errors="replace").split())
@@ -174,12 +175,12 @@ def _get(path: str, parameters: Parameters) -> Request:
 
 
 _STATUS = _get("/status", {"key": "store"})
-# A node answers it at once: with 401 if the user may not write, else with 405.
+# Nodes respond to this immediately: 401 if the user cannot write, otherwise 405.
 _PING = _get("/db/execute", {})
 
 
 def take_survey(connection: Connection, wait: float) -> Survey:
-    """Ask all nodes. Each of a few rounds takes at most `wait` seconds."""
+    """Survey all nodes in several rounds, each limited to `wait` seconds."""
     survey = Survey(connection, wait)
     _find_nodes(survey)
     _examine(survey)
@@ -189,7 +190,7 @@ def take_survey(connection: Connection, wait: float) -> Survey:
 
 
 def _find_nodes(survey: Survey) -> None:
-    """Learn the members from the user's addresses, and find an address for each of them."""
+    """Fetch the member list from the seed addresses, and find an address for each member."""
     seeds = survey.connection.options.nodes()
     named = _ask_seeds(survey, seeds)
     if not survey.members or len(survey.members) == len(named) == 1:
@@ -198,12 +199,12 @@ def _find_nodes(survey: Survey) -> None:
     found = _ask_advertised(survey, seeds)
     if _is_other_cluster(found, named):
         found = []
-    # An advertised address comes last, and wins: that of the user may be a load balancer's.
+    # Advertised addresses come last and take precedence, because a seed may be a load balancer.
     survey.examined = _members_among(survey, [*named, *found], seeds) or named
 
 
 def _ask_seeds(survey: Survey, seeds: list[Node]) -> list[SurveyedNode]:
-    """Return the nodes at the user's addresses, and record the longest list of members that one of them has."""
+    """Return the nodes at the seed addresses, and record the longest member list they report."""
     listing = _get("/nodes", {**LISTING, "timeout": duration(survey.wait / 2)})
     named: list[SurveyedNode] = []
     lists: list[tuple[bool, list[NodeInfo]]] = []
@@ -216,14 +217,14 @@ def _ask_seeds(survey: Survey, seeds: list[Node]) -> list[SurveyedNode]:
         else:
             survey.silent[seed] = reason_of(status)
         if isinstance(listed, Response) and listed.status == 200:
-            with suppress(InternalError):  # the rules report that there is no list
+            with suppress(InternalError):  # `rules` reports a missing member list
                 lists.append((bool(node and node.leads), listed_nodes(listed)))
     survey.members = max(lists, key=lambda each: (len(each[1]), each[0]), default=(False, []))[1]
     return named
 
 
 def _ask_advertised(survey: Survey, seeds: list[Node]) -> list[SurveyedNode]:
-    """Return the nodes that answer at the addresses which the members advertise."""
+    """Return the nodes that respond at the members' advertised addresses."""
     others = [address for address in _advertised(survey) if address not in seeds]
     found = []
     for address, (status, ping) in survey.ask_each(others, [_STATUS, _PING]):
@@ -234,7 +235,10 @@ def _ask_advertised(survey: Survey, seeds: list[Node]) -> list[SurveyedNode]:
 
 
 def _is_other_cluster(found: list[SurveyedNode], named: list[SurveyedNode]) -> bool:
-    """Through a tunnel, the advertised addresses may be those of another cluster with the same ids."""
+    """Detect advertised addresses that reach a different cluster with the same node IDs.
+
+    This can happen when the client connects through a tunnel.
+    """
     folders = {node.name: node.store.get("dir") for node in named}
     return any(folders.get(n.name) not in (None, n.store.get("dir")) for n in found if n.store)
 
@@ -242,7 +246,10 @@ def _is_other_cluster(found: list[SurveyedNode], named: list[SurveyedNode]) -> b
 def _members_among(
     survey: Survey, nodes: list[SurveyedNode], seeds: list[Node]
 ) -> list[SurveyedNode]:
-    """Return the last node of each member, sorted by name. Record the user's addresses that lead to no member."""
+    """Return one node per member, sorted by name, and record the seeds that are not members.
+
+    If a member appears more than once in `nodes`, the last entry wins.
+    """
     members = {(member.id, member.address) for member in survey.members}
     by_name: dict[str, SurveyedNode] = {}
     for node in nodes:
@@ -254,22 +261,22 @@ def _members_among(
 
 
 def _is_blocked(status: Reply, ping: Reply) -> bool:
-    """Return whether a node answers, but not with its status: that waits for the write which SQLite runs."""
+    """Return whether a node is up but /status hangs, as it does during a long SQLite write."""
     return isinstance(status, str) and isinstance(ping, Response) and ping.status in (401, 405)
 
 
 def _advertised(survey: Survey) -> list[Node]:
-    """Return the addresses of the members to which the driver may send the credentials."""
+    """Return the advertised addresses that the driver is allowed to send credentials to."""
     cluster = survey.connection._session.cluster
     found = []
     for member in survey.members[:MAX_KNOWN_NODES] if cluster.discovery else ():
-        with suppress(ValueError):  # the rules report that this node was not examined
+        with suppress(ValueError):  # `rules` reports this node as not examined
             found.append(cluster.node_at(member.api_address) if member.api_address else None)
     return [*dict.fromkeys(filter(None, found))]
 
 
 def _node_in(address: Node, status: Reply) -> SurveyedNode | None:
-    """Return the node that has given this reply; None if it is not rqlite's."""
+    """Build a node from its /status reply. Return None if the reply is not from rqlite."""
     if isinstance(status, str):
         return None
     node = SurveyedNode(address, status.headers.get("x-rqlite-version", "") or "")
@@ -277,7 +284,7 @@ def _node_in(address: Node, status: Reply) -> SurveyedNode | None:
         node.denied.add("status")
     elif isinstance(store := _document(status), dict):
         node.store = store
-    elif status.status not in (403, 404):  # a proxy may pass only statements on
+    elif status.status not in (403, 404):  # a proxy may forward only the SQL endpoints
         return None
     return node
 
@@ -290,7 +297,7 @@ def _document(reply: Reply) -> Any:
 
 
 def results_of(reply: Reply) -> list[WireResult] | None:
-    """Return the results of queries; None unless all have succeeded."""
+    """Return the query results, or None if the request or any query failed."""
     if isinstance(reply, Response) and reply.status == 200:
         with suppress(DatabaseError):
             return [result.check() for result in parse_batch_result(reply.body).results] or None
@@ -298,7 +305,7 @@ def results_of(reply: Reply) -> list[WireResult] | None:
 
 
 def _examine(survey: Survey) -> None:
-    """Ask each node for its flags, its clock and its definitions, and what the user may do there."""
+    """Fetch each node's flags, clock and schema, and check the user's permissions on it."""
     requests = {
         "query": sql_request(OWN_DATA, [_FACTS, _DEFINITIONS]),
         "execute": _PING,
@@ -333,13 +340,13 @@ def _definitions_in(results: Sequence[WireResult]) -> frozenset[tuple[str, str]]
 
 
 def _let_catch_up(survey: Survey) -> None:
-    """Ask again while a node is behind or has other definitions: it may only be a moment late."""
+    """Poll until lag and schema differences disappear, for at most `survey.wait` seconds."""
     leader, nodes = survey.leader, survey.examined
     goal = leader.position if leader else (0, 0)
     requests = (_STATUS, sql_request(OWN_DATA, [_DEFINITIONS]))
     deadline, delay = time.monotonic() + survey.wait, 0.02
     while True:
-        for node in (each for each in nodes if each.store):  # the others do not tell their position
+        for node in (each for each in nodes if each.store):  # the position comes from /status
             node.lag = max(0, goal[0] - node.position[0], goal[1] - node.position[1])
         is_settled = not any(node.lag for node in nodes) and len(distinct_definitions(nodes)) < 2
         left = deadline - time.monotonic()
@@ -358,12 +365,12 @@ def _let_catch_up(survey: Survey) -> None:
 
 
 def distinct_definitions(nodes: Iterable[SurveyedNode]) -> set[frozenset[tuple[str, str]]]:
-    """Return the schemas of the nodes that are not behind."""
+    """Return the distinct schemas among the nodes that have caught up."""
     return {node.definitions for node in nodes if node.definitions is not None and not node.lag}
 
 
 def _read_schema(survey: Survey) -> None:
-    """Read the schema as the driver does, but renew no trigger."""
+    """Load the schema without the side effect of refreshing the driver's triggers."""
     readable = [node for node in survey.examined if node.definitions]
     if readable:
         node, changes = min(readable, key=lambda node: node.lag), SchemaDiffQuery(None)

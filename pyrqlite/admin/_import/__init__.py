@@ -1,1 +1,1 @@
-"""Examine and prepare SQLite files on their way to a cluster, and back."""
+"""Inspect and prepare SQLite files for import into a cluster and for export."""

@@ -1,4 +1,4 @@
-"""Find what in a SQLite file will matter on a cluster, before the file is sent."""
+"""Check a SQLite file for compatibility with a cluster before loading it."""
 
 from __future__ import annotations
 
@@ -20,7 +20,10 @@ from pyrqlite.errors import DatabaseError
 
 
 class PreflightIssue(NamedTuple):
-    """Something that the user should know. If the server `is_missing` it, statements that use it will fail."""
+    """A compatibility problem to report before a load.
+
+    `is_missing` means the server lacks a function, collation or module that the schema uses.
+    """
 
     message: str
     is_missing: bool = False
@@ -32,12 +35,12 @@ def existing_tables(connection: Connection) -> list[str]:
         "SELECT name FROM sqlite_schema WHERE type IN ('table', 'view') AND name NOT GLOB 'sqlite_*'"
         f" AND name NOT GLOB '{INTERNAL_PREFIX}*' ORDER BY name"
     )
-    # Through the log: a load that was interrupted may not be applied yet.
+    # A strong read waits for any interrupted load that is still being applied.
     return [name for (name,) in connection.execute(query, level="strong")]
 
 
 def find_concerns(path: str, connection: Connection) -> list[PreflightIssue]:
-    """Return what will not work on this cluster as it did in the file."""
+    """Return the problems that the file's schema would have on this cluster."""
     with sqlite_errors("read the schema"), open_database(path) as database:
         schema = schema_from_rows([database.execute(query).get for query in SCHEMA_QUERIES])
         return [
@@ -59,13 +62,13 @@ def _foreign_keys(schema: Schema, connection: Connection) -> Iterator[PreflightI
 
 
 def _tokenizers(schema: Schema, database: apsw.Connection) -> Iterator[PreflightIssue]:
-    """Yield the tokenizers that SQLite does not have. A server does not list its own."""
+    """Warn about custom FTS tokenizers. We cannot check whether the server has them."""
     for table in schema.tables.values():
         if table.kind == "virtual":
             name = quote_name(table.name)
             try:
                 database.execute(f"SELECT 1 FROM {name} WHERE {name} MATCH 'a' LIMIT 1").fetchall()
-            except apsw.SQLError as error:  # also for each table that is not for full-text search
+            except apsw.SQLError as error:  # non-FTS virtual tables also raise this
                 if "tokenizer" in str(error):
                     yield PreflightIssue(
                         f"table {table.name} needs an extension on each node ({error})"
@@ -99,7 +102,7 @@ def _definitions(schema: Schema) -> Iterator[tuple[str, tree.AstNode]]:
 
 
 def _needs(definition: tree.AstNode) -> Iterator[tuple[str, str]]:
-    """Yield the kind and the folded name of all that an extension might define."""
+    """Yield (kind, case-folded name) for each function, collation and module in the DDL."""
     for node in definition.walk(tree.AstNode):
         match node:
             case tree.FunctionCall(word) | tree.Like(operator=word):
@@ -114,7 +117,8 @@ def _is_on_server(connection: Connection, kind: str, name: str) -> bool:
     if kind != "collation":
         listed = f"SELECT 1 FROM pragma_{kind}_list WHERE lower(name) = ?"
         return bool(connection.execute(listed, (name,)).fetchall())
-    # SQLite's list of collations also has those that a schema only names.
+    # PRAGMA collation_list includes undefined collations that the schema mentions, so try a
+    # comparison instead.
     try:
         connection.execute(f"SELECT 'a' < 'b' COLLATE {quote_name(name)}")
     except DatabaseError as error:
@@ -125,5 +129,5 @@ def _is_on_server(connection: Connection, kind: str, name: str) -> bool:
 
 
 def abbreviate_names(names: list[str]) -> str:
-    """Return the first names and the number of the others, for a message."""
+    """Format a list of names for a message, as in "a, b, c and 2 more"."""
     return ", ".join(names[:3]) + (f" and {len(names) - 3} more" if names[3:] else "")

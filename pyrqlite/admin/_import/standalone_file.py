@@ -1,4 +1,4 @@
-"""Make one self-contained SQLite file: with the changes in its WAL, or without the objects of the driver."""
+"""Make a SQLite file self-contained, by merging its WAL or removing the driver's objects."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from pyrqlite.errors import OperationalError
 
 @contextmanager
 def sqlite_errors(what: str) -> Iterator[None]:
-    """Raise the errors of the client's SQLite as OperationalError. `what` is the action that failed."""
+    """Convert local SQLite errors to OperationalError, with the message "cannot {what}"."""
     try:
         yield
     except apsw.Error as error:
@@ -30,20 +30,20 @@ def sqlite_errors(what: str) -> Iterator[None]:
 
 
 def has_wal(path: str) -> bool:
-    """Return whether a WAL beside the file may hold a part of its data."""
+    """Return whether the database has a non-empty WAL file."""
     wal = f"{os.path.realpath(path)}-wal"
     return os.path.exists(wal) and os.path.getsize(wal) > 0 and os.path.getsize(path) > 0
 
 
 def has_tables(path: str) -> bool:
-    """Return whether a SQLite file may have tables. It is only read, and no file is made beside it."""
+    """Return whether a SQLite file may have tables, without modifying or creating any file."""
     with sqlite_errors(f"read {path}"), open_database(path) as database:
         return has_wal(path) or bool(database.execute("SELECT count(*) FROM sqlite_schema").get)
 
 
 @contextmanager
 def merged_copy(path: str, *, check: bool) -> Iterator[SourceFile]:
-    """Open a temporary copy with all that is committed in a file and its WAL. Both stay as they are."""
+    """Open a temporary copy that includes committed WAL data. The original is not modified."""
     with temporary_file() as file:
         with (
             sqlite_errors(f"copy {path}"),
@@ -56,9 +56,9 @@ def merged_copy(path: str, *, check: bool) -> Iterator[SourceFile]:
 
 
 def make_plain(path: str) -> None:
-    """Drop the driver's tables and triggers from a backup, and end its WAL mode.
+    """Drop the driver's tables and triggers from a backup, and turn off WAL mode.
 
-    There is no VACUUM: it may change rowids, and it needs the server's extensions.
+    We avoid VACUUM because it can change rowids and would need the server's extensions.
     """
     with sqlite_errors("prepare the file"), closing(apsw.Connection(path)) as database:
         database.pragma("journal_mode", "delete")

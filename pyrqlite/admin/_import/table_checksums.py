@@ -1,4 +1,4 @@
-"""Sum up the tables of a SQLite file, to compare it with another one."""
+"""Compute per-table checksums for comparing two SQLite files."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from pyrqlite._sql.schema import INTERNAL_PREFIX, ROWID_NAMES
 from pyrqlite.admin._backup.backup_files import open_database
 from pyrqlite.admin._import.standalone_file import sqlite_errors
 
-# A node gathers statistics when it likes.
+# Statistics tables are excluded because a node may update them at any time.
 _OBJECTS = (
     "sqlite_schema WHERE name NOT GLOB 'sqlite_stat*'"
     f" AND name NOT GLOB '{INTERNAL_PREFIX}*' AND tbl_name NOT GLOB '{INTERNAL_PREFIX}*'"
@@ -20,7 +20,7 @@ _OBJECTS = (
 
 
 class Checksum(NamedTuple):
-    """The number of a table's rows, and the sum of their hashes. It is valid only in this process."""
+    """A table's row count and sum of row hashes. Only comparable within one process."""
 
     rows: int
     hashes: int
@@ -30,9 +30,9 @@ Contents = dict[str, Checksum]
 
 
 def read_contents(path: str) -> Contents:
-    """Return a checksum for each of the user's tables, and for `sqlite_schema`.
+    """Return a checksum for each user table and for `sqlite_schema`.
 
-    A virtual table has none: its data is in other tables. So no extension is needed.
+    Virtual tables are covered through their shadow tables, so no extension has to be loaded.
     """
     with sqlite_errors("read the tables"), open_database(path) as database:
         tables = database.execute(f"SELECT name FROM {_OBJECTS} AND type = 'table' AND rootpage")
@@ -42,13 +42,13 @@ def read_contents(path: str) -> Contents:
 
 
 def _rows(database: apsw.Connection, table: str) -> apsw.Cursor:
-    """Return the stored values and the rowids. Two values are equal only if their types and bytes are."""
+    """Return the stored values and rowids, encoded so that equality compares types and bytes."""
     found = list[Any](database.execute("SELECT name, hidden FROM pragma_table_xinfo(?)", (table,)))
-    columns = [quote_name(name) for name, hidden in found if hidden != 2]  # 2 is not stored
+    columns = [quote_name(name) for name, hidden in found if hidden != 2]  # skip virtual columns
     if not database.execute("SELECT wr FROM pragma_table_list(?)", (table,)).get:
         taken = {fold(name) for name, _ in found}
         columns += [name for name in ROWID_NAMES if name not in taken][:1]
-    # A text is read as bytes, since it need not be valid.
+    # Read TEXT as bytes because its encoding may be invalid.
     values = (f"iif(typeof({c}) = 'text', CAST('t' || {c} AS BLOB), quote({c}))" for c in columns)
     return database.execute(f"SELECT {', '.join(values)} FROM {quote_name(table)} NOT INDEXED")
 
@@ -57,6 +57,7 @@ def _checksum(rows: Iterable[tuple[object, ...]]) -> Checksum:
     count = hashes = 0
     for row in rows:
         count += 1
-        # The hash of a tuple is almost linear: a plain sum could miss that two rows have swapped a value.
+        # Tuple hashes are nearly linear. Without rehashing, the sum could miss a value swapped
+        # between two rows.
         hashes += hash(str(hash(row)))
     return Checksum(count, hashes)

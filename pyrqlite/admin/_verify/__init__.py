@@ -1,4 +1,4 @@
-"""The comparison of what the nodes of a cluster hold."""
+"""Verify that all nodes in a cluster hold the same data."""
 
 from pyrqlite.admin._verify.comparison import verify
 from pyrqlite.admin._verify.report import Report

@@ -1,8 +1,9 @@
-"""The comparison of nodes, table by table and in pieces.
+"""Compare nodes table by table, one chunk of rows at a time.
 
-Each piece is first read from every node as it is. Nodes apply the log at different times, so a difference may only
-mean that one of them is late. So the driver then writes a statement to the log that copies the piece into a table.
-All nodes execute it at the same entry of the log. These copies differ only if the nodes do, even if others write.
+Each chunk is first read directly from every node. A difference at this stage may be just
+replication lag, so we confirm it with a write that copies the chunk into a scratch table. Every
+node makes its copy at the same Raft log index. The copies therefore differ only if the nodes have
+diverged, even under concurrent writes.
 """
 
 from __future__ import annotations
@@ -66,24 +67,37 @@ def verify(
     watch: float = 0.0,
     **options: Any,
 ) -> Report:
-    """Compare what all nodes of a cluster hold with what its leader holds.
+    """Compare every node's schema and data with the leader's.
+
+    This is the Python equivalent of `pyrqlite verify`. Applications can keep writing while it runs.
+    To tell real differences from replication lag, it creates and drops scratch tables.
 
     Args:
+        target: The cluster URL, as in :func:`pyrqlite.connect`.
+        tables: The names of the tables to compare. Defaults to all tables.
+        most_rows: The maximum number of differing rows to keep per table. All differences are
+            counted regardless.
+        wait: Seconds to wait for a lagging node.
+        watch: Seconds to watch for writes to untracked tables by other programs. 0 skips this
+            check.
+        **options: Options for :func:`pyrqlite.connect`. With `discovery=False`, only the nodes
+            listed in `target` are compared.
 
-    - target: as in `pyrqlite.connect`, and so are the other `options`. With `discovery=False` only the nodes
-      that the target names are compared.
-    - tables: compare these only.
-    - most_rows: how many rows that differ to keep of each table; all are counted.
-    - wait: how many seconds to wait for a node that is late in applying the log.
-    - watch: for how many seconds to look for untracked tables that other programs write; 0 does not look.
+    Returns:
+        A report whose `equal` attribute is true if all nodes match.
 
     Raises:
+        ~pyrqlite.OperationalError: The leader is unreachable, or the user lacks a permission.
+        ~pyrqlite.ProgrammingError: A table in `tables` does not exist on the leader.
 
-    - pyrqlite.OperationalError: the leader cannot be reached, or the user lacks a permission.
+    Example:
+        >>> from pyrqlite.admin import verify
+        >>> verify(":memory:").equal
+        True
     """
     resolved = resolve(Options(target, **{**options, "autocommit": True}))
     with ExitStack() as stack:
-        stack.enter_context(fail_if_unreachable())  # a dead node is a finding
+        stack.enter_context(fail_if_unreachable())  # report dead nodes instead of waiting
         connection = stack.enter_context(closing(Connection(resolved)))
         report = Report(_members(connection, wait))
         leader, reader = report.nodes[0], connection
@@ -119,7 +133,7 @@ def _members(connection: Connection, wait: float) -> list[ComparedNode]:
     members = {node.id: _member(connection, node) for node in listed}
     addresses = Counter(member.address for member in members.values())
     for member in members.values():
-        # The driver might compare one node with itself.
+        # With a shared address, we could end up comparing a node with itself.
         if member.problem is None and addresses[member.address] > 1:
             member.problem = f"other nodes have the same address. {_NEEDS_ADDRESSES}"
     return sorted(members.values(), key=lambda member: not member.leader)
@@ -158,24 +172,24 @@ def _member(connection: Connection, node: NodeInfo) -> ComparedNode:
 
 
 def _reader(options: Options, member: ComparedNode) -> Connection:
-    """Return a connection that reads what this node holds, and never asks another one."""
+    """Return a connection that reads only this node's local data."""
     scheme, _, host = str(member.address).partition("://")
     own = dataclasses.replace(options, scheme=scheme, host=host, discovery=False, level="none")
     return Connection(own)
 
 
 def _are_same(one: ComparedRows, other: ComparedRows) -> bool:
-    """Return whether all values are equal and of one type: to Python, 1 equals 1.0."""
+    """Compare rows by both value and type, because Python considers 1 and 1.0 equal."""
     types, other_types = (map(type, chain.from_iterable(rows)) for rows in (one, other))
     return one == other and all(map(operator.is_, types, other_types))
 
 
 class _LateError(Exception):
-    """A node does not apply the log in time."""
+    """A node did not catch up with the Raft log before the timeout."""
 
 
 class _Comparison:
-    """Fills the report."""
+    """One comparison run, which records its results in a `Report`."""
 
     def __init__(
         self,
@@ -194,10 +208,10 @@ class _Comparison:
         self._copies = 0
 
     def run(self, names: Sequence[str]) -> None:
-        """Compare the schema, and the tables of these names, or all."""
+        """Compare the schema and the named tables, or all tables if `names` is empty."""
         tables = find_tables(self._connection, names)
         schema = TableReport(SCHEMA.name)
-        # After this, each node has applied the log as far as the tables' definitions.
+        # This also waits until every node has applied the DDL that created these tables.
         self._record(SCHEMA, schema, self._read_copies(schema, SCHEMA.rows(None, None)))
         for member in self._report.compared:
             member.problem = schema.problems.get(member.id)
@@ -209,7 +223,7 @@ class _Comparison:
             if table.order:
                 self._compare(table, report)
             if not table.order or (not table.key and report.has_other_rows):
-                # A VACUUM may have given the rows other rowids on one node.
+                # VACUUM may have renumbered the rowids on one node.
                 self._compare_contents(table, report)
         if self._report.differing_nodes:
             self._compare_write_counts()
@@ -243,12 +257,12 @@ class _Comparison:
             after = end
 
     def _compare_contents(self, table: ComparedTable, report: TableReport) -> None:
-        """Compare how often each row occurs in the complete table, whatever its rowid."""
+        """Compare the whole table as a multiset of rows, ignoring rowids."""
         report.forget()
         query = dataclasses.replace(table, order=()).rows(None, None)
         found = self._read_copies(report, query)
         report.rows = len(next(iter(found.values()), ()))
-        # With its number among equal rows, each row has a key.
+        # Number the duplicates so that every row has a unique key.
         for rows in found.values():
             seen: Counter[str] = Counter()
             for at, row in enumerate(rows):
@@ -279,13 +293,13 @@ class _Comparison:
                 report.add(ComparedRow(table.columns, table.key, row, others), maximum)
 
     def _members(self, report: TableReport) -> list[ComparedNode]:
-        """Return the leader and the nodes to compare with it; none if one side is missing."""
+        """Return the readable nodes, leader first, or [] without both a leader and a follower."""
         found = [each for each in self._report.compared if each.id not in report.problems]
         return found if len(found) > 1 and found[0].leader else []
 
     @contextmanager
     def _failures_of(self, member: ComparedNode, report: TableReport) -> Iterator[None]:
-        """Record why a node, or only its table, cannot be read, and go on without it."""
+        """Catch a failure to read a node or its table, and record it in the report."""
         try:
             yield
         except _LateError as error:
@@ -295,7 +309,7 @@ class _Comparison:
                 f"cannot be reached from here: {error.attempts[-1].cause}. {_NEEDS_ADDRESSES}"
             )
         except DatabaseError as error:
-            if not error.attempts:  # the node has answered, with an error of SQLite
+            if not error.attempts:  # a SQLite error, not a connection failure
                 report.problems[member.id] = str(error)
             elif member.leader:
                 raise
@@ -307,7 +321,7 @@ class _Comparison:
         return found
 
     def _read_copies(self, report: TableReport, query: Sql) -> dict[str, ComparedRows]:
-        """Have all nodes copy these rows at the same entry of the log, and return the copies."""
+        """Copy the query result on every node at the same Raft index, and return the copies."""
         self.drop_copy()
         self._copies += 1
         name = f"{self._run}{self._copies}"
@@ -322,7 +336,7 @@ class _Comparison:
         return found
 
     def _read_copy(self, member: ComparedNode, name: str) -> ComparedRows:
-        """Return the node's copy, after waiting until the node has made it."""
+        """Wait until the node has created the scratch table `name`, and return its rows."""
         waited, delay = 0.0, 0.01
         while True:
             try:
@@ -338,7 +352,7 @@ class _Comparison:
             delay = min(delay * 1.5, 1.0)
 
     def drop_copy(self) -> None:
-        """Remove the last copy from all nodes."""
+        """Drop the most recent scratch table."""
         if self._copies:
             self._apply(f"DROP TABLE IF EXISTS {self._run}{self._copies}")
 

@@ -1,4 +1,4 @@
-"""What a comparison found, for programs and for people."""
+"""The result of `verify`, with its text and JSON representations."""
 
 from __future__ import annotations
 
@@ -11,14 +11,24 @@ from typing import Any
 
 ComparedCells = tuple[Any, ...]
 
-# Without a write since its last snapshot, the leader makes none, and keeps the old log: a node that gets the log
-# executes all statements again, with the clock of today.
+# A dummy write, needed because the leader skips the snapshot if nothing has been written since the
+# last snapshot. A rejoining node would then replay the old Raft log and evaluate its time functions
+# with today's clock.
 _ANY_WRITE = '["CREATE TABLE _any_write (a)", "DROP TABLE _any_write"]'
 
 
 @dataclass
 class ComparedNode:
-    """A node of the cluster. `problem` says why it could not be compared, or not to the end."""
+    """A cluster member in a :class:`Report`.
+
+    Attributes:
+        id: The node ID.
+        address: The node's HTTP API URL, or None if unknown.
+        raft_address: The node's Raft address, as `host:port`.
+        leader: Whether the node is the leader.
+        voter: Whether the node votes in elections.
+        problem: The reason the node could not be fully compared, or None.
+    """
 
     id: str
     address: str | None
@@ -30,9 +40,13 @@ class ComparedNode:
 
 @dataclass(frozen=True)
 class ComparedRow:
-    """A row that differs: the leader's, and those of the nodes that have another one, by id.
+    """A row that differs between the leader and at least one other node.
 
-    None stands for no such row. `key` are the names of the columns of the primary key.
+    Attributes:
+        columns: The column names.
+        key: The names of the primary key columns. Empty if the table has no primary key.
+        leader: The leader's values in column order, or None if the leader lacks the row.
+        others: The values on each differing node, by node ID. None means the node lacks the row.
     """
 
     columns: tuple[str, ...]
@@ -42,12 +56,12 @@ class ComparedRow:
 
     @property
     def table(self) -> str:
-        """The table that this row of the schema is about."""
+        """The table that the schema object belongs to. Only valid for rows in `Report.schema`."""
         return str(self._named(self.columns)["tbl_name"])
 
     @property
     def name(self) -> dict[str, Any]:
-        """The values of the key, or of all columns if there is no key."""
+        """The primary key values by column name, or all values if there is no primary key."""
         return self._named(self.key or self.columns)
 
     def _named(self, columns: tuple[str, ...]) -> dict[str, Any]:
@@ -55,23 +69,30 @@ class ComparedRow:
         return {column: cells[self.columns.index(column)] for column in columns}
 
     def kind(self, node: str) -> str:
-        """Return how this node's row differs: `changed`, `missing` or `extra`."""
+        """Return `changed`, `missing` or `extra` for the given node ID, relative to the leader."""
         if self.leader is None:
             return "extra"
         return "missing" if self.others[node] is None else "changed"
 
     def changes(self, node: str) -> dict[str, tuple[Any, Any]]:
-        """Return the leader's and the node's value of each column that differs in a changed row."""
+        """Return `{column: (leader_value, node_value)}` for the columns that differ on `node`."""
         triples = zip(self.columns, self.leader or (), self.others[node] or (), strict=False)
         return {column: (one, two) for column, one, two in triples if repr(one) != repr(two)}
 
 
 @dataclass
 class TableReport:
-    """A table: how many rows the leader has, how many differ, and the first of these.
+    """The comparison result for one table.
 
-    `nodes` counts the rows that differ by node and kind, `columns` the changed ones by column. `problems` tells
-    why a node's table could not be read.
+    Attributes:
+        name: The table name.
+        key: The names of the primary key columns.
+        rows: The number of rows on the leader.
+        differing: The number of rows that differ on at least one node.
+        nodes: The counts of `changed`, `missing` and `extra` rows, by node ID.
+        columns: The number of changed rows, by column name.
+        shown: The first differing rows, up to the `most_rows` limit passed to :func:`verify`.
+        problems: Error messages from nodes that could not read the table, by node ID.
     """
 
     name: str
@@ -85,11 +106,11 @@ class TableReport:
 
     @property
     def has_other_rows(self) -> bool:
-        """Whether a row is missing on one side."""
+        """Whether any node has missing or extra rows relative to the leader."""
         return any(counts["missing"] or counts["extra"] for counts in self.nodes.values())
 
     def add(self, row: ComparedRow, maximum: int) -> None:
-        """Count a row that differs, and keep it if it is one of the first `maximum`."""
+        """Count a differing row, and append it to `shown` if fewer than `maximum` are there."""
         self.differing += 1
         for node in row.others:
             self.nodes.setdefault(node, Counter())[row.kind(node)] += 1
@@ -98,7 +119,7 @@ class TableReport:
             self.shown.append(row)
 
     def forget(self) -> None:
-        """Forget the rows, which are compared again."""
+        """Reset the counts and sample rows so that the table can be compared again."""
         self.rows = self.differing = 0
         self.nodes.clear()
         self.columns.clear()
@@ -107,11 +128,16 @@ class TableReport:
 
 @dataclass
 class Report:
-    """What the nodes hold, compared with what the leader holds, which is the first of `nodes`.
+    """The result of :func:`verify`. `str(report)` is the output of `pyrqlite verify`.
 
-    `schema` are the rows of sqlite_schema that differ. `untracked` are the untracked tables that other programs
-    were seen to write; None if that could not be checked. If the nodes differ, `fewer_writes` has the ids of
-    the nodes that have applied fewer writes than another node.
+    Attributes:
+        nodes: The cluster members, leader first.
+        schema: The `sqlite_schema` rows that differ between nodes.
+        tables: The result for each compared table.
+        untracked: The names of untracked tables that other programs wrote to during the `watch`
+            period, or None if this could not be determined.
+        fewer_writes: The IDs of nodes that have applied fewer writes than another node. Only filled
+            in if the nodes differ.
     """
 
     nodes: list[ComparedNode]
@@ -127,7 +153,7 @@ class Report:
 
     @property
     def differing_nodes(self) -> list[str]:
-        """The ids of the nodes that do not hold what the leader holds."""
+        """The IDs of the nodes whose schema or data differs from the leader's."""
         found = {node for row in self.schema for node in row.others}
         return sorted(found.union(*(table.nodes for table in self.tables)))
 
@@ -138,7 +164,7 @@ class Report:
 
     @property
     def equal(self) -> bool:
-        """Whether all nodes are known to hold the same; True for a single node."""
+        """Whether the comparison completed without differences. True for a single node."""
         return len(self.nodes) < 2 or (self.complete and not self.differing_nodes)
 
     def as_json(self) -> str:
@@ -212,7 +238,7 @@ class Report:
         return f"All nodes hold the same data ({counts})."
 
     def _rejoin_advice(self, node: str) -> Iterator[str]:
-        """Tell how the node gets the leader's database."""
+        """Yield the commands that rebuild `node` from the leader's data."""
         leader = self.nodes[0]
         yield f"To give {node} the leader's data, remove it from the cluster and rejoin it:"
         yield f"    curl -X DELETE {leader.address}/remove -d '{json.dumps({'id': node})}'"
@@ -225,7 +251,7 @@ class Report:
 
 
 def _rows(what: str, rows: list[ComparedRow], width: int) -> Iterator[str]:
-    """Describe the rows, with each value cut if it is longer than `width`."""
+    """Yield the report lines for `rows`, truncating values to `width` characters."""
     for row in rows:
         name = ", ".join(f"{column}={_shown(value, width)}" for column, value in row.name.items())
         yield f"    {what} {name}"
@@ -246,5 +272,5 @@ def _literal(blob: bytes) -> str:
 
 
 def _as_json(value: Any) -> Any:
-    """Return blobs as SQL writes them, and objects as dictionaries."""
+    """Encode blobs as SQL literals and report objects as dictionaries."""
     return _literal(value) if isinstance(value, bytes) else vars(value)

@@ -1,4 +1,4 @@
-"""The tables to compare, and how to read them in pieces."""
+"""Find the tables to compare, and build the queries that read them in chunks."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ Key = tuple[Any, ...]
 COPY = f"{INTERNAL_PREFIX}verify_"
 _MAX_ROWS = 5_000
 _MAX_BYTES = 1 << 20
-# Statistics are left out, since each node gathers its own.
+# Statistics tables are excluded because each node gathers its own statistics.
 _TABLES = f"""
 SELECT t.name, t.wr,
     (SELECT json_group_array(name) FROM pragma_table_xinfo(t.name) WHERE hidden IN (0, 3)),
@@ -32,7 +32,7 @@ WHERE t.schema = 'main' AND t.type IN ('table', 'shadow') AND t.name NOT GLOB 's
 
 
 class Sql(NamedTuple):
-    """A statement and the values of its placeholders."""
+    """SQL text with its parameters."""
 
     text: str
     values: Key = ()
@@ -40,9 +40,10 @@ class Sql(NamedTuple):
 
 @dataclass(frozen=True)
 class ComparedTable:
-    """A table: `order` are the columns that order its rows, and `key` those that name a row to people.
+    """A table to compare.
 
-    `order` is the rowid, or the primary key of a table WITHOUT ROWID. `key` is empty if there is no primary key.
+    Rows are paginated by `order`: the rowid, or the primary key of a WITHOUT ROWID table. Reports
+    identify rows by `key`: the primary key columns, if any.
     """
 
     name: str
@@ -52,11 +53,11 @@ class ComparedTable:
     source: str
 
     def rows(self, after: Key | None, end: Key | None) -> Sql:
-        """Return a query for the rows after one key up to another, each as its order and its columns."""
+        """Return a query for `order` and `columns` in the key range (`after`, `end`]."""
         return self._select(_list((*self.order, *self.columns)), after, end)
 
     def sizes(self, after: Key | None, end: Key | None) -> Sql:
-        """Return a query for the order and the approximate size of the next rows."""
+        """Return a query for the sort key and approximate size of each row in the next chunk."""
         size = join_terms(
             " + ", (f"ifnull(length({_quoted(column)}), 0)" for column in self.columns)
         )
@@ -79,7 +80,10 @@ class ComparedTable:
 
 
 def end_of_chunk(sizes: Sequence[Key]) -> Key | None:
-    """Return the key that ends a piece, by the rows of `ComparedTable.sizes`; None if a node can send all."""
+    """Return the last key of the next chunk, or None if all remaining rows fit.
+
+    `sizes` is the result of the `ComparedTable.sizes` query.
+    """
     total = 0
     for *key, size in sizes:
         total += size
@@ -93,7 +97,7 @@ def _list(columns: Sequence[str]) -> str:
 
 
 def _quoted(column: str) -> str:
-    # Without the table, SQLite takes the quoted name of a column that is not there for a string.
+    # Qualify the name, or SQLite would treat a missing column as a string literal.
     return f"t.{quote_name(column)}"
 
 
@@ -108,7 +112,7 @@ SCHEMA = ComparedTable(
 
 
 def find_tables(connection: Connection, names: Sequence[str]) -> list[ComparedTable]:
-    """Return the leader's tables of these names, or all of them."""
+    """Return the named tables as defined on the leader, or all tables if `names` is empty."""
     found = {
         fold(name): _table(name, bool(without_rowid), json.loads(columns), json.loads(key))
         for name, without_rowid, columns, key in connection.execute(_TABLES)
@@ -121,7 +125,7 @@ def find_tables(connection: Connection, names: Sequence[str]) -> list[ComparedTa
 
 def _table(name: str, without_rowid: bool, columns: list[str], key: list[str]) -> ComparedTable:
     if name == IDEMPOTENCY_KEYS:
-        # This has the rows of a RETURNING, in an order that each node may choose.
+        # The `counts` column stores RETURNING rows, whose order can vary between nodes.
         columns = [column for column in columns if column != "counts"]
     folded = [fold(column) for column in columns]
     rowids = [rowid for rowid in ROWID_NAMES if rowid not in folded]

@@ -1,4 +1,4 @@
-"""Find tables that other programs write: their rows change, and the version table does not say so."""
+"""Detect writes by other programs, which change rows without updating the version table."""
 
 from __future__ import annotations
 
@@ -25,9 +25,11 @@ from pyrqlite.errors import DatabaseError, ProgrammingError
 def find_untracked(
     connection: Connection, reader: Connection, names: Sequence[str], seconds: float
 ) -> list[str] | None:
-    """Return the tables whose rows change within `seconds` without a note; None if anything may have changed.
+    """Return the tables whose rows change within `seconds` without a version bump.
 
-    `reader` always asks the same node. The versions are read first and last, so the rows need no snapshot.
+    Return None if the result is inconclusive, for example after a schema change. `reader` must be
+    pinned to one node. Versions are read before and after the rows, so the rows need not come from
+    a consistent snapshot.
     """
     versions = _versions(reader, "none")
     connection._session.database.expire_schema()
@@ -47,7 +49,8 @@ def find_untracked(
     before = dict(_read_all(reader, keys))
     time.sleep(seconds)
     changed = {table: sums ^ before.get(table, sums) for table, sums in _read_all(reader, keys)}
-    # The note of a queued write comes a moment after its rows. A strong read waits for it.
+    # A queued write bumps its version slightly after its rows change. A strong read waits for the
+    # bump.
     noted = {name for name, _ in versions ^ _versions(connection, "strong")}
     if WRITES_ALL in noted:
         return None
@@ -60,7 +63,10 @@ def find_untracked(
 
 
 def _versions(connection: Connection, level: str) -> set[tuple[str, int]]:
-    """Return all names with their times. DDL and VACUUM by others count as a change of everything."""
+    """Return (conflict range, version) pairs.
+
+    SQLite's schema version is included as WRITES_ALL, to detect DDL and VACUUM by other clients.
+    """
     found = {
         *connection.execute("SELECT ?, * FROM pragma_schema_version", [WRITES_ALL], level=level)
     }
@@ -72,19 +78,19 @@ def _versions(connection: Connection, level: str) -> set[tuple[str, int]]:
 def _read_all(
     reader: Connection, keys: Mapping[ComparedTable, Partition | None]
 ) -> Iterator[tuple[ComparedTable, set[tuple[str, int]]]]:
-    """Yield the tables with their checksums, except those that are gone or have text that is not UTF-8."""
+    """Yield each table with its checksums, skipping dropped tables and invalid UTF-8."""
     for table, key in keys.items():
         try:
             yield table, _checksums(reader, table, key)
         except DatabaseError as error:
-            if error.attempts:  # the node has not answered
+            if error.attempts:  # a connection failure, not a SQLite error
                 raise
 
 
 def _checksums(
     reader: Connection, table: ComparedTable, key: Partition | None
 ) -> set[tuple[str, int]]:
-    """Return the finest names that the rows of a table have, each with a checksum of its rows."""
+    """Return (conflict range, checksum) pairs, grouping rows by their narrowest range."""
     sums: Counter[str] = Counter()
     name = fold(table.name)
     after: Key | None = None
