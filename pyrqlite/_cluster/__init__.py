@@ -1,39 +1,37 @@
-"""Choose the node for each request, and decide whether a failed request is sent again.
+"""Route each request to a node, and decide whether to retry failed requests.
 
-The entry point is `failover.send_request`. It is a flow: a generator that yields its I/O as steps
-(`_transport/sans_io.py`), so blocking code and asyncio share it.
+The entry point is `failover.send_request`. It is a flow: a generator that yields I/O operations
+(see `_transport/sans_io.py`), so the sync and asyncio APIs share the same code.
 
-To change a rule of retry:
+    to change                                       edit
+    whether a failed read or write is retried       `_ACTIONS` in retry_decision.py
+    how a status or error message is classified     `_STATUSES`, `_FAILURES_BY_MESSAGE` and
+                                                      `classify_response` in retry_decision.py
+    retry limits and backoff                        retry_policies.py
+    node order and redirect handling                `_Failover` in failover.py
+    how long a failed node is avoided               `FIRST_BACKOFF`, `MAX_BACKOFF` in node_pool.py
+    when a stalled request is abandoned             watchdog.py
+    how a write is resent after a lost response     _database/delivery/exactly_once.py
 
-    to change                                              edit
-    whether a failure is retried, for reads or writes      `_ACTIONS` in retry_decision.py
-    which failure an HTTP status or error text counts as   `_STATUSES`, `_FAILURES_BY_MESSAGE`,
-    `classify_response` there
-    how long or how often to retry, and the pauses         retry_policies.py
-    which node is next, redirects, second chances          `_Failover` in failover.py
-    how long a failed node is avoided                      `FIRST_BACKOFF`, `MAX_BACKOFF` in node_pool.py
-    when a request without a response is given up          watchdog.py
-    how a write is resent after its response was lost      _database/delivery/exactly_once.py
+Keep `_ACTIONS` in sync with `EXPECTED` in tests/unit/cluster/test_retry_decision.py. In the same
+folder, test_failover.py checks the outcome of several HTTP statuses. The WAIT action eventually
+raises NoLeaderError, so a failure unrelated to leadership needs its own `Failure` and message. This
+package must never resend a write that may already have been applied.
 
-`_ACTIONS` has a twin, `EXPECTED` in tests/unit/cluster/test_retry_decision.py: change both. test_failover.py beside
-it holds what some statuses end in. The action WAIT ends in NoLeaderError (`failover._error`), so a failure that
-has nothing to do with the leader needs a `Failure` and a message of its own. Never let this package resend a
-write that may have been applied: it would be applied twice.
+Each module imports only the modules listed below it:
 
-The modules, each of which imports only those below it:
-
-    failover            the loop that sends a request until it succeeds or must fail
-    watchdog            tells a slow request from one that will never be answered
-    discovery           searches for the leader, and updates the list of nodes
-    cluster             `Cluster`, the state that connections share
-    dns_pinning         follows host names to new addresses, and notices another cluster there
-    cluster_identity    decides whether a node belongs to our cluster
-    address_health      what the watchdogs of one address share
-    leader_probe        works out who leads from the statuses of several nodes
+    failover            the retry loop
+    watchdog            distinguishes slow requests from stalled requests
+    discovery           searches for the leader and refreshes the node list
+    cluster             `Cluster`, the state shared by connections
+    dns_pinning         tracks DNS changes and detects a switch to another cluster
+    cluster_identity    decides whether a node belongs to the current cluster
+    address_health      per-address state shared by watchdogs
+    leader_probe        determines the leader from several nodes' statuses
     node_pool           the known nodes, their backoff, and the leader
-    node_info           parses the responses of /nodes and /leader
-    retry_decision      the table from failure to action
-    retry_policies      pauses, limits and deadlines
+    node_info           parses /nodes and /leader responses
+    retry_decision      maps each failure to a retry action
+    retry_policies      backoff, retry limits and deadlines
     credentials         the Authorization header
     single_flight       lets concurrent callers share one run of a flow
     reference_counting  shares objects between connections

@@ -1,8 +1,8 @@
-"""What the watchdogs of all requests to one address know about it (`watchdog.py` draws the conclusions).
+"""Per-address health data, shared by the request watchdogs in `watchdog.py`.
 
-An address may be a load balancer's, with several nodes behind it. A single request cannot see that a leader behind
-it has disappeared: that takes a record of which leaders served earlier requests. Sharing the record also lets all
-waiting requests use one round of heartbeats.
+An address may be a load balancer in front of several nodes. Detecting that a leader behind it has
+disappeared requires a history of the leaders that served earlier requests. Sharing this state also
+lets all waiting requests use a single round of heartbeats.
 """
 
 from __future__ import annotations
@@ -18,13 +18,16 @@ from pyrqlite._transport.sans_io import (
 )
 from pyrqlite.node import node_from_url
 
-# How long an address may be silent, and how long a write gets even if it is probably lost.
+# How long to tolerate a silent address, and how long to wait for a write that is probably lost.
 GRACE_SECONDS = 4.0
 _SERVED_BY = "x-rqlite-served-by"
 
 
 class Heartbeats(NamedTuple):
-    """One round of heartbeats. If the address refuses new connections, it is neither alive nor silent."""
+    """The result of a heartbeat round.
+
+    An address that refuses connections is considered neither alive nor silent.
+    """
 
     began: float
     ended: float
@@ -33,15 +36,15 @@ class Heartbeats(NamedTuple):
 
 
 class AddressHealth:
-    """What is known about one address, which may be a load balancer's. All requests to it share this."""
+    """The heartbeat results and leader history for one node or load balancer."""
 
     def __init__(self) -> None:
-        # When each leader last served a request, by the names of `leader_name`.
+        # When each leader last served a request, keyed by `leader_name`.
         self.leaders: dict[str, float] = {}
         self.served_at = 0.0
-        # The names of the leader in the last check.
+        # The leader's names, as of the last check.
         self.names: set[str] = set()
-        # When it last answered some heartbeats and lost others.
+        # When a heartbeat round last lost some, but not all, of its requests.
         self.lossy_at = -float("inf")
         self.heartbeats: SingleFlight[Heartbeats] = SingleFlight(GRACE_SECONDS, kept=SECONDS / 2)
         self.leader_check: SingleFlight[list[Response]] = SingleFlight(
@@ -49,15 +52,16 @@ class AddressHealth:
         )
 
     def record_leader(self, response: Response) -> None:
-        """Remember which leader has served a request, or is named by its redirect."""
-        is_served = response.status == 200  # nearly always, so it takes no call
+        """Record the leader that served this response, or that it redirects to."""
+        is_served = response.status == 200  # the common case, inlined for speed
         if name := response.headers.get(_SERVED_BY, "") if is_served else leader_name(response):
             self.leaders[name] = self.served_at = time.monotonic()
 
     def record_check(self, names: set[str]) -> None:
-        """Remember the names that a check has found for the present leader.
+        """Record the current leader's names, as found by a leader check.
 
-        A leader has two names, its Raft and its HTTP address. If a check sees only one, the other stays valid.
+        A leader has two names: its Raft address and its HTTP address. If a check finds only one
+        name, the other remains valid.
         """
         if not names <= self.names:
             self.names = names
@@ -65,7 +69,7 @@ class AddressHealth:
             self.leaders.update(dict.fromkeys(self.names, time.monotonic()))
 
     def leaders_since(self, since: float) -> set[str]:
-        """Return the names of the leaders that were seen since then."""
+        """Return the names of the leaders seen at or after the monotonic time `since`."""
         return {name for name, seen_at in dict(self.leaders).items() if seen_at >= since}
 
 

@@ -1,7 +1,7 @@
-"""The state that all connections to a cluster share: nodes, leader, credentials, sockets and retry policies.
+"""State shared by all connections to a cluster: nodes, credentials, sockets and retry policies.
 
-Without it each new connection would have to find the leader and open sockets again, and each would run into a
-dead node by itself. `Cluster` only holds this state; `failover.py` and `discovery.py` act on it.
+Sharing saves each new connection from finding the leader, opening sockets and detecting dead nodes
+again. `Cluster` only holds the state; `failover.py` and `discovery.py` act on it.
 """
 
 from __future__ import annotations
@@ -31,21 +31,22 @@ if TYPE_CHECKING:
     import tenacity
 
 USER_AGENT = "pyrqlite/3"
-# Short-lived connections never update the list of nodes, others once a minute at most.
+# The node list is refreshed once a minute. The initial delay spares short-lived connections.
 _FIRST_UPDATE_SECONDS = 1.0
 _UPDATE_SECONDS = 60.0
 _SEARCH_SECONDS = 5.0
 
 
 class Cluster:
-    """The known nodes, the transport to them, and the searches that are running. Shared by threads.
+    """A cluster's known nodes, transport and in-progress leader searches. Thread-safe.
 
-    `search` is the leader search of failed requests, `watch` that of watchdogs, and `update` the refresh of the
-    list of nodes. `on_move` is called when the user's host names turn out to lead to another cluster.
+    Failed requests share the leader search `search`, and watchdogs share the leader search `watch`.
+    `update` runs the node list refresh. `on_move` is called when the configured host names start
+    resolving to a different cluster.
     """
 
     _lock: Any
-    # The blocking transport, after `open_transport`. Event loops have their own.
+    # The blocking transport, set by `open_transport`. Each event loop has a separate transport.
     transport: Transport
 
     def __init__(self, options: Options, on_move: Callable[[], None] = lambda: None) -> None:
@@ -66,7 +67,7 @@ class Cluster:
         self.max_redirects = (
             None if options.max_redirects == UNLIMITED_REDIRECTS else options.max_redirects
         )
-        # When an attempt to send a request has last failed, by perf_counter(). Redirects do not count.
+        # The perf_counter() time of the last failed attempt, excluding redirects.
         self.failed_at = float("-inf")
         self.has_custom_retry = options.retry is not None
         self.log_values = options.log_values
@@ -74,7 +75,8 @@ class Cluster:
         self.credentials = Credentials(options, self.transport_options)
         self._options = options
         self.connect_timeout = options.connect_timeout
-        # None if the user has named no host that can move. A session of the user opens its sockets itself.
+        # DNS pinning applies only to host names, and not when a `requests.Session` opens the
+        # sockets.
         is_followed = options.session is None and any(map(has_name, self.nodes.seeds))
         self.names = (
             PinnedAddresses(self.nodes, self.connect_timeout, self.move) if is_followed else None
@@ -88,7 +90,7 @@ class Cluster:
             return self.names
 
     def move(self, old: PinnedAddresses, pins: Pins) -> None:
-        """Switch to the cluster at the addresses `pins`, and forget the nodes and leader of the `old` one."""
+        """Switch to the cluster at `pins`, discarding the old cluster's nodes and leader."""
         with self._lock:
             if old.has_moved:
                 return
@@ -111,17 +113,21 @@ class Cluster:
         return self._options.exactly_once_retry or exactly_once_retry()
 
     def begin_restart_wait(self, failed_at: float) -> bool:
-        """Return whether the default policy waits for a call that reached no node at this monotonic time.
+        """Return whether the default policy should wait for an unreachable cluster to restart.
 
-        An address that has never responded is probably wrong. Once an outage has outlasted one full wait, calls
-        fail at once until a node responds, so that they do not block all workers of the application.
+        `failed_at` is the monotonic time of the failure. There is no wait if the cluster has never
+        responded, because the address is probably wrong. Once an outage outlasts one full wait,
+        calls fail immediately until a node responds, to avoid tying up the application's workers.
         """
         nodes = self.nodes
         nodes.restart_deadline = min(nodes.restart_deadline, failed_at + LEADER_WAIT_SECONDS)
         return failed_at < nodes.restart_deadline and not self._options.is_embedded
 
     def is_update_due(self, kind: RequestKind) -> bool:
-        """Return whether the caller has to update the list of nodes now. Only one thread at a time gets True."""
+        """Return whether the caller should refresh the node list now.
+
+        Returning True reschedules the refresh, so other threads do not repeat it.
+        """
         now = _monotonic.now()
         if now < self.next_update or not (self.discovery or not kind.needs_leader):
             return False
@@ -129,14 +135,14 @@ class Cluster:
         return True
 
     def update_soon(self) -> None:
-        """Have one of the next requests update the list of nodes, since one of them has failed."""
+        """Schedule an early refresh of the node list, after a node has failed."""
         if self.next_update != float("inf"):
             self.next_update = min(self.next_update, _monotonic.now() + _FIRST_UPDATE_SECONDS)
 
     def node_at(self, url: str) -> Node | None:
-        """Return the node at a URL that another node names; None if the user's `translate_address` leaves it out.
+        """Return the node for an advertised URL, or None if `translate_address` excludes it.
 
-        Raises ValueError if the URL is not an address, or if the credentials would be sent without TLS.
+        Raises ValueError if the URL is invalid or would downgrade from HTTPS to HTTP.
         """
         node = node_from_url(url)
         if self._translate is not None:
@@ -152,7 +158,7 @@ class Cluster:
         return node
 
     def open_transport(self) -> Transport:
-        """Return `transport`, which the first call opens."""
+        """Return the blocking transport, opening it on first use."""
         with self._lock:
             if not hasattr(self, "transport"):
                 self.transport = _transport(self._options, self.transport_options)

@@ -1,11 +1,11 @@
-"""Decide whether an address leads to the cluster that the process works with.
+"""Decide whether a node belongs to the cluster that this process is using.
 
-When a host name gets a new address, `dns_pinning.py` has to know whether a node was replaced or the name now
-belongs to another database. Taking another cluster for ours would mix the data of two; the opposite mistake
-would abort running transactions for nothing.
+When a host name resolves to a new address, `dns_pinning.py` must know whether a node was replaced
+or the name now points to another database. A false match would mix data from two clusters, and a
+false mismatch would abort open transactions needlessly.
 
-rqlite has no cluster id. So the driver compares the status of the node at that address with the statuses of
-nodes that it knows, or with their last ones if they are gone.
+rqlite has no cluster ID, so the driver compares the new node's status with the statuses of the
+known nodes. If those nodes are gone, it uses their last recorded statuses.
 """
 
 from __future__ import annotations
@@ -21,29 +21,31 @@ from pyrqlite.node import Node, node_from_url
 
 
 class ResolvedNode(NamedTuple):
-    """A node at one address of its name. If the host is no name, `address` is None."""
+    """A node and one of its resolved addresses. `address` is None if the host is not pinned."""
 
     node: Node
     address: Address | None
 
 
-# The status of a node; for a user without the permission `status`, the `host:port` of its leader.
+# A node's status, or just its leader's `host:port` if the user lacks the `status` permission.
 Evidence = NodeStatus | str
-# The node refuses our password. It counts as one of another cluster: else we would go on writing to the old one.
+# A node that rejects our password is treated as part of another cluster. Otherwise the driver would
+# keep writing to the old cluster.
 _REFUSED = ""
 
 
 class Verdict(enum.Enum):
-    """To which cluster a node belongs."""
+    """Whether a node belongs to the current cluster."""
 
     SAME = enum.auto()
     OTHER = enum.auto()
-    # It has our members, but not our state: it is catching up, or its cluster was made from the same template.
+    # Same members but different state: the node is either catching up or part of another cluster
+    # deployed from the same template.
     UNSURE = enum.auto()
 
 
 class ClusterIdentity:
-    """What the nodes of one cluster have said of themselves."""
+    """The recorded node statuses and leader addresses that identify a cluster."""
 
     def __init__(self) -> None:
         self._statuses: dict[str, NodeStatus] = {}
@@ -51,11 +53,11 @@ class ClusterIdentity:
 
     @property
     def is_known(self) -> bool:
-        """Whether any node has said something."""
+        """Whether any evidence has been recorded."""
         return bool(self._statuses or self._leaders)
 
     def add(self, evidence: Evidence) -> None:
-        """Record what a node of this cluster has said."""
+        """Record evidence from a node known to be in this cluster."""
         if isinstance(evidence, str):
             self._leaders |= {evidence} - {_REFUSED}
         elif evidence.members:
@@ -64,12 +66,12 @@ class ClusterIdentity:
     def judge(
         self, new: Evidence, witnesses: Collection[Evidence], known: Collection[Node]
     ) -> Verdict:
-        """Decide whether a node at a new address belongs to our cluster.
+        """Decide whether a node at a new address belongs to this cluster.
 
-        Its evidence is compared with what the `known` nodes say now (`witnesses`), or with what they said last if
-        none of them reports its status.
+        `new` is compared with `witnesses`, the current evidence from the `known` nodes. If no
+        witness has a status, the last recorded statuses are used instead.
         """
-        if isinstance(new, str):  # we may not read its status, and know only its leader
+        if isinstance(new, str):  # no `status` permission, so only the leader is known
             is_ours = new in self._leaders or any(new == node.netloc for node in known)
             return Verdict.SAME if is_ours else Verdict.OTHER
         if live := [each for each in witnesses if not isinstance(each, str) and each.members]:
@@ -78,19 +80,19 @@ class ClusterIdentity:
 
 
 def _compare_with_peers(new: NodeStatus, peers: list[NodeStatus]) -> Verdict:
-    """Compare a new node with statuses that our nodes have reported at the same time."""
+    """Compare a new node's status with the known nodes' current statuses."""
     if not peers or any(_has_duplicate_id(new, each) for each in peers):
         return Verdict.OTHER
     if any(map(new.is_same_cluster, peers)):
         return Verdict.SAME
-    # Raft elects one leader in each term. A second one must be of another cluster.
+    # Raft elects one leader per term, so a second leader must belong to another cluster.
     has_rival = any(each.is_leader and each.term == new.term for each in peers)
     return Verdict.OTHER if new.is_leader and has_rival else Verdict.UNSURE
 
 
 def _compare_with_history(new: NodeStatus, peers: list[NodeStatus]) -> Verdict:
-    """Compare a new node with statuses that our nodes have reported earlier."""
-    # A node may rejoin with its old id and a new disk, unless it was the only one.
+    """Compare a new node's status with the known nodes' last recorded statuses."""
+    # A node can rejoin with its old ID and a new disk, except in a single-node cluster.
     if not peers or any(_has_duplicate_id(new, each) for each in peers if len(each.members) == 1):
         return Verdict.OTHER
     # Our own leader cannot be behind what we have already seen.
@@ -108,7 +110,7 @@ def _has_duplicate_id(new: NodeStatus, other: NodeStatus) -> bool:
 
 
 def ask(targets: Collection[ResolvedNode]) -> Flow[dict[ResolvedNode, Evidence]]:
-    """Return what these nodes say of their cluster. Those that have none yet, or do not answer, are left out."""
+    """Collect identity evidence from `targets`, skipping unresponsive and unclustered nodes."""
     found: dict[ResolvedNode, Evidence] = {}
     denied = []
     for target, result in (yield from _send_to_all(targets, STATUS)).items():
@@ -140,7 +142,7 @@ def _leader_in(response: Response) -> str | None:
 def _send_to_all(
     targets: Collection[ResolvedNode], request: Request
 ) -> Flow[Mapping[ResolvedNode, SendResult]]:
-    # Several targets have equal nodes. A copy for each tells their results apart.
+    # Targets can share a node, so give each a copy and match the results by object identity.
     sends = [
         Send(Node(*node), request._replace(addresses=address and (address,), has_own_socket=True))
         for node, address in targets

@@ -1,7 +1,8 @@
-"""Turn the user and the password into the Authorization header of all requests to a cluster.
+"""Build the Authorization header for requests to a cluster.
 
-A password may be a function, which is called again after a 401. Without that, rotating a password would need a
-restart of the program. `version` lets threads that were refused together share one new password.
+The password may be a callable, which is called again after a 401 response. This allows password
+rotation without restarting the application. `version` lets threads that were rejected at the same
+time share one new password.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from pyrqlite.options import Options
 
 
 class Credentials:
-    """Keeps the header Authorization in the options that all transports of a cluster share."""
+    """Maintains the Authorization header in a cluster's shared transport options."""
 
     _lock: Any
 
@@ -30,36 +31,35 @@ class Credentials:
             )
         self._user, self._password = options.user, options.password
         self._transport_options = transport_options
-        # How often the header has been set.
+        # Incremented whenever the header changes.
         self.version = 0
         # Called after each 401.
         self.on_refusal: Callable[[], object] = lambda: None
         with_lock(self)
-        if not callable(
-            self._password
-        ):  # a function is not called while others wait for the cluster
+        if not callable(self._password):  # a callable could block other connections here
             self.load()
 
     def load(self) -> None:
-        """Set the header, unless that was done. Raises the error of the password's function."""
+        """Set the header on first use. Exceptions from the password callable propagate."""
         if not self.version and self._user is not None:
             with self._lock:
                 if not self.version:
                     self._set_header()
 
     def renew(self, refused: int) -> bool:
-        """Take note of a 401 for this `version`, and return whether there is another password now.
+        """Reload the password after a 401 response, and return whether it has changed.
 
-        Raises AccessDeniedError if the password's function fails.
+        `refused` is the `version` that the server rejected. Raises AccessDeniedError if the
+        password callable fails.
         """
         self.on_refusal()
         if self._user is None or not callable(self._password):
             return False
         with self._lock:
-            if self.version == refused:  # else another thread has asked meanwhile
+            if self.version == refused:  # otherwise another thread has already reloaded it
                 try:
                     self._set_header()
-                except Exception as error:  # any other class would count as an interrupted write
+                except Exception as error:  # if unwrapped, it would look like an interrupted write
                     raise AccessDeniedError(
                         "the node answered 401, and the function of the option password raised "
                         f"{type(error).__name__}. Nothing was applied"
@@ -82,6 +82,6 @@ class Credentials:
 
 
 def _basic(pair: str) -> str:
-    with suppress(UnicodeEncodeError):  # it holds the text
+    with suppress(UnicodeEncodeError):  # the exception would expose the password
         return f"Basic {base64.b64encode(pair.encode(errors='surrogateescape')).decode()}"
     raise InterfaceError("the user or the password is not valid Unicode")

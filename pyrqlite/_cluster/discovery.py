@@ -1,11 +1,11 @@
-"""Find the leader and the other nodes of the cluster, by asking several nodes at once with a short deadline.
+"""Discover the leader and the cluster members by probing nodes concurrently.
 
-Without the search, a request would try the nodes one by one, and could wait a minute at a follower whose leader
-has stopped. Without the updates, the driver would know only the nodes that the user has named.
+Without a leader search, a request would try nodes one by one, and could wait a minute on a follower
+whose leader has stopped. Without member discovery, the driver would know only the configured nodes.
 
-Every node answers `/status` without asking the others. `/nodes` waits for them, so it is asked of a leader that
-has just answered. If the user lacks the permission `status`, a small read shows who leads. `leader_probe.py`
-evaluates the answers; this module stores the results in the node pool.
+Each node serves `/status` locally. `/nodes` contacts the other nodes, so it is sent only to a
+leader that has just responded. If the user lacks the `status` permission, a trivial read identifies
+the leader. `leader_probe.py` evaluates the responses, and this module updates the node pool.
 """
 
 from __future__ import annotations
@@ -62,11 +62,11 @@ def find_leader(cluster: Cluster, *, has_own_sockets: bool = False) -> Flow[Prob
 def probe_leader(
     cluster: Cluster, asked: Sequence[Node], *, complete: bool = True, has_own_sockets: bool = False
 ) -> Flow[Probe]:
-    """Ask these nodes who leads, and remember it."""
+    """Probe the `asked` nodes for the leader, and record it in the node pool."""
     nodes, asked = (
         cluster.nodes,
         asked[:MAX_PROBED_NODES],
-    )  # the pool of now, even if the process moves
+    )  # keep this pool even if the process switches clusters
     probe = yield from _probe(cluster, asked, complete=complete, has_own_sockets=has_own_sockets)
     if probe.denied and not probe.statuses:
         probe = yield from _probe_by_read(cluster, asked, probe.denied)
@@ -76,10 +76,10 @@ def probe_leader(
 
 
 def _probe_by_read(cluster: Cluster, asked: Sequence[Node], alive: set[Node]) -> Flow[Probe]:
-    """Find the leader for a user without the permission `status`."""
+    """Find the leader when the user lacks the `status` permission."""
     probe = ReadProbe(asked, alive, cluster.nodes.lost_at or 0.0)
     yield SendAll([Send(node, LEADER_READ) for node in asked], SECONDS, probe.has_leader)
-    for node in alive - probe.alive:  # it waits for a leader that does not answer
+    for node in alive - probe.alive:  # these nodes are waiting for an unresponsive leader
         probe.record(node, False, 0.0)
     probe.alive |= alive
     return probe
@@ -88,11 +88,11 @@ def _probe_by_read(cluster: Cluster, asked: Sequence[Node], alive: set[Node]) ->
 def identify(
     cluster: Cluster, witness: Node, unknown: Sequence[Node], *, may_log_in: bool
 ) -> Flow[Probe]:
-    """Check which of the `unknown` addresses lead to the cluster of the trusted node `witness`.
+    """Check which `unknown` addresses are in the same cluster as the trusted node `witness`.
 
-    The returned probe has only the statuses of that cluster. Behind NAT or a tunnel an advertised address may
-    lead to a stranger, so it is asked without credentials. If it refuses and `may_log_in`, it is asked with
-    them.
+    The returned probe contains statuses from that cluster only. Behind NAT or a tunnel, an
+    advertised address may reach a foreign server, so the first probe carries no credentials. If
+    access is denied and `may_log_in` is true, the probe is repeated with credentials.
     """
     asked, anonymous = [witness, *unknown], set(unknown)
     probe = yield from _probe(cluster, asked, complete=True, anonymous=anonymous)
@@ -116,9 +116,9 @@ def _probe(
     anonymous: Collection[Node] = (),
     has_own_sockets: bool = False,
 ) -> Flow[Probe]:
-    """Ask these nodes for their status, and note which of them answer, and how fast.
+    """Request each node's status, and record its health and latency.
 
-    Unless the answers have to be `complete`, stop waiting once the leader is known.
+    Unless `complete` is true, stop waiting as soon as the leader is known.
     """
     nodes = cluster.nodes
     awaited = [
@@ -138,7 +138,7 @@ def _probe(
             nodes.add_latency(node, seconds)
         else:
             nodes.mark_failed(node)
-    # If no node has answered, the time may have been too short for all of them.
+    # If no node responded, don't blame the nodes: the timeout may have been too short.
     if results and not enough(results):
         for node in set(asked) - {result.node for result in results}:
             nodes.mark_failed(node, timed_out=True)
@@ -146,9 +146,9 @@ def _probe(
 
 
 def update_nodes(cluster: Cluster) -> Flow[None]:
-    """Measure the known nodes, and learn from the leader which others there are, and which are gone.
+    """Measure the known nodes' latency, and refresh the member list from the leader.
 
-    If another thread is already updating, return at once.
+    Returns immediately if another thread is already doing so.
     """
     if not cluster.update.is_running:
         yield from cluster.update.run(lambda: _update_nodes(cluster))
@@ -167,7 +167,7 @@ def _update_nodes(cluster: Cluster) -> Flow[None]:
     listed = yield from list_nodes(leader)
     if listed is None:
         return
-    # The user's address of a node is kept, even if the node advertises another one.
+    # A configured address takes precedence over the address that the node advertises.
     seeds = {status.id: node for node, status in probe.statuses.items() if node in nodes.seeds}
     advertised = _addresses(cluster, [each for each in listed.values() if each.id not in seeds])
     members = yield from _verified(cluster, leader, advertised, probe.statuses)
@@ -185,9 +185,10 @@ def _verified(
     advertised: Mapping[Node, ClusterMember],
     known: Mapping[Node, NodeStatus],
 ) -> Flow[dict[Node, ClusterMember]]:
-    """Return the advertised addresses at which the listed node answers. Ask those without a `known` status.
+    """Return the advertised addresses that really reach the expected node.
 
-    Behind NAT an advertised address may be that of another machine.
+    Behind NAT, an advertised address may reach a different machine. Addresses without a status in
+    `known` are probed.
     """
     statuses = dict(known)
     new = [node for node in advertised if node not in statuses][:MAX_PROBED_NODES]
@@ -206,9 +207,10 @@ def _store_members(
     seeds: Mapping[str, Node],
     member_ids: set[str],
 ) -> None:
-    """Replace the members of the pool. `member_ids` are all that the leader counts, `seeds` the user's by id.
+    """Replace the pool's member list.
 
-    A member that is down cannot be verified, so it keeps the address that it had.
+    `member_ids` holds every ID that the leader lists, and `seeds` maps IDs to configured nodes. A
+    member that is down cannot be verified, so it keeps its previous address.
     """
     down = member_ids - {member.id for member in verified.values()}
     kept = {node: member for node, member in nodes.members.items() if member.id in down}
@@ -217,14 +219,14 @@ def _store_members(
 
 
 def list_nodes(node: Node, *, has_own_socket: bool = False) -> Flow[Mapping[str, NodeInfo] | None]:
-    """Return the nodes that this one lists, by their ids; None if it does not."""
+    """Fetch the member list from `node`, keyed by node ID. Return None on failure."""
     request = NODES._replace(has_own_socket=has_own_socket)
     results: list[SendResult] = yield SendAll([Send(node, request)], SECONDS, bool)
     return nodes_in(results[0].outcome) if results else None
 
 
 def nodes_in(outcome: object) -> Mapping[str, NodeInfo] | None:
-    """Return the nodes in the outcome of NODES, by their ids; None if it has no list."""
+    """Parse a /nodes response into a mapping by node ID. Return None if the request failed."""
     if isinstance(outcome, Response) and outcome.status == 200:
         with suppress(InternalError, RecursionError):
             return {listed.id: listed for listed in listed_nodes(outcome)}

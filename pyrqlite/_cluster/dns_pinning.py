@@ -1,12 +1,13 @@
-"""Follow the names of nodes to other addresses, and notice when they lead to another cluster.
+"""Track DNS changes for node host names, and detect when they point to another cluster.
 
-Requests go only to *pinned* addresses, never to what the resolver has just said. From time to time, and after a
-failure, the driver looks the names up again. It pins a new address once that has shown that it belongs to the same
-cluster. If the user's names lead to another one, the process *moves*: it forgets all that it knew, and the
-calls that are running send nothing more. So no call reaches two clusters.
+Requests go only to *pinned* addresses. The driver resolves the names again periodically and after
+failures, and pins a new address only after verifying that it belongs to the same cluster. If the
+configured names point to another cluster, the process *moves*: it discards its cached state, and
+calls in progress send no further requests. No call ever reaches two clusters.
 
-Without pinning, a change of DNS could send the reads of a transaction to one cluster and its commit to another.
-`PinnedAddresses.pinned` wraps a flow and fills in the addresses; `_engine/cluster_switch.py` handles a move.
+Without pinning, a DNS change could send a transaction's reads to one cluster and its commit to
+another. `PinnedAddresses.pinned` wraps a flow and fills in the addresses, and
+`_engine/cluster_switch.py` handles a move.
 """
 
 from __future__ import annotations
@@ -44,10 +45,10 @@ T = TypeVar("T")
 Pins = dict[Node, tuple[Address, ...]]
 CHECK_SECONDS = 10.0
 _AFTER_FAILURE_SECONDS = 0.5
-# How long a call that has working addresses waits for the resolver: usually, and if it has not asked for long.
+# How long a call with working addresses waits for the resolver: normally, and after an idle period.
 _WAIT_SECONDS, _IDLE_WAIT_SECONDS = 0.25, 3.0
 _IDLE_SECONDS = 30.0
-# A node that has not caught up after so long belongs to a cluster from the same template.
+# A node that has not caught up by this time is assumed to be in an identically configured cluster.
 _UNSURE_SECONDS = 25.0
 _MOVED = (
     "the name of the cluster has moved to another one since this transaction began. "
@@ -56,14 +57,14 @@ _MOVED = (
 
 
 class ClusterMovedError(SerializationError):
-    """A call or a transaction began on a cluster that the process has left."""
+    """The process switched to another cluster during a call or transaction."""
 
     def __init__(self, message: str = _MOVED) -> None:
         super().__init__(message)
 
 
 class PinnedAddresses:
-    """The pinned addresses of one cluster. After a move, `Cluster.names` is another object."""
+    """The pinned addresses for one cluster. Switching clusters creates a new instance."""
 
     _lock: Any
 
@@ -76,11 +77,11 @@ class PinnedAddresses:
     ) -> None:
         self._nodes = nodes
         self._connect_timeout = connect_timeout
-        # Called with this object and the new addresses, when the user's names lead to another cluster.
+        # Called with this object and the new addresses when the seeds resolve to another cluster.
         self._move = move
         self.has_moved = False
         self._pins: Pins = pins or {}
-        # Until a node has answered, any address is as good as another.
+        # Any address is acceptable until the first node responds.
         self._is_bound = pins is not None
         self._identity = ClusterIdentity()
         self._lookups: dict[Node, DnsLookup] = {}
@@ -96,11 +97,14 @@ class PinnedAddresses:
         self._check: SingleFlight[None] = SingleFlight(CHECK_SECONDS)
 
     def is_due(self) -> bool:
-        """Return whether it may be time for `check_if_due`."""
+        """Return whether the next DNS check is due."""
         return time.monotonic() >= self._due_at
 
     def check_if_due(self, deadline: float | None) -> Flow[None]:
-        """Look the names up again if it is time, and perhaps move, within half of the `deadline`."""
+        """Resolve the host names again if a check is due, switching clusters if necessary.
+
+        Uses at most half of `deadline`, which is in seconds.
+        """
         now = time.monotonic()
         if now < self._due_at or not self._is_bound:
             return
@@ -116,7 +120,10 @@ class PinnedAddresses:
         yield from check if deadline is None else with_deadline(check, deadline / 2)
 
     def pinned(self, flow: Flow[T]) -> Flow[T]:
-        """Run `flow` with the pinned addresses. After a move, its requests and pauses raise ClusterMovedError."""
+        """Run `flow`, directing its requests to the pinned addresses.
+
+        After a cluster switch, the flow's requests and sleeps raise ClusterMovedError.
+        """
         try:
             io_operation = next(flow)
             while True:
@@ -147,7 +154,7 @@ class PinnedAddresses:
     def _send(self, io_operation: Send) -> Flow[Response]:
         node, watch = io_operation.node, io_operation.watch
         if watch is None:
-            # other flows may send the same request
+            # Copy the request, because other flows may share it.
             io_operation = Send(node, io_operation.request._replace())
         else:
             io_operation.watch = lambda: self.pinned(watch())
@@ -178,7 +185,7 @@ class PinnedAddresses:
             raise
         self._is_bound = True
         if self.has_moved and io_operation.request.kind.repeatable:
-            raise ClusterMovedError  # nothing of the old cluster may be learnt again
+            raise ClusterMovedError  # keep the old cluster's data out of the caches
         return response
 
     def _send_all(self, io_operation: SendAll) -> Flow[list[SendResult]]:
@@ -213,8 +220,8 @@ class PinnedAddresses:
         return NotSent(f"no node of this cluster answers at {node.host}")
 
     def _find(self, nodes: list[Node], seconds: float) -> Flow[None]:
-        """Find addresses for nodes that have none that works."""
-        # `identify` asks an advertised name who it is before the driver trusts it.
+        """Resolve and pin nodes that have no working address."""
+        # Advertised names can be pinned unchecked, because `identify` verifies them.
         first = [node for node in nodes if node not in self._pins and node not in self._nodes.seeds]
         if self.has_moved:
             return
@@ -229,7 +236,10 @@ class PinnedAddresses:
             yield from self._query_peers([])
 
     def _resolve(self, nodes: Iterable[Node], seconds: float) -> Flow[None]:
-        """Look up these names. A lookup that is older than `seconds` is not waited for: a later call takes it."""
+        """Resolve the nodes' host names, waiting up to `seconds`.
+
+        Slower lookups keep running, and a later call collects their results.
+        """
         nodes = list(nodes)
         self._take_resolved()
         lookups = {node: look_up(node) for node in nodes}
@@ -249,7 +259,7 @@ class PinnedAddresses:
                 self._resolved[node] = lookup.addresses
 
     def _compare(self, seconds: float) -> Flow[None]:
-        """Look up all names, and pin the new addresses of this cluster. Move if the seeds lead to another one."""
+        """Resolve all names, then pin new addresses or switch to the cluster they now point to."""
         if self.has_moved:
             return
         nodes = self._nodes
@@ -274,7 +284,7 @@ class PinnedAddresses:
         self._repin(resolved, verdicts, ours)
 
     def _query_peers(self, new: list[ResolvedNode]) -> Flow[dict[ResolvedNode, Evidence]]:
-        """Ask the known nodes and the `new` ones at once, and remember what the known ones say."""
+        """Probe the known and `new` nodes concurrently, and record the known nodes' evidence."""
         known = [
             ResolvedNode(node, address)
             for node in self._nodes.known
@@ -292,7 +302,7 @@ class PinnedAddresses:
     def _judge(
         self, new: list[ResolvedNode]
     ) -> Flow[tuple[dict[ResolvedNode, Verdict], set[Node]]]:
-        """Return where the `new` targets that answer belong, and the known nodes that answer."""
+        """Return a verdict for each responding `new` target, and the responding known nodes."""
         found = yield from self._query_peers(new)
         witnesses = {target: said for target, said in found.items() if target not in new}
         verdicts = {
@@ -314,7 +324,7 @@ class PinnedAddresses:
     def _repin(
         self, resolved: Pins, verdicts: Mapping[ResolvedNode, Verdict], alive: set[Node]
     ) -> None:
-        """Pin the addresses of this cluster. A name that has none of them keeps its old ones."""
+        """Pin the verified addresses. A name with no verified address keeps its old pins."""
         elsewhere: Pins = {}
         for node, addresses in resolved.items():
             judged = {each: verdicts.get(ResolvedNode(node, each)) for each in addresses}
@@ -323,7 +333,7 @@ class PinnedAddresses:
                 self._pins[node] = tuple(same)
             elif other := [each for each in judged if judged[each] is Verdict.OTHER]:
                 elsewhere[node] = tuple(other)
-        # The user's names may move one after the other. The process goes with most of those that answer.
+        # DNS records may change one at a time, so follow the majority of the responding seeds.
         seeds = self._nodes.seeds
         left = {node: addresses for node, addresses in elsewhere.items() if node in seeds}
         stayed = [node for node in seeds if node in alive and node not in left]

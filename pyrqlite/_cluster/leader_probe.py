@@ -1,9 +1,9 @@
-"""Work out who leads from the answers of several nodes. `discovery.py` sends the requests.
+"""Determine the leader from several nodes' statuses. `discovery.py` sends the requests.
 
-One node's claim is not enough: a leader that is cut off believes for a while that it still leads, a node that has
-lost its data leads a cluster of its own, and an address may belong to another cluster by now. So a leader counts
-only within the largest set of nodes that list each other as members, and only in their latest Raft term. Without
-that, the driver could send writes to the wrong database.
+A single node's claim is not enough. A partitioned leader briefly believes that it is still the
+leader, a node that lost its data leads its own cluster, and an address may have been reassigned to
+another cluster. To avoid writing to the wrong database, the driver accepts a leader only from the
+largest group of nodes that list each other as members, and only in that group's latest Raft term.
 """
 
 from __future__ import annotations
@@ -24,27 +24,30 @@ from pyrqlite._transport.sans_io import (
 )
 from pyrqlite.node import Node
 
-SECONDS = 0.9  # for all answers together
-MAX_PROBED_NODES = 16  # nodes at once
-# How far the last writes of two nodes of one cluster may be apart.
+SECONDS = 0.9  # timeout for a whole probe
+MAX_PROBED_NODES = 16
+# The maximum gap between two nodes' last write times for them to count as one cluster.
 _LAG_SECONDS = 5.0
 STATUS = Request("GET", "/status", None, RequestKind.ADMIN, SECONDS, {"key": "store"})
-# Only the leader answers it. A follower redirects, after it has asked the leader for its address.
+# Only the leader serves this read. A follower asks the leader for its address and then redirects.
 LEADER_READ = Request(
     "POST", "/db/query", b'["SELECT 1"]', RequestKind.READ, SECONDS, wants_redirect=True
 )
-# What reading an answer raises if it is not rqlite's.
+# Exceptions raised when parsing a response that did not come from rqlite.
 _NOT_RQLITE = (ValueError, KeyError, TypeError, AttributeError, OverflowError, RecursionError)
 _UNITS = {"ns": 1e-9, "us": 1e-6, "µs": 1e-6, "ms": 1e-3, "s": 1.0, "m": 60.0, "h": 3600.0}
 _PART = re.compile(r"([\d.]+)(ns|us|µs|ms|h|m|s)")
 
 
 class NodeStatus(NamedTuple):
-    """What a node says of itself.
+    """A node's self-reported status.
 
-    `contact_at` is when it last heard from a leader, by this machine's clock. `members` are the Raft addresses
-    of the nodes that it counts to its cluster, by their ids. `applied` is the index of its last write, `written_at`
-    the leader's time of that write: 0 if there was none, None if the node has forgotten it in a restart.
+    Attributes:
+        contact_at: When the node last heard from a leader, on the local monotonic clock.
+        members: The Raft address of each cluster member, keyed by node ID.
+        applied: The Raft index of the last applied write.
+        written_at: The leader's timestamp for that write. It is 0 if there have been no writes,
+            and None if the timestamp was lost in a restart.
     """
 
     node: Node
@@ -58,9 +61,9 @@ class NodeStatus(NamedTuple):
     directory: str | None = None
 
     def is_same_cluster(self, other: NodeStatus) -> bool:
-        """Return whether both nodes have the same members, term and last write.
+        """Return whether both nodes have matching members, term and last write.
 
-        rqlite has no id of a cluster, and two clusters from one template have the same members.
+        rqlite has no cluster ID, and identically configured clusters have the same members.
         """
         if (self.members, self.term) != (other.members, other.term):
             return False
@@ -71,10 +74,13 @@ class NodeStatus(NamedTuple):
 
 
 class Probe:
-    """The answers of several nodes that were asked for their status.
+    """The results of requesting the status of several nodes.
 
-    `alive` has all nodes that answered, `statuses` those that reported a status, and `denied` those that
-    answered 401 or 403. `failed` has the error of each request that failed.
+    Attributes:
+        alive: The nodes that responded.
+        statuses: The status of each node that reported one.
+        denied: The nodes that responded with 401 or 403.
+        failed: The error message for each node whose request failed.
     """
 
     def __init__(
@@ -89,24 +95,25 @@ class Probe:
         self.failed: dict[Node, str] = {}
 
     def is_complete(self, results: Sequence[SendResult]) -> bool:
-        """Record the newest result, and return whether all awaited nodes have answered. For `SendAll.enough`."""
+        """Record the latest result, and return whether all awaited nodes have responded."""
         self._add(results[-1])
         return not self._missing
 
     def has_leader(self, results: Sequence[SendResult]) -> bool:
-        """Record the newest result, and return whether it is known who leads, or that nobody does.
+        """Record the latest result, and return whether the leader search can stop.
 
-        A leader counts if a majority has answered, and none of them knows a later term or is of another cluster.
+        A leader is accepted early if most nodes have responded, most of the statuses come from its
+        cluster, and no member reports a later term.
         """
         complete = self.is_complete(results)
         if self.leader is not None:
             agreed = len(self._cluster) * 2 > len(self.statuses)
             return complete or (agreed and len(results) * 2 > self._asked)
-        # If followers have heard from a leader, its answer may still come.
+        # If followers have heard from a leader, the leader's response may still arrive.
         return complete and not self.followers
 
     def peers_of(self, node: Node) -> dict[Node, NodeStatus]:
-        """Return the statuses of the nodes that are in one cluster with this one."""
+        """Return the statuses of the nodes in the same cluster as `node`."""
         own = self.statuses.get(node)
         return {
             each.node: each for each in self.statuses.values() if own and own.is_same_cluster(each)
@@ -114,21 +121,21 @@ class Probe:
 
     @property
     def followers(self) -> list[Node]:
-        """The nodes that have heard from a leader since this driver lost it."""
+        """The nodes that have heard from a leader since the driver lost contact."""
         return [status.node for status in self._cluster if status.contact_at > self._lost_at]
 
     @property
     def leader(self) -> Node | None:
-        """The node that leads in the latest term that anyone knows of."""
+        """The leader in the latest reported Raft term, or None."""
         cluster = self._cluster
         leaders = (each.node for each in cluster if each.is_leader and each.term == _term(cluster))
         return next(leaders, None)
 
     @property
     def _cluster(self) -> list[NodeStatus]:
-        """The largest set of nodes that list each other as members.
+        """The largest group of nodes that list each other as members.
 
-        A node that has lost its data leads itself, and an address may lead to another cluster by now.
+        This excludes nodes that lost their data, and addresses reassigned to another cluster.
         """
         statuses = self.statuses.values()
         groups = [
@@ -156,12 +163,13 @@ class Probe:
             self.denied.add(node)
         elif outcome.status == 200:
             with suppress(*_NOT_RQLITE):
-                # The node may have read its clock as early as the question was sent.
+                # Use the send time, the earliest moment at which the node could have read its
+                # clock.
                 self.statuses[node] = _status(node, outcome.body, time.monotonic() - seconds)
 
 
 class ReadProbe(Probe):
-    """The answers to LEADER_READ, as statuses without ids and terms."""
+    """A probe that infers each node's role from LEADER_READ, without node IDs or Raft terms."""
 
     def _add(self, result: SendResult) -> None:
         super()._add(result)
@@ -172,7 +180,7 @@ class ReadProbe(Probe):
             self.record(node, is_leader, time.monotonic() - seconds if has_contact else 0.0)
 
     def record(self, node: Node, is_leader: bool, contact_at: float) -> None:
-        """Record the role of a node, and when it has heard from a leader."""
+        """Record a node's role and the time of its last contact with a leader."""
         self.statuses[node] = NodeStatus(node, "", is_leader, 0, contact_at, {"": None}, 0, None)
 
 
@@ -199,12 +207,12 @@ def _status(node: Node, body: bytes, asked_at: float) -> NodeStatus:
 
 
 def _timestamp(text: str | None) -> float | None:
-    """Return the Unix time of a time as Go writes it; None for its zero time."""
+    """Convert a Go timestamp to Unix time. Return None for Go's zero time."""
     return None if not text or text.startswith("0001") else datetime.fromisoformat(text).timestamp()
 
 
 def _seconds(duration: object) -> float:
-    """Return the seconds of a duration as Go writes it, such as `1m2.5s`; infinite for `never`."""
+    """Convert a Go duration such as `1m2.5s` to seconds. `never` becomes infinity."""
     parts = _PART.findall(str(duration))
     if not parts:
         return 0.0 if str(duration) == "0" else float("inf")

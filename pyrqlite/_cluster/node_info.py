@@ -1,7 +1,7 @@
-"""Parse what a server reports about its nodes into `NodeInfo`; `Readiness` is the result of /readyz.
+"""Result types and parsers for the /nodes, /leader and /readyz endpoints.
 
-Discovery and `pyrqlite.admin` share this. A response of another program raises InternalError with advice, where
-plain parsing would raise KeyError or ValueError.
+Used by discovery and by `pyrqlite.admin`. A response that did not come from rqlite raises a
+descriptive InternalError instead of KeyError or ValueError.
 """
 
 from __future__ import annotations
@@ -14,17 +14,28 @@ from typing import Any
 from pyrqlite._transport.sans_io import Parameters, Response
 from pyrqlite.errors import InternalError
 
-# The parameters of /nodes. Before version 10, rqlite takes another node for down if a connection from its pool is
-# dead. So it is after that node has restarted, or has closed idle connections. Each retry drops one of them.
+# Query parameters for /nodes. Before version 10, rqlite reports a peer as down if a pooled
+# connection to it is dead, as happens after the peer restarts or closes idle connections. Each
+# retry discards one dead connection.
 LISTING: Parameters = {"ver": "2", "nonvoters": True, "retries": "8"}
 
 
 @dataclass(frozen=True)
 class NodeInfo:
-    """One node of the cluster, as the node that was asked sees it.
+    """A cluster member, as reported by the node that served the request.
 
-    `address` is where the nodes talk to each other, `api_address` the URL for clients; None if the node
-    could not be asked for it. `time` is how many seconds it took to answer, `error` why it did not.
+    See rqlite's `monitoring guide <https://rqlite.io/docs/guides/monitoring-rqlite/>`__.
+
+    Args:
+        id: The node ID.
+        address: The Raft address, used for communication between nodes.
+        api_address: The URL of the HTTP API, or None if the node could not be contacted.
+        voter: Whether the node votes in elections.
+        leader: Whether the node is the leader.
+        reachable: Whether the reporting node could contact this node.
+        version: The rqlite version, if reported.
+        time: The node's response time in seconds, if reported.
+        error: The reason why the node could not be contacted, or None.
     """
 
     id: str
@@ -40,7 +51,14 @@ class NodeInfo:
 
 @dataclass(frozen=True)
 class Readiness:
-    """Whether a node serves requests; true or false as a condition. `checks` are the lines that it returned."""
+    """The result of a node's `/readyz` check. The object is truthy if the node is ready.
+
+    See rqlite's `monitoring guide <https://rqlite.io/docs/guides/monitoring-rqlite/>`__.
+
+    Args:
+        ready: Whether the node can serve requests.
+        checks: The lines of the node's response.
+    """
 
     ready: bool
     checks: tuple[str, ...]
@@ -50,7 +68,7 @@ class Readiness:
 
 
 def node_info(listed: Mapping[str, Any]) -> NodeInfo:
-    """Return the node of one entry of /nodes, or of the response of /leader."""
+    """Build a `NodeInfo` from a /nodes entry or a /leader response."""
     return NodeInfo(
         id=str(listed.get("id") or listed.get("addr") or "?"),
         address=listed.get("addr") or "",
@@ -65,7 +83,7 @@ def node_info(listed: Mapping[str, Any]) -> NodeInfo:
 
 
 def document(response: Response) -> Any:
-    """Return the JSON of a response; raises InternalError if it is not JSON."""
+    """Parse a response body as JSON. Raises InternalError if it is invalid."""
     try:
         return json.loads(response.body)
     except ValueError:
@@ -76,7 +94,7 @@ def document(response: Response) -> Any:
 
 
 def listed_nodes(response: Response) -> list[NodeInfo]:
-    """Return the nodes of a response of /nodes?ver=2; raises InternalError if it is not one."""
+    """Parse a /nodes?ver=2 response. Raises InternalError if it is malformed."""
     try:
         return [node_info(listed) for listed in document(response)["nodes"]]
     except (KeyError, TypeError, AttributeError):

@@ -1,8 +1,8 @@
-"""Share objects between connections by key, and close them or keep them when the last user leaves.
+"""Share reference-counted objects between connections.
 
-The state of a database and the transports of an event loop are shared this way. Without it, a program that opens
-a connection for each web request would reconnect and load the schema each time. A forked child forgets all
-objects without closing them, since they are the parent's.
+Database state and event loop transports are shared this way. Otherwise an application that opens a
+connection per web request would reconnect and reload the schema every time. A forked child drops
+all objects without closing them, because they belong to the parent.
 """
 
 from __future__ import annotations
@@ -18,9 +18,9 @@ MAX_IDLE = 16
 
 
 class RefCountedRegistry(Generic[T]):
-    """Objects by key, each with the number of its users. The key None shares nothing. Thread safe.
+    """A thread-safe registry of reference-counted objects. A key of None disables sharing.
 
-    An object without users is idle. `close` is called for each one that is not kept any longer.
+    An object with no references is *idle*. `close` is called on each object that is discarded.
     """
 
     _lock: Any
@@ -37,16 +37,19 @@ class RefCountedRegistry(Generic[T]):
         self._closing: dict[Hashable, threading.Event] = {}
 
     def values(self) -> list[T]:
-        """Return all objects, idle ones too."""
+        """Return all objects, including idle objects."""
         with self._lock:
             return [*(value for value, _ in self._used.values()), *self._idle.values()]
 
     def users(self, key: Hashable) -> int:
-        """Return how many use the object of this key."""
+        """Return the reference count for `key`."""
         return self._used.get(key, (None, 0))[1]
 
     def acquire(self, key: Hashable, make: Callable[[], T]) -> T:
-        """Return the object of this key. If there is none, make it after the last one has been closed."""
+        """Return the object for `key`, creating it with `make` if necessary.
+
+        If the previous object for `key` is still closing, wait for it first.
+        """
         if key is None:
             return make()
         notice_fork()
@@ -60,9 +63,9 @@ class RefCountedRegistry(Generic[T]):
             closed.wait()
 
     def release(self, key: Hashable, value: T, *, keep: bool = False) -> None:
-        """Release what `acquire` returned. If this was the last user, close it, or `keep` it.
+        """Release a reference. The last release closes the object, unless `keep` is true.
 
-        If too many are kept, close the one that has been idle for the longest time.
+        If more than MAX_IDLE objects are kept, the least recently used object is closed.
         """
         closed = None
         with self._lock:
@@ -87,7 +90,6 @@ class RefCountedRegistry(Generic[T]):
                 closed.set()
 
     def close_idle(self) -> None:
-        """Close and forget the objects without users."""
         with self._lock:
             idle, self._idle = self._idle, {}
         for value in idle.values():

@@ -1,20 +1,20 @@
-"""The table of retries: classify each failure of a request, and say what the driver does after it.
+"""Classify request failures, and map each failure to a retry action.
 
-A write that is resent after it was applied is applied twice. A write that is reported as failed although it was
-applied misleads the program. So each `Failure` has one row in `_ACTIONS`, and `failover.py` carries that out.
-The rows come from measurements: clusters of three nodes were killed, stopped, cut off and restarted, and the
-failed writes that had been applied were counted.
+Resending an applied write duplicates it, and reporting it as failed misleads the application. Each
+`Failure` therefore has a row in `_ACTIONS`, which `failover.py` follows. The table is based on
+measurements: three-node clusters were killed, paused, partitioned and restarted, and each failed
+write was checked to see whether it had been applied.
 
-    rule                                                    without it
-    a write asks for a redirect, not for forwarding         an error would not prove that nothing was applied
-    if it has to be forwarded (the leader is unreachable),  the node may have forwarded it more than once,
-      of rqlite's errors in a 200 only TRANSFER is trusted    and reports only the last attempt
-    a refusal is recognized only by its complete text       a similar text could pass for "not applied"
-    an unknown error leaves a write's outcome unknown       a new error of rqlite could double a write
+    rule                                            without it
+    writes request a redirect, not forwarding       an error would not prove nothing was applied
+    if a write is forwarded, trust no rqlite        the node may have forwarded the write several
+      error in a 200 response except TRANSFER         times, and reports only the last attempt
+    match rejection messages exactly                a similar message could pass for "not applied"
+    unrecognized errors mean an unknown outcome     a new rqlite error could duplicate a write
 
-A repeatable request, such as a read, goes to another node at once. `retry_policies.py` decides how long to wait
-for a leader. After `RetryAction.UNKNOWN`, `_database/delivery/exactly_once.py` resends a write that has an
-idempotency key.
+A repeatable request, such as a read, fails over immediately. `retry_policies.py` decides how long
+to wait for a leader. After `RetryAction.UNKNOWN`, `_database/delivery/exactly_once.py` resends the
+write if it has an idempotency key.
 """
 
 from __future__ import annotations
@@ -30,16 +30,17 @@ from pyrqlite._transport.sans_io import RequestKind, Response, TransportError
 
 
 class Failure(enum.Enum):
-    """The ways in which a request fails. The comments count how many of the writes had been applied."""
+    """The ways in which a request can fail.
+
+    The comments show how many failed writes had in fact been applied during fault injection.
+    """
 
     NOT_SENT = "no connection, or one that had ended before the first byte left"  # 0 of 3,246
     LOST = "no response, or an incomplete one"  # 39 of 60 that timed out
     REDIRECTED = "301"  # 0 of 2,632
     LEADERLESS = "503 or 500 `leader not found`"  # 0 of 12,518
     TRANSFER = "200 `leadership transfer in progress`"  # 0 of 50, even if it was forwarded
-    STARTING = (
-        "200 `store not open` or `store not ready`"  # 0 of 427, from the node addressed itself
-    )
+    STARTING = "200 `store not open` or `store not ready`"  # 0 of 427, when not forwarded
     STALE = "200 `stale read`: the node does not know enough just now"
     DISTURBED = (
         "200 with an error between nodes, or of a leader that fell"  # 16 of 30; 24 of 24 twice
@@ -61,7 +62,7 @@ class RetryAction(enum.Enum):
     UNKNOWN = "raises OutcomeUnknownError: it may have been applied"
 
 
-# What the driver does after each failure of a read, and of a write.
+# Maps each failure to (action for a read, action for a write).
 _ACTIONS = {
     Failure.NOT_SENT: (RetryAction.ELSEWHERE, RetryAction.ELSEWHERE),
     Failure.LOST: (RetryAction.ELSEWHERE, RetryAction.UNKNOWN),
@@ -79,23 +80,23 @@ _ACTIONS = {
 
 
 def action_after(failure: Failure, kind: RequestKind) -> RetryAction:
-    """Return what the driver does after a request of this kind has failed."""
+    """Return the retry action for a failure and request kind."""
     read, write = _ACTIONS[failure]
     if kind.repeatable:
-        # If no node is fresh enough for a read that any node answers, waiting for a leader would not change it.
+        # Waiting for a leader does not help a follower read when no node is fresh enough.
         return RetryAction.ELSEWHERE if failure is Failure.STALE and not kind.needs_leader else read
     return write
 
 
 class FailedAttempt(NamedTuple):
-    """How a request failed, the node's or the system's words for it, and the response or error that says so."""
+    """A classified failure, with its message and the response or exception that caused it."""
 
     failure: Failure
     cause: str
     origin: Response | TransportError
 
 
-# The complete errors that a node returns with a 200 if it has applied nothing.
+# Exact error messages in a 200 response that prove that nothing was applied.
 _FAILURES_BY_MESSAGE = {
     "leadership transfer in progress": Failure.TRANSFER,
     "store not open": Failure.STARTING,
@@ -117,9 +118,9 @@ _STATUSES = {
 def classify_response(
     response: Response, kind: RequestKind, *, is_forwarded: bool
 ) -> FailedAttempt | None:
-    """Return how the request failed; None if it succeeded.
+    """Classify the failure in a response, or return None if the request succeeded.
 
-    If the request `is_forwarded`, the node may have passed it on to another one.
+    `is_forwarded` means that the node may have forwarded the request to the leader.
     """
     if response.status == 200:
         said = request_error_text(response.body)
@@ -134,13 +135,13 @@ def classify_response(
     if response.status in (500, 503) and text == "leader not found":
         failure = Failure.LEADERLESS
     elif response.status == 503 and not response.headers.get("x-rqlite-version", ""):
-        # Some gateways return it if they have lost a node that had the request.
+        # Some gateways return 503 after losing a node that had already received the request.
         failure = Failure.GATEWAY
     return FailedAttempt(failure, f"{response.status} {text}".strip(), response)
 
 
 def is_backend_down(response: Response) -> bool:
-    """Return whether a proxy reports that it cannot reach a node. A 504 may only mean a slow query."""
+    """Return whether a proxy reports an unreachable node. A 504 may just be a slow query."""
     return (
         response.status in (502, 503)
         and not response.headers.get("x-rqlite-version", "")
@@ -157,7 +158,7 @@ def _failure_of(status: int) -> Failure:
 
 
 def request_error_text(body: bytes) -> str | None:
-    """Return the error that a 200 has in place of results if the complete call failed."""
+    """Return the top-level error message in a 200 response body, or None."""
     with suppress(ValueError, AttributeError):
         said = json.loads(body).get("error")
         return said if isinstance(said, str) and said else None
@@ -174,5 +175,5 @@ def _failure_from_message(said: str, forwarded: bool) -> Failure | None:
 
 
 def classify_error(error: TransportError) -> FailedAttempt:
-    """Return how the request failed if there was no response."""
+    """Classify a request that failed without a response."""
     return FailedAttempt(Failure.LOST if error.sent else Failure.NOT_SENT, str(error), error)

@@ -1,7 +1,7 @@
-"""Let concurrent callers share one run of a flow (a generator of I/O steps: see `_transport/sans_io.py`).
+"""Let concurrent callers share a single run of a flow (see `_transport/sans_io.py`).
 
-When a leader fails, every thread notices it at about the same time. Without this module each of them would search
-for the new leader, or send heartbeats, and a cluster in trouble would get those requests once for each thread.
+When a leader fails, all threads notice at about the same time. Without deduplication, each thread
+would send its own leader probes and heartbeats to a cluster that is already in trouble.
 """
 
 from __future__ import annotations
@@ -22,15 +22,13 @@ _POLL_SECONDS = 0.01
 
 
 class SingleFlight(Generic[T]):
-    """Runs one flow at a time. Threads that ask for it meanwhile wait, and take its result."""
+    """Runs one flow at a time. Concurrent callers wait for it and share its result."""
 
     _lock: Any
 
     def __init__(self, max_seconds: float, kept: float = 0.0) -> None:
         self._max_seconds = max_seconds  # seconds after which a flow counts as abandoned
-        self._kept = (
-            kept  # for so many seconds after a flow began, its result serves later callers too
-        )
+        self._kept = kept  # seconds to cache a result, from the start of its flow
         self._kept_until = -float("inf")
         self._began: float | None = None
         self._finished = 0
@@ -43,8 +41,9 @@ class SingleFlight(Generic[T]):
         return began is not None and time.monotonic() - began <= self._max_seconds
 
     def run(self, make: Callable[[], Flow[T]]) -> Flow[T | None]:
-        """Return the result of `make()`, or of the flow that is already running; None if the deadline ends the
-        wait.
+        """Run `make()`, or wait for the flow already in progress, and return the result.
+
+        Returns None if the deadline expires while waiting.
         """
         finished, now = self._finished, time.monotonic()
         if self._kept and now < self._kept_until:

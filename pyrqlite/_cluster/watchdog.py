@@ -1,15 +1,16 @@
-"""Tell a slow request from one that will never be answered.
+"""Distinguish a slow request from a request that will never get a response.
 
-While a request waits, the driver sends heartbeats to the same address, on new sockets. A node answers them at once,
-whatever it is doing and whatever the user may do. `/status` would not serve: it waits for a write that runs.
+While a request is pending, the driver sends heartbeats to the same address on new sockets. A node
+responds to them immediately, regardless of its workload or the user's permissions. `/status` is
+unsuitable because it blocks behind a running write.
 
-    heartbeats     what that means                                   the request is given up
-    none answered  the node is frozen, or cut off from here          after 4 s, or when another node leads
-    some answered  a load balancer has a node that swallows requests at once; a write when it is 2 s old
-    all answered   the node is well, but may wait for an old leader  if the leader that served it is gone
+    responses  diagnosis                                 the request is abandoned
+    none       the node is frozen or partitioned         after 4 s, or if there is a new leader
+    some       a load balancer has an unresponsive node  immediately (a write after 2 s)
+    all        the node may be waiting on an old leader  if the leader that served it is gone
 
-Without a watchdog, a request to a frozen node would wait for its whole `timeout`, or for ever. A short time-out is
-no substitute: it would also end slow statements on a healthy node.
+Without a watchdog, a request to a frozen node would wait for its full `timeout`, or forever. A
+short timeout is no substitute, because it would also abort slow statements on a healthy node.
 """
 
 from __future__ import annotations
@@ -32,15 +33,15 @@ from pyrqlite._transport.sans_io import (
 )
 from pyrqlite.node import Node
 
-# A heartbeat without an answer for so long is lost. TCP repeats a lost SYN after one second.
+# The heartbeat timeout. It allows for TCP retransmitting a lost SYN after one second.
 _LOST_SECONDS = 2.5
-# How long a write gets at an address that loses heartbeats.
+# How long to wait for a write to an address that is dropping heartbeats.
 _LOSSY_SECONDS = 2.0
 # How long a load balancer may go on sending requests to a node that is gone.
 _BALANCER_SECONDS = 15.0
-# So many requests at once meet each node behind a load balancer, in one round or the next.
+# Enough concurrent requests to reach every node behind a load balancer within two rounds.
 _FAN_OUT = 4
-# A 401 is an answer too.
+# A 401 response also proves that the node is alive.
 _HEARTBEAT = Request(
     "GET",
     "/readyz",
@@ -55,14 +56,14 @@ _FORWARDED_READ = _REDIRECTED_READ._replace(wants_redirect=False)
 
 
 class Watchdog:
-    """Watches one attempt of a request. `is_retry` says that a watchdog has given up an earlier attempt."""
+    """Monitors one request attempt. `is_retry` means that an earlier attempt stalled."""
 
-    # Since when the address has answered no heartbeat, and in how many rounds.
+    # When the address stopped responding to heartbeats, and the number of silent rounds.
     _silent_since = 0.0
     _silent_rounds = 0
-    # In how many checks in a row a leader was missing.
+    # The number of consecutive checks in which a leader was missing.
     _missed_leader = 0
-    # The request was given up because the address itself does not answer.
+    # Whether the request was abandoned because the address itself is unresponsive.
     is_address_down = False
 
     def __init__(
@@ -79,7 +80,7 @@ class Watchdog:
         self.sent_at = time.monotonic()
 
     def is_worth_waiting(self) -> Flow[bool]:
-        """Return whether to go on waiting. Transports run this once a second while nothing arrives."""
+        """Return whether to keep waiting. Called every second while no data arrives."""
         if self._is_lossy():
             return not self._may_give_up(_LOSSY_SECONDS)
         others = [node for node in self._cluster.nodes.known if node != self._node]
@@ -106,7 +107,8 @@ class Watchdog:
         ended = time.monotonic()
         statuses = [each.outcome.status for each in results if isinstance(each.outcome, Response)]
         is_alive = any(status < 500 for status in statuses)
-        # A round is no proof if a deadline has cut it short, if this process was paused, or if all is slow.
+        # A round is inconclusive if a deadline cut it short, the process was suspended, or the
+        # responses were slow.
         is_proof = abs(ended - began - _LOST_SECONDS) < 0.25 and all(
             each.seconds < SECONDS for each in results
         )
@@ -121,35 +123,36 @@ class Watchdog:
         return results
 
     def _record_silence(self, beats: Heartbeats) -> float:
-        """Count a round of heartbeats, and return for how many seconds the address has answered none."""
+        """Record a heartbeat round, and return how many seconds the address has been silent."""
         if not beats.is_silent:
             self._silent_rounds = 0
             return 0.0
         if not self._silent_rounds:
             self._silent_since, self._silent_rounds = beats.began, 1
-        elif beats.began > self._silent_since:  # else it is the same round again
+        elif beats.began > self._silent_since:  # don't count a cached round twice
             self._silent_rounds += 1
         return beats.ended - self._silent_since
 
     def _is_lossy(self) -> bool:
-        """Return whether the address has lost heartbeats since about the time of the request."""
+        """Return whether the address has dropped heartbeats since just before the request."""
         return self.health.lossy_at > self.sent_at - GRACE_SECONDS
 
     def _may_give_up(self, grace: float = GRACE_SECONDS) -> bool:
-        """Return whether a suspicion is enough to give up. A write gets `grace` seconds, as its outcome is then
-        lost.
+        """Return whether the request may be abandoned on suspicion alone.
+
+        A write first gets `grace` seconds, because abandoning it leaves its outcome unknown.
         """
         return self._kind.repeatable or time.monotonic() - self.sent_at >= grace
 
     def _is_replaced(self, others: Sequence[Node], beats: Heartbeats) -> Flow[bool]:
-        """Return whether to give up because another node has taken over, as the leader if the request needs one."""
+        """Return whether to abandon the request because another node can now serve it."""
         cluster = self._cluster
         if beats.is_alive and (not self._kind.needs_leader or (yield from self._still_leads())):
             return False
         asked = [self._node, *others] if beats.is_alive else others
         probe = (yield from cluster.watch.run(lambda: probe_leader(cluster, asked))) or Probe()
         if beats.is_alive:
-            # A follower that waits for its old leader goes on waiting, even if it is elected itself.
+            # A request waiting on the old leader stays stuck, even if this node wins the election.
             if probe.leader == self._node:
                 return self._kind.repeatable and not self._was_leader
             return probe.leader is not None and self._may_give_up()
@@ -158,32 +161,37 @@ class Watchdog:
         return self.is_address_down
 
     def _still_leads(self) -> Flow[bool]:
-        """Return whether the request went to the leader, and that still serves reads."""
+        """Return whether the request went to the leader and that node still serves leader reads."""
         if not self._was_leader:
             return False
         responses = yield from self.health.leader_check.run(lambda: self._check_leader(1, 0))
         return any(each.status == 200 for each in responses or ())
 
     def _is_leader_gone(self) -> Flow[bool]:
-        """Return whether the request may be with a leader that is gone, behind an address that answers."""
+        """Return whether the address is responsive but the leader behind it seems to be gone."""
         health, began = self.health, time.monotonic()
-        # A retry counts only leaders seen since it was sent, so one lost leader restarts a slow read only once.
+        # A retry considers only leaders seen since it was sent, so losing one leader restarts a
+        # slow read only once.
         since = self.sent_at if self._is_retry else self._served_at - _BALANCER_SECONDS
         if not (yield from health.leader_check.run(lambda: self._check_leader(2, _FAN_OUT))):
             return False
         is_missing = not health.leaders_since(since) <= health.leaders_since(began - SECONDS)
-        # The first request of a process has no leader to compare with. Old servers name none.
+        # A process's first request has no earlier leader to compare with. Old servers do not report
+        # the leader at all.
         is_unknown = not (self._served_at or self._is_retry) and bool(health.names)
         is_suspect = is_missing or (is_unknown and self._kind.repeatable)
         self._missed_leader = self._missed_leader + 1 if is_suspect else 0
         if self._missed_leader < 2 or not self._may_give_up():
             return False
-        # A leader that has only stepped down still answers what it has begun.
+        # A leader that merely stepped down still completes its pending requests.
         listed = yield from list_nodes(self._node, has_own_socket=True)
         return listed is None or not all(each.reachable for each in listed.values())
 
     def _check_leader(self, redirected: int, forwarded: int) -> Flow[list[Response]]:
-        """Send so many small reads of each sort, note the leader that they name, and return the responses."""
+        """Send trivial reads, record the leader that they report, and return the responses.
+
+        `redirected` and `forwarded` are the numbers of reads to send in each mode.
+        """
         reads = [_REDIRECTED_READ] * redirected + [_FORWARDED_READ] * forwarded
         outcomes = [each.outcome for each in (yield from self._send_all(reads, SECONDS))]
         responses = [

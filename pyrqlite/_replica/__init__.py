@@ -1,33 +1,35 @@
-"""The option `replica`: a copy of the database in a SQLite file on this machine, which answers reads.
+"""The `replica` option: serve reads from a local SQLite copy of the database.
 
-A background thread keeps the file up to date. Whatever the replica cannot answer as the server would goes to a
-node. The core uses this package only through `FileReplica`.
+A background thread keeps the replica up to date. A query goes to a node whenever the replica might
+return a different result from the server. The core uses this package only through `FileReplica`.
 
-To change what the replica may answer:
+To change which reads the replica serves:
 
-    which SQL          `eligibility.text_for_replica`; `replica_reads.replica_query` for what depends on the server
-    which tables       also `replica_writer._drop_all_but`, which removes the others from the file, and
-                       `_database/system_tables/capture_triggers.py`, whose triggers log their changes
-    how fresh          `replica_reads.required_time`, `ReplicaFreshness.is_fresh` and `log_applier.POLL_SECONDS`
-    in a transaction   `optimistic_reads.read_replica`, and `read_waiting` while the transaction has only read
+    SQL           `eligibility.text_for_replica`, and `replica_reads.replica_query` for rules that
+                  depend on the server
+    tables        also `replica_writer._drop_all_but`, which drops untracked tables, and
+                  `_database/system_tables/capture_triggers.py`, which logs changes
+    freshness     `replica_reads.required_time`, `ReplicaFreshness.is_fresh` and
+                  `log_applier.POLL_SECONDS`
+    transactions  `optimistic_reads.read_replica`, and `read_waiting` before the first write
 
-`fast_path` bypasses the engine, so a new condition in the engine has to be repeated there.
+`fast_path` bypasses the engine, so any new condition in the engine must be repeated there.
 
-    fast_path          answer a query that has run before, without a flow
-    replica_reads      check freshness, read, and wait for a poll
-    optimistic_reads   reads in a transaction, which the leader validates at the commit
-    eligibility        decide whether the client's SQLite gives the server's result
-    replica_reader     the read-only connection to the file
-    replica_snapshot   further connections, which keep one state for a report or a long query
-    freshness          the state that reading threads share with the poller
-    readiness          what `connection.replica` and the metric of the age report
+    fast_path          serves previously planned queries without a flow
+    replica_reads      checks freshness, reads, and waits for polls
+    optimistic_reads   transactional reads, which the leader validates at commit
+    eligibility        decides whether the client's SQLite returns the server's result
+    replica_reader     the shared read-only connection
+    replica_snapshot   extra connections that hold a snapshot for a report or long query
+    freshness          state shared between readers and the poller
+    readiness          `connection.replica` and the replica age metric
     poller             the background thread
-    log_applier        one round of that thread: poll the change log, or download
-    download           fetch the whole database from the leader
-    replica_writer     write downloads and changes to the file
-    lock_file          coordinate the processes that share a replica
-    offline_metadata   what a program needs to connect while no node answers
-    path_check         refuse to overwrite a file that is not a replica
+    log_applier        one poller round: apply the change log, or download
+    download           fetches the whole database from the leader
+    replica_writer     writes downloads and changes to the replica
+    lock_file          coordinates the processes that share a replica
+    offline_metadata   metadata needed to connect while the cluster is unreachable
+    path_check         refuses to overwrite a file that is not a replica
 """
 
 from __future__ import annotations
@@ -60,11 +62,14 @@ class FileReplica:
 
     @classmethod
     def open(cls, options: Options, capabilities: Capabilities) -> FileReplica:
-        """Return the replica at `options.replica`. Raises InterfaceError if another file is there."""
+        """Open the replica at `options.replica`.
+
+        Raises InterfaceError if the path holds a file that is not a replica.
+        """
         assert options.replica is not None
         check_path(path := os.path.realpath(options.replica))
         return cls(path, capabilities)
 
     def reopened(self, capabilities: Capabilities) -> FileReplica:
-        """Return the replica at the same path for another cluster."""
+        """Return a new replica object for the same path, after a switch to another cluster."""
         return FileReplica(self.freshness.path, capabilities)

@@ -1,7 +1,7 @@
-"""Download the leader's database into a temporary file beside the replica.
+"""Download the leader's database into a temporary file next to the replica.
 
-That is how a replica starts, and how it recovers when the change log cannot bring it up to date. The temporary
-file keeps readers from seeing a partial download.
+A download initializes the replica, and rebuilds it when the change log cannot bring it up to date.
+The temporary file keeps readers from seeing a partial download.
 """
 
 from __future__ import annotations
@@ -28,20 +28,20 @@ from pyrqlite.errors import OutcomeUnknownError
 
 SUFFIX = "-pyrqlite-download"
 _COMPACT = "-compact"
-# A node sends nothing until it has made its copy, so `timeout` would be too short. The watchdog notices a node that
-# fails in that time; this limit is for one that stops in the middle of the file.
+# A node sends nothing until its backup is ready, so the normal `timeout` is too short. The watchdog
+# detects failures before the first byte; this limit catches stalls during the transfer.
 _SILENT_SECONDS = 600.0
-# As a WRITE it is not sent again after a lost answer, while the node may still be copying.
-# The default format holds a lock of the server, so that the downloads of other machines fail.
+# Marked as a WRITE so that a lost response is not retried while the node may still be copying. The
+# default backup format holds a server lock, which makes other machines' downloads fail.
 _BACKUP = Request(
     "GET", "/db/backup", None, RequestKind.WRITE, None, {"fmt": "delete"}, wants_redirect=True
 )
-# The byte of SQLite's header that is 2 for a file with a WAL.
+# The offset of the write version in SQLite's file header. A value of 2 means WAL mode.
 _WRITE_VERSION = 18
 
 
 class DownloadLostError(Exception):
-    """A node was asked for its database, and has not sent all of it."""
+    """The database download was requested but did not complete."""
 
 
 class _Sink:
@@ -62,7 +62,7 @@ class _Sink:
 
 @contextmanager
 def _as_local() -> Iterator[None]:
-    """Keep a transport from taking an error of the disk for one of the network."""
+    """Convert OSError to LocalFailure, so that disk errors are not treated as network errors."""
     try:
         yield
     except OSError as error:
@@ -71,9 +71,9 @@ def _as_local() -> Iterator[None]:
 
 @contextmanager
 def temporary_path(replica: str) -> Iterator[str]:
-    """Yield the path for a download, and delete the file before and afterwards. The caller has the lock."""
+    """Yield a download path, deleting its files before and after. Requires the replica lock."""
     path, process = replica + SUFFIX, os.getpid()
-    _remove(path)  # of a process that was killed
+    _remove(path)  # left over from a killed process
     try:
         yield path
     finally:
@@ -88,9 +88,10 @@ def _remove(path: str) -> None:
 
 
 def leader_schema(session: Session) -> Flow[tuple[int, bool]]:
-    """Return the leader's `schema_version`, and whether the user has any table. That takes no Raft entry.
+    """Return the leader's `schema_version`, and whether any user tables exist.
 
-    Raises NotSupportedError if the triggers are known to be of a newer format.
+    Adds no Raft log entry. Raises NotSupportedError if the change tracking triggers are known to
+    use a newer format.
     """
     cached = session.database.schema_cache.schema
     if cached and has_newer_format(cached):
@@ -101,7 +102,7 @@ def leader_schema(session: Session) -> Flow[tuple[int, bool]]:
 
 
 def _prepare_database(session: Session) -> Flow[Schema]:
-    """Track all tables, and create all of the driver's own: a later one would cause another download."""
+    """Track all tables and create all system tables, since later DDL would force a new download."""
     schema = yield from renewed_schema(session)
     if not session.database.schema_cache.tracked_names.has_all:
         schema = yield from track(session)
@@ -113,9 +114,10 @@ def _prepare_database(session: Session) -> Flow[Schema]:
 
 
 def download(session: Session, path: str, addresses: Collection[str]) -> Flow[DatabaseCopy | None]:
-    """Track all tables, and return a copy of the leader's database; None if the log has gone meanwhile.
+    """Enable tracking on all tables and download the leader's database.
 
-    The backup resets `schema_version`. So we read the version first, and the first poll has to confirm it.
+    Returns None if the change log was dropped in the meantime. A backup resets `schema_version`, so
+    the version is read beforehand and must be confirmed by the first poll.
     """
     schema = yield from _prepare_database(session)
     texts, timeout = [*SERVER_QUERIES.values()], session.options.timeout
@@ -131,7 +133,7 @@ def download(session: Session, path: str, addresses: Collection[str]) -> Flow[Da
         is_own_file = file.read(1) == b"\x02"
     copy = DatabaseCopy(path)
     with closing(copy.connection):
-        # An old server knows no such format. It sends its own file, which may be older than the schema.
+        # Old servers ignore `fmt` and send their database file, which may predate `schema`.
         version = copy.connection.pragma("schema_version") if is_own_file else schema.version
         if not copy.prepare(version, schema.enforces_foreign_keys, addresses, metadata):
             return None

@@ -1,7 +1,8 @@
-"""Decide whether the replica gives the same result for a query as the server.
+"""Decide whether a query returns the same result on the replica as on the server.
 
-The client's SQLite has another version, build and clock than the server's, and the replica lacks virtual and
-internal tables. A query that could show a difference raises NeedsServer, and goes to a node.
+The client's SQLite differs from the server's in version, build options and clock, and the replica
+has no virtual or internal tables. A query that could expose a difference raises NeedsServer and is
+sent to a node.
 """
 
 from __future__ import annotations
@@ -23,14 +24,22 @@ from pyrqlite._sql.text_edits import Edit, splice
 
 _PATTERN_FUNCTIONS = words("glob like")
 _NAMES_PATTERN = re.compile(r"\b(glob|like)\W")
-# For some arguments these functions differ between versions of SQLite, so the reader checks each call.
+# These functions vary between SQLite versions for some arguments, so each call is checked.
 CHECKED_FUNCTIONS = GUARDED_FUNCTIONS - _PATTERN_FUNCTIONS
-# Such tables differ between files that have the same rows.
+# Tables with these prefixes can differ between databases that hold the same user data.
 _INTERNAL = ("sqlite_", "pragma_", INTERNAL_PREFIX)
 
 
 def text_for_replica(statement: Statement, schema: Schema) -> str:
-    """Return the text that gives the server's rows in a file with this schema. Raises NeedsServer."""
+    """Return the SQL to run on the replica, or raise NeedsServer if the query is ineligible.
+
+    LIKE and GLOB operands are cast to text, so that blobs match as they do on the server:
+
+        >>> from pyrqlite._sql.statement import parse
+        >>> empty_schema = Schema(0, False, {}, {}, {})
+        >>> print(text_for_replica(parse("SELECT ? LIKE 'a%'"), empty_schema))
+        SELECT CAST(? AS TEXT) LIKE CAST('a%' AS TEXT)
+    """
     query = statement.tree
     if not isinstance(query, tree.Query):
         raise NeedsServer("the driver cannot read its syntax")
@@ -40,7 +49,7 @@ def text_for_replica(statement: Statement, schema: Schema) -> str:
             raise NeedsServer("it reads the clock")
         if node is not query and any(True for _ in _matched(node)):
             raise NeedsServer("a view or a generated column has a pattern")
-    # In apsw's build no pattern matches a blob. The server takes it for a text.
+    # In apsw's SQLite build, patterns never match blobs. The server treats blobs as text.
     edits: list[Edit] = []
     for each in _matched(query):
         edits += Edit(each.start, each.start, "CAST("), Edit(each.stop, each.stop, " AS TEXT)")
@@ -50,7 +59,7 @@ def text_for_replica(statement: Statement, schema: Schema) -> str:
 
 
 def counts_table(statement: Statement) -> bool:
-    """Return whether a query may count all rows of a table. Nothing can interrupt that: it is one step."""
+    """Return whether a query may count a whole table, which is one uninterruptible VM step."""
     return any(
         select.where is None
         and any(call.function == "count" for call in select.walk(tree.FunctionCall))
@@ -59,7 +68,10 @@ def counts_table(statement: Statement) -> bool:
 
 
 def _with_definitions(query: tree.Query, schema: Schema) -> Iterator[tree.AstNode]:
-    """Yield a query, its views and generated columns. Raises NeedsServer if the replica lacks a table."""
+    """Yield a query, then the definitions of the views and generated columns that it uses.
+
+    Raises NeedsServer if the query uses a table that the replica lacks.
+    """
     waiting: list[tree.AstNode] = [query]
     seen: set[str] = set()
     while waiting:
@@ -80,7 +92,7 @@ def _with_definitions(query: tree.Query, schema: Schema) -> Iterator[tree.AstNod
 
 
 def _matched(root: tree.AstNode) -> Iterator[tree.AstNode]:
-    """Yield the patterns of LIKE and GLOB, and the values that are matched against them."""
+    """Yield both operands of every LIKE and GLOB."""
     for node in root.walk(tree.Expression):
         operands: Sequence[tree.AstNode] = ()
         if isinstance(node, tree.Like):

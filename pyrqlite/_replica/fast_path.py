@@ -1,7 +1,7 @@
-"""Answer a query from the replica without a flow, since starting one takes as long as the read.
+"""Serve a query from the replica without starting a flow, which costs as much as the read.
 
-This bypasses the engine's `execute`. So each reason for which `execute` would do more than read needs a check
-here; otherwise that work is silently skipped.
+This bypasses the engine's `execute`. Every case in which `execute` does more than read needs a
+check here, or the extra work is silently skipped.
 """
 
 from __future__ import annotations
@@ -20,19 +20,19 @@ from pyrqlite._sql.statement import ParameterizedStatement
 from pyrqlite._transaction.transaction import Transaction
 from pyrqlite.errors import ProgrammingError
 
-# Reading parameters of these types runs no code of the program, so `execute` can safely read them again.
+# Reading these containers runs no application code, so `execute` can safely read them again.
 _PLAIN = frozenset({tuple, list, dict, type(None)})
 
 
 def try_fast_read(
     session: EngineSession, sql: str, parameters: Parameters | None, options: CallOptions
 ) -> CursorResult | None:
-    """Return the result of a query from the replica; None if the engine has to run it, or to raise."""
+    """Run a query on the replica, or return None to leave it to the engine."""
     replica: ReplicaFreshness = session.database.replica.freshness  # type: ignore[union-attr]
     transaction = session.transaction
     if not (transaction is None or _may_defer_read(transaction)):
         return None
-    # A new query is planned in a flow, since a fork waits for that.
+    # New queries must be planned inside a flow, where they are protected from a concurrent fork.
     planned = replica.reader.queries.get(sql.strip(" \t\n;"))
     if planned is None or planned.plan is None or not options.allows_replica or options.queue:
         return None
@@ -63,7 +63,7 @@ def _may_defer_read(transaction: Transaction) -> bool:
 
 
 def _needs_engine(session: EngineSession) -> bool:
-    """Return whether a connection has state that only the engine handles, or is due for one of its checks."""
+    """Return whether the connection has state or a pending check that requires the engine."""
     has_own = session.state.settings or (session.client and not session.client.is_empty)
     if has_own or session.streams or session.interrupted_writes:
         return True

@@ -1,7 +1,8 @@
-"""Track how fresh the replica is: the state that reading threads share with the poller's thread.
+"""Replica freshness state, shared between reader threads and the poller thread.
 
-Readers never write to the file. If it may be too old they `ask` for a round of the poller, which ends with a
-`report`. Without this state each read would have to ask the leader whether the file is up to date.
+Readers never write to the replica. If it may be stale, they call `ask` to request a poller round,
+which ends with a call to `report`. This state saves each read from asking the leader whether the
+replica is up to date.
 """
 
 from __future__ import annotations
@@ -25,46 +26,48 @@ from pyrqlite._replica.lock_file import MARK, SyncProgress, WriteMark
 from pyrqlite._replica.offline_metadata import StoredDatabase
 from pyrqlite.errors import Error
 
-# For so long the file may lack what other clients have written, unless `freshness` is set.
+# The maximum staleness with respect to other clients' writes, unless `freshness` is set.
 CLOCK_SECONDS = 1.0
-# These problems are often symptoms, so they are not logged after another one.
+# These problems are often symptoms, so they are not logged after an earlier problem.
 IS_LATE, NEEDS_DOWNLOAD = "is not up to date yet", "needs a download"
 
 
 class ReplicaFreshness:
-    """How fresh a replica is. Readers never write to it: they ask the poller, and wait for its round."""
+    """Tracks how fresh a replica is, and lets readers request and await a poller round."""
 
     _lock: Any
 
     def __init__(self, path: str, capabilities: Capabilities) -> None:
-        """`path` is a real path, which `check_path` has accepted."""
+        """`path` must have its symlinks resolved and must have passed `check_path`."""
         self.path, self._capabilities = path, capabilities
         self.reader = replica_reader.acquire(path)
-        # The number of the database, by which files of other clusters are recognized; 0 if it is not known.
+        # The database ID, used to detect replicas of other clusters. 0 if unknown.
         self.database = 0
-        # How many writes of this process had no known time, and how many of those the last poll has shown.
+        # The number of this process's writes with no known timestamp, now and as of the last poll.
         self.untimed_writes = self._polled_writes = 0
-        # The mark of the machine's last write, and the one that the last poll has shown; None before the first.
+        # The machine-wide write mark, and its value as of the last poll (None before the first
+        # poll).
         self.mark = WriteMark(path)
         self._polled_mark: bytes | None = None
-        # When the last poll began, and the last one at the level linearizable, by monotonic().
+        # The monotonic start times of the last poll and the last linearizable poll.
         self.asked_at = self._confirmed_at = 0.0
-        # `asked_at` by the wall clock, which goes on while the machine sleeps, but may be set back.
+        # `asked_at` on the wall clock, which advances during system sleep but can be set back.
         self._asked_at_wall = 0.0
         self.closed = threading.Event()
-        # The clock of the file after the poller's last round, and the latest one that a reader has asked for.
+        # The replica's logical time after the last round, and the latest time requested by a
+        # reader.
         self.time = self.wanted_time = 0
-        # Readers need a linearizable poll that began after this time, by monotonic().
+        # Readers need a linearizable poll that began after this monotonic time.
         self.wanted_poll = 0.0
-        # Why the nodes answer; None if a poll is all that the file may need.
+        # Why reads are falling back to the cluster. None if the replica needs at most a poll.
         self.problem: str | None = None
         # A problem that only the user can solve. Reads raise it.
         self.error: Error | None = None
         # None unless the file is a replica of this cluster.
         self.stored: StoredDatabase | None = None
-        # The poller has tried to load `stored` from the file.
+        # Whether the poller has tried to load `stored` from the replica.
         self.has_inspected = False
-        # The latest own writes. The next poll asks for the rows of their tables at once.
+        # This process's recent writes. The next poll prefetches changed rows from their tables.
         self.write_sets: deque[frozenset[ConflictRange]] = deque(maxlen=100)
         self._warned: set[str] = set()
         self._forget_poller()
@@ -73,34 +76,34 @@ class ReplicaFreshness:
     def _forget_poller(self) -> None:
         self.wake = threading.Event()
         self._has_poller = False
-        # A download is due, but no connection was open; and a read has come since.
+        # With no open connection, a download is postponed until a read requests it.
         self.download_awaits_read = self._is_download_requested = False
-        # A read has wanted the file since the poller has last looked.
+        # Whether the replica has been used since the poller last checked.
         self.is_used = False
-        # The running round has brought all that its readers have asked for.
+        # Whether the current round has satisfied its waiting readers.
         self._has_served = False
-        # No leader answers, and reads at the level none take the file as it is.
+        # No leader is reachable, so reads at level "none" accept a stale replica.
         self.is_cut_off = False
-        # Readers wait for the round that runs, or for the next one.
+        # The futures on which readers await the current round and the next round.
         self._round: Future[bool] | None = None
         self._next_round: Future[bool] | None = None
         self.problem = self.error = None
 
     def close(self) -> None:
-        """Release the file, and end the poller's thread."""
+        """Release the replica and stop the poller thread."""
         self.mark.unmap()
         self.closed.set()
         replica_reader.release(self.reader)
         self.wake.set()
 
     def claim_poller(self) -> bool:
-        """Return whether the caller has to start the thread that keeps the file fresh."""
+        """Return True if no poller is running, in which case the caller must start it."""
         with self._lock:
             had_poller, self._has_poller = self._has_poller, True
         return not had_poller
 
     def request_download(self) -> None:
-        """Let a download begin that has waited for a read."""
+        """Start a download that was postponed until the next read."""
         with self._lock:
             self.download_awaits_read, self._is_download_requested = False, True
             self.wake.set()
@@ -119,8 +122,11 @@ class ReplicaFreshness:
             self._has_poller = self.is_used = False
 
     def is_fresh(self, scope_began: float, options: CallOptions) -> bool:
-        """Return whether the last poll is enough for a read whose unit of work began then, by monotonic()."""
-        # This is `age` and `has_polled_commits`, written out since each read runs it.
+        """Return whether the last poll is recent enough for a read.
+
+        `scope_began` is the monotonic start time of the read's consistency scope.
+        """
+        # `age` and `has_polled_commits` are inlined here, because this runs on every read.
         max_age = options.max_age or CLOCK_SECONDS
         return (
             self.mark.memory[MARK] == self._polled_mark
@@ -132,11 +138,11 @@ class ReplicaFreshness:
 
     @property
     def age(self) -> float:
-        """The seconds since the last poll began, with those in which the machine has slept."""
+        """Seconds since the last poll began, including system sleep."""
         return max(monotonic() - self.asked_at, wall_clock() - self._asked_at_wall)
 
     def has_polled_commits(self, scope_began: float, options: CallOptions) -> bool:
-        """Return whether a poll has followed the writes of this machine, and the start of a read's unit of work."""
+        """Return whether the last poll came after both `scope_began` and this machine's writes."""
         return (
             self.mark.memory[MARK] == self._polled_mark
             and self.has_polled_own_writes
@@ -144,7 +150,7 @@ class ReplicaFreshness:
         )
 
     def want_poll(self, scope_began: float, options: CallOptions) -> None:
-        """Have the next round bring what a read lacks, and do not wake the poller for it."""
+        """Record a read's freshness requirement for the next round, without waking the poller."""
         max_age = options.max_age or CLOCK_SECONDS
         with self._lock:
             if not options.allows_stale:
@@ -154,7 +160,7 @@ class ReplicaFreshness:
 
     @property
     def has_polled_own_writes(self) -> bool:
-        """Whether a poll has followed each write of this process whose time is not known."""
+        """Whether the last poll covered all of this process's writes that lack a timestamp."""
         return self._polled_writes == self.untimed_writes
 
     def record_poll(
@@ -166,9 +172,10 @@ class ReplicaFreshness:
         *,
         serves: bool,
     ) -> None:
-        """Record the last poll, which followed so many `untimed_writes`.
+        """Record a completed poll.
 
-        `epoch` is when monotonic() began by the wall clock. `serves`: it is enough for the readers of this round.
+        `untimed_writes` is the value of that counter before the poll, and `epoch` comes from
+        `clock_epoch`. `serves` is true if the poll satisfies this round's readers.
         """
         with self._lock:
             self.database, self._polled_writes = database, untimed_writes
@@ -177,31 +184,32 @@ class ReplicaFreshness:
             self._has_served = serves
 
     def expect(self, writes: frozenset[ConflictRange]) -> None:
-        """Record the regions of a write that this process is about to send."""
+        """Record the conflict ranges of a write that this process is about to send."""
         self.write_sets.append(writes)
 
     def record_write(self, *, knows_time: bool) -> None:
-        """Record a write of this process, also for the file's other users, who never know its time."""
+        """Record a write by this process, and signal it to other processes sharing the replica."""
         if not knows_time:
             with self._lock:
                 self.untimed_writes += 1
         self.mark.change()
 
     def ask(self, time: int) -> Future[bool]:
-        """Ask the poller for a round, in which the file's clock should reach `time`.
+        """Request a poller round that brings the replica up to the logical time `time`.
 
-        The future tells whether the file then has this machine's writes so far, and what `want_poll` has asked for.
+        The future resolves to True if the round covered this machine's earlier writes and the
+        requirements recorded by `want_poll`.
         """
         with self._lock:
             self.wanted_time = max(self.wanted_time, time)
             if self._next_round is None:
                 self._next_round = Future()
-                self._next_round.set_running_or_notify_cancel()  # now no reader can cancel it
+                self._next_round.set_running_or_notify_cancel()  # prevents cancellation by readers
             self.wake.set()
             return self._next_round
 
     def give_up(self, awaited: Future[bool]) -> None:
-        """Record that a reader's wait has timed out, so that no other waits until the poller reports."""
+        """Record a reader's timeout, so that other readers skip waiting until the next report."""
         with self._lock:
             if not awaited.done() and self.problem is None:
                 self.problem = IS_LATE
@@ -217,7 +225,7 @@ class ReplicaFreshness:
         self.is_cut_off = is_cut_off and self.stored is not None
 
     def begin_round(self) -> int | None:
-        """Start a round of the poller. Return the time that readers wait for; None if none waits."""
+        """Start a round. Return the logical time that readers need, or None if none is waiting."""
         with self._lock:
             self.wake.clear()
             self._has_served = False
@@ -228,7 +236,7 @@ class ReplicaFreshness:
     def report(
         self, problem: str | None, error: Error | None = None, *, is_cut_off: bool = False
     ) -> None:
-        """Record why the file cannot answer, or None if it can, and wake the readers."""
+        """End the round and wake the readers. `problem` is None if the replica is usable."""
         with self._lock:
             self.problem, self.error = problem, error
             self._set_cut_off(is_cut_off)
@@ -242,7 +250,7 @@ class ReplicaFreshness:
                 future.set_result(self._has_served and problem is None)
 
     def warn(self) -> None:
-        """Log the problem, once until the file has answered again."""
+        """Log the current problem. Each kind is logged only once until the replica recovers."""
         with self._lock:
             problem = self.problem
             if problem is None:
@@ -259,5 +267,5 @@ class ReplicaFreshness:
         logger.warning("the replica %s %s. Reads go to the nodes%s", self.path, problem, others)
 
 
-# For a session with a replica, which the core knows only by its protocol. It costs no call of Python code.
+# Returns the freshness state of a session that has a replica. attrgetter avoids a Python call.
 freshness_of: Callable[[Session], ReplicaFreshness] = attrgetter("database.replica.freshness")

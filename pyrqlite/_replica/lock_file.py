@@ -1,7 +1,7 @@
-"""Coordinate the processes that share a replica, through a small file beside it.
+"""Coordinate the processes that share a replica, using a lock file next to it.
 
-Only the holder of its lock updates the replica. The file also records the last poll and the last write on this
-machine. Without it each process would poll and download by itself, and could not tell that another has written.
+Only the lock holder updates the replica. The lock file also records the last poll and the last
+write on this machine, so processes can share polls and downloads and detect each other's writes.
 """
 
 from __future__ import annotations
@@ -19,32 +19,36 @@ from pyrqlite.errors import InterfaceError
 
 SUFFIX = "-pyrqlite-lock"
 _FORMAT = struct.Struct("<5d?8s")
-# After the progress comes a mark, which each write changes. It is random, so writers need no lock.
+# The progress record is followed by the write mark. Each write sets the mark to a random value, so
+# writers need no lock.
 _MARK_BYTES = 8
-# Never shorten the file: the system kills a process that reads its mapping of an empty one.
+# Never truncate the file: reading a mapping of an empty file kills the process.
 _SIZE = _FORMAT.size + _MARK_BYTES
 MARK = slice(_FORMAT.size, _SIZE)
-# Processes that disagree by more about the beginning of monotonic() do not have the same clock.
+# Two monotonic clocks are considered the same if their epochs differ by less than this.
 _SAME_CLOCK_SECONDS = 0.05
 
 
 class SyncProgress(NamedTuple):
-    """What the processes of a machine have done for a replica. Times are by monotonic()."""
+    """A replica's sync state, shared by all local processes. Times use the monotonic clock."""
 
-    # The start of the last finished poll, and of the last one at the level linearizable.
+    # The start times of the last completed poll and the last linearizable poll.
     polled_at: float = -inf
     confirmed_at: float = -inf
-    # The end of the last attempt to download, and the seconds to pause after it.
+    # When the last download attempt ended, and the backoff in seconds before the next attempt.
     downloaded_at: float = -inf
     backoff: float = 0.0
     # No poll can bring the replica up to date.
     needs_download: bool = False
-    # The mark of the last write before the poll of `confirmed_at`.
+    # The write mark as of the last linearizable poll.
     polled_mark: bytes = bytes(_MARK_BYTES)
 
 
 def open_private(path: str, flags: int = 0) -> int:
-    """Open or create a file that only this user may read. Raises OSError, also if it belongs to another user."""
+    """Open or create a file with owner-only permissions, and return its descriptor.
+
+    Raises OSError if the file cannot be opened or belongs to another user.
+    """
     descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW | flags, 0o600)
     try:
         make_private(path)
@@ -55,7 +59,7 @@ def open_private(path: str, flags: int = 0) -> int:
 
 
 def make_private(path: str) -> None:
-    """Let only the owner use a file. Raises PermissionError if that is another user."""
+    """Restrict a file to its owner. Raises PermissionError if another user owns it."""
     status = os.lstat(path)
     if status.st_uid != os.geteuid():
         raise PermissionError(f"{path} belongs to another user")
@@ -64,21 +68,21 @@ def make_private(path: str) -> None:
 
 
 class LockFile:
-    """The lock of a replica, and its `SyncProgress`. The system frees the lock if a process is killed."""
+    """A replica's lock and stored `SyncProgress`. The OS releases the lock if its holder dies."""
 
     _lock: Any
 
     def __init__(self, replica: str) -> None:
         self._path = replica + SUFFIX
         self._descriptor: int | None = None
-        # A child that kept the descriptor would keep the lock of a parent that is killed.
+        # Close the descriptor in a forked child, or it would keep the lock after the parent dies.
         with_lock(self, LockFile._close)
 
     def try_lock(self) -> bool:
-        """Take the lock, unless another has it. Return whether that was possible. Raises OSError."""
+        """Try to acquire the lock without blocking, and return True on success. Raises OSError."""
         import fcntl
 
-        # It is opened each time, since somebody may have deleted it.
+        # Reopen the file every time, in case it was deleted.
         self._descriptor = open_private(self._path)
         try:
             if os.fstat(self._descriptor).st_size not in (0, _SIZE):
@@ -95,7 +99,6 @@ class LockFile:
         return True
 
     def unlock(self) -> None:
-        """Release the lock."""
         import fcntl
 
         if self._descriptor is not None:
@@ -109,7 +112,7 @@ class LockFile:
             os.close(descriptor)
 
     def read(self) -> SyncProgress:
-        """Return the progress. That needs no lock. What was written before the machine started does not count."""
+        """Read the progress without locking. Data written before the last reboot is ignored."""
         with suppress(OSError, struct.error), open(self._path, "rb", buffering=0) as file:
             epoch, *fields = _FORMAT.unpack(file.read(_FORMAT.size))
             if abs(epoch - clock_epoch()) < _SAME_CLOCK_SECONDS:
@@ -117,7 +120,7 @@ class LockFile:
         return SyncProgress()
 
     def write(self, **changes: Any) -> SyncProgress:
-        """Change the progress, and return it. The caller has the lock. Raises OSError."""
+        """Update and return the progress. The caller must hold the lock. Raises OSError."""
         assert self._descriptor is not None
         progress = self.read()._replace(**changes)
         os.pwrite(self._descriptor, _FORMAT.pack(clock_epoch(), *progress), 0)
@@ -125,7 +128,7 @@ class LockFile:
 
 
 def mark_write(replica: str) -> None:
-    """Tell the other processes that this one has written. Without a lock file, none of them has a replica."""
+    """Signal a write to the other processes. Does nothing if there is no lock file yet."""
     with suppress(OSError):
         descriptor = os.open(replica + SUFFIX, os.O_WRONLY | os.O_NOFOLLOW)
         try:
@@ -136,7 +139,10 @@ def mark_write(replica: str) -> None:
 
 
 class WriteMark:
-    """The mark of the last write on this machine. Each read looks at `memory[MARK]`, which takes no system call."""
+    """A memory-mapped token that changes whenever a process sharing the replica writes.
+
+    Every read checks `memory[MARK]`, which needs no system call.
+    """
 
     def __init__(self, replica: str) -> None:
         self._replica = replica
@@ -148,9 +154,9 @@ class WriteMark:
         self._mapped: os.stat_result | None = None
 
     def refresh(self) -> bytes:
-        """Map the lock file, again if it was deleted and made anew, and return the mark. Raises OSError."""
+        """Return the mark, mapping the lock file if it is new or was recreated. Raises OSError."""
         path = self._replica + SUFFIX
-        with suppress(FileNotFoundError):  # the next poll makes it
+        with suppress(FileNotFoundError):  # the next poll creates it
             if (mapped := self._mapped) is None or not os.path.samestat(mapped, os.stat(path)):
                 descriptor = os.open(path, os.O_RDWR | os.O_NOFOLLOW)
                 try:
@@ -161,18 +167,18 @@ class WriteMark:
         return bytes(self.memory[MARK])
 
     def change(self) -> None:
-        """Tell the other processes of a write, also those that still have a deleted lock file mapped."""
+        """Signal a write to other processes, even if they still map a deleted lock file."""
         self.memory[MARK] = os.urandom(_MARK_BYTES)
         mark_write(self._replica)
 
 
 def slept_since(epoch: float) -> float:
-    """Return the seconds that monotonic() has not counted since `clock_epoch` returned this."""
+    """Return the seconds of system sleep since `clock_epoch` returned `epoch`."""
     seconds = clock_epoch() - epoch
     return seconds if seconds >= _SAME_CLOCK_SECONDS else 0.0
 
 
 def clock_epoch() -> float:
-    """Return when monotonic() began, in seconds since 1970. That moves on while the machine sleeps."""
-    # The thread may be stopped between the two clocks.
+    """Return the Unix time at which monotonic() was zero. System sleep moves it forward."""
+    # Take several samples, because the thread may be preempted between the two clock reads.
     return max(time.time() - time.monotonic() for _ in range(3))

@@ -1,17 +1,19 @@
-"""Keep a replica up to date: poll the log, or download the database. Processes take turns.
+"""Keep a replica up to date by polling the change log or downloading the database.
 
-rule                                             without it
-a new schema, a reset or a lost position means   DDL would have to be applied, and the replica would differ
-a download
-a download is caught up before it is copied in   time goes back
-a recent poll of any process serves all          each process polls
-a poll that has to show a commit is linearizable a new leader may answer before it has applied the commit
-polls and downloads go to the leader             nodes count `schema_version` differently
-the pauses between downloads grow                frequent DDL means downloads without end
-a download waits for a stable schema             each migration of a run causes one
-a download needs a connection, or a new read     a closed replica undoes `untrack`
-a backlog of a tenth of all rows, and of ten     it costs the leader more than a download
-pages, means a download
+Only one process updates the replica at a time.
+
+    rule                                            without it
+    download after DDL, a reset or a lost log       DDL would have to be replayed, and the replica
+      position                                        would diverge
+    catch up a download before installing it        readers would go back in time
+    share recent polls between processes            every process would poll
+    poll at level linearizable to see a commit      a new leader may not have applied the commit
+    poll and download from the leader               `schema_version` would vary between nodes
+    back off between downloads                      frequent DDL would cause endless downloads
+    wait for a stable schema before downloading     each migration in a run would cause a download
+    download only for a connection or a new read    a closed replica would undo `untrack`
+    download if the backlog exceeds both ten        catching up would cost the leader more than a
+      pages and 10% of all rows                       download
 """
 
 from __future__ import annotations
@@ -51,18 +53,19 @@ from pyrqlite.errors import (
     ProgrammingError,
 )
 
-# From the start of one poll to that of the next. A leader may be far, and the file still less than a second old.
+# The interval between poll starts. It keeps staleness under a second even with a distant leader.
 POLL_SECONDS = 0.25
-# Between two rounds while the nodes answer.
+# The delay between rounds while the replica is unusable.
 RETRY_SECONDS = 0.5
-# A download waits until the schema has stayed the same for so long.
+# How long the schema must stay unchanged before a download starts.
 STABLE_SCHEMA_SECONDS = 2.0
-# The pause after a download doubles, up to so many times its duration, or a second.
+# The download backoff doubles, up to this factor times the download's duration. The cap is at least
+# one second.
 _FIRST_DELAY_SECONDS, _MAX_BACKOFF_FACTOR = 0.1, 10
-# The longest pause after a download whose answer was lost.
+# The maximum backoff after a download whose response was lost.
 _MAX_LOST_SECONDS = 300.0
 _BACKLOG_PAGES = 10
-# After so long without a download, the pauses begin anew.
+# The backoff resets after this long without a download.
 _QUIET_SECONDS = 10.0
 _CHECK_SECONDS = 0.05
 _NEW_DATABASE = -1
@@ -70,38 +73,39 @@ _DAMAGE = (apsw.CorruptError, apsw.NotADBError)
 
 
 class LogApplier:
-    """The work of one process for a replica, in rounds. Each round ends with a report to the readers."""
+    """Updates a replica in rounds, and reports each round's result to this process's readers."""
 
     def __init__(self, session: Session, replica: ReplicaFreshness) -> None:
         self._session, self._replica = session, replica
         self._file = ReplicaFile(replica.path, self._on_other_file)
         self._lock_file = LockFile(replica.path)
-        # The number of the database; 0 if the leader has to be asked.
+        # The database ID, or 0 if it must be fetched from the leader.
         self._database = 0
-        # The readers' `untimed_writes`, and when that count was first seen. A linearizable poll has to follow.
+        # The last value of `untimed_writes`, and when it was first seen. A linearizable poll must
+        # follow that time.
         self._writes: int | None = None
         self._writes_seen_at = -inf
-        # The latest time that readers wanted before a finished poll.
+        # The latest logical time that readers requested before a completed poll.
         self._missed_time = 0
-        # The readers of this round need a poll that has begun after this time.
+        # This round's readers need a poll that began after this time.
         self._wanted_poll = 0.0
-        # The lock file's mark of the last write, as it was when this process last polled.
+        # The write mark as of this process's last poll.
         self._mark = b""
-        # When this round began by monotonic(), and the mark and the `clock_epoch` of that moment.
+        # The monotonic time, write mark and `clock_epoch` at the start of this round.
         self._began, self._wanted_mark, self._epoch = 0.0, b"", 0.0
         self._origin: Origin | None = None
         self._reader: tuple[int, LogReader] | None = None
-        # The leader's `schema_version` while a download is due, and since when it has been that.
+        # The leader's `schema_version` while a download is due, and when that version was first
+        # seen.
         self._schema_version: int | None = None
         self._schema_seen_at = -inf
         self._is_woken_by_read = False
 
     def close(self) -> None:
-        """Close the file."""
         self._file.close()
 
     def run_round(self) -> Flow[float]:
-        """Bring the file up to date, unless another process has. Return the seconds until the next round."""
+        """Update the replica if necessary, and return the seconds until the next round."""
         replica = self._replica
         wanted, writes, began = replica.begin_round(), replica.untimed_writes, monotonic()
         self._wanted_poll, self._began, self._epoch = replica.wanted_poll, began, clock_epoch()
@@ -110,14 +114,14 @@ class LogApplier:
         self._is_woken_by_read = replica.take_download_request()
         if has_large_wal(replica.path):
             replica.reader.end_snapshots()
-            self._look()  # a failed round has closed the file
+            self._look()  # reopen the replica if a failed round closed it
             self._file.empty_wal()
         if not self._database:
-            self._look()  # first, since it is all that reads have if no node answers
+            self._look()  # load the offline metadata first, in case no node responds
             yield from self._ask_leader()
         self._wanted_mark = replica.mark.refresh()
         if replica.problem is not None:
-            wanted = wanted or 0  # an earlier poll does not show that it is over
+            wanted = wanted or 0  # an earlier poll does not prove that the problem is gone
         while not replica.closed.is_set():
             progress = self._lock_file.read()
             found = self._check(self._look())
@@ -126,7 +130,7 @@ class LogApplier:
             is_pausing = monotonic() < progress.downloaded_at + progress.backoff
             if not (progress.needs_download and is_pausing) and self._lock_file.try_lock():
                 try:
-                    if progress == self._lock_file.read():  # else another process was just done
+                    if progress == self._lock_file.read():  # unless another process just finished
                         return (yield from self._update(progress, writes, wanted or 0))
                 finally:
                     self._lock_file.unlock()
@@ -139,12 +143,12 @@ class LogApplier:
     def _ask_leader(self) -> Flow[None]:
         try:
             self._database, time = yield from leader_clock(self._session)
-        except ProgrammingError:  # it has no version table, until a download tracks its tables
+        except ProgrammingError:  # there is no version table until a download enables tracking
             self._database, time = _NEW_DATABASE, 0
         self._session.database.clock.record(time)
 
     def _look(self) -> CopyState | None:
-        """Return the state of the file; None if it is missing or damaged."""
+        """Return the replica's state, or None if the file is missing or corrupt."""
         replica, found = self._replica, None
         try:
             copy = self._file.open()
@@ -169,7 +173,10 @@ class LogApplier:
         reader.is_damaged = False
 
     def _addresses(self) -> set[str]:
-        """Return the addresses that identify this cluster. The database's number does not: a restore changes it."""
+        """Return the addresses that identify this cluster.
+
+        The database ID is unsuitable, because restoring a backup changes it.
+        """
         options, nodes = self._session.options, self._session.cluster.nodes
         if options.is_embedded:
             path = options.embedded_path
@@ -177,7 +184,10 @@ class LogApplier:
         return {node.netloc for node in (*nodes.seeds, *nodes.known)}
 
     def _check(self, found: CopyState | None) -> CopyState | None:
-        """Return the state if a poll may continue it. Raises InterfaceError for the replica of another cluster."""
+        """Return `found` if it is a copy of the leader's current database, otherwise None.
+
+        Raises InterfaceError if the replica belongs to another cluster.
+        """
         if found and self._origin and self._replica.stored is None:
             raise InterfaceError(
                 f"{self._replica.path} is the replica of another cluster, {', '.join(self._origin.addresses)}: "
@@ -188,23 +198,23 @@ class LogApplier:
     def _is_enough(
         self, progress: SyncProgress, found: CopyState, began: float, wanted: int | None
     ) -> bool:
-        """Return whether the last poll makes a new one needless. `wanted` is the time that readers wait for."""
+        """Return whether this round can skip polling. Readers need the logical time `wanted`."""
         if progress.needs_download or progress.polled_at <= began - POLL_SECONDS:
             return False
-        # What no reader waits for can wait for the next poll.
+        # No reader is waiting, so the next regular poll is soon enough.
         if wanted is None:
             return True
         return found.clock >= wanted and self._is_confirmed(progress)
 
     def _is_confirmed(self, progress: SyncProgress) -> bool:
-        """Return whether a linearizable poll has followed all commits that the readers of this round must see."""
+        """Return whether a linearizable poll covered all commits that waiting readers must see."""
         if progress.confirmed_at < max(self._writes_seen_at, self._wanted_poll):
             return False
         return progress.polled_mark == self._wanted_mark or progress.confirmed_at >= self._began
 
     def _update(self, progress: SyncProgress, writes: int, wanted: int) -> Flow[float]:
-        """Poll or download, and return the seconds until the next round. The caller holds the lock file."""
-        # Only at this level does a poll show writes whose time is not known, also to other processes.
+        """Poll or download, and return the seconds until the next round. Requires the lock."""
+        # Only a linearizable poll is sure to include writes that have no known timestamp.
         level = "weak" if self._is_confirmed(progress) else "linearizable"
         found, copy = self._look(), None
         if found is not None and found.database != self._database:  # after a restore
@@ -216,7 +226,7 @@ class LogApplier:
             polled_at = yield from self._catch_up(copy, found, level, backlog)
         if polled_at is None:
             self._lock_file.write(needs_download=True)
-            # A program that has just started waits for a small download. One that runs must not stall.
+            # Readers wait briefly for the initial download, but must not stall on later downloads.
             if self._replica.database or self._replica.stored:
                 self._wait_for_download()
             if (yield from self._may_download(progress, found)):
@@ -237,7 +247,10 @@ class LogApplier:
     def _catch_up(
         self, copy: DatabaseCopy, found: CopyState, level: str, backlog: float = inf
     ) -> Flow[float | None]:
-        """Apply the log up to its end. Return when its last page was asked for; None if that needs a download."""
+        """Apply all pending changes from the change log.
+
+        Returns the time at which the last page was requested, or None if a download is needed.
+        """
         if self._reader is None or self._reader[0] != found.download:
             self._reader = found.download, LogReader(copy.origin().tables)
         reader, position = self._reader[1], found.position
@@ -258,7 +271,7 @@ class LogApplier:
                 break
             if position.last - found.position.seq > backlog:
                 break
-            # A commit would empty the caches of all readers.
+            # Skip empty updates, because a commit invalidates every reader's page cache.
             if (position, page.clock) != (found.position, found.clock):
                 copy.apply(page, reader.tables)
             if page.is_end:
@@ -268,7 +281,7 @@ class LogApplier:
         return None
 
     def _may_download(self, progress: SyncProgress, found: CopyState | None) -> Flow[bool]:
-        """Return whether to begin the download that is due. `progress` is from before this round."""
+        """Return whether a pending download may start. `progress` is from before this round."""
         if monotonic() < progress.downloaded_at + progress.backoff:
             return False
         version, has_tables = yield from leader_schema(self._session)
@@ -280,14 +293,17 @@ class LogApplier:
             self._schema_version, self._schema_seen_at = version, -inf if is_stable else monotonic()
         if monotonic() < self._schema_seen_at + STABLE_SCHEMA_SECONDS:
             return False
-        # A program that connects for each request may have no connection whenever this thread looks.
+        # An application that connects per request may have no connection open at this moment.
         is_wanted = self._is_woken_by_read or has_connections(self._session.options)
         if not is_wanted:
             self._replica.download_awaits_read = True
         return is_wanted
 
     def _download(self, progress: SyncProgress) -> Flow[float | None]:
-        """Replace the file's content by a download. Return when its last poll began; None if it is unusable."""
+        """Download the database and install it as the replica.
+
+        Returns the start time of the final poll, or None if the download is unusable.
+        """
         began, is_lost = monotonic(), False
         try:
             if self._replica.reader.is_damaged:
@@ -320,16 +336,16 @@ class LogApplier:
             self._lock_file.write(downloaded_at=now, backoff=backoff)
 
     def _wait_for_download(self) -> float:
-        self._database = 0  # so each round shows whether the leader answers
+        self._database = 0  # makes every round check that the leader is reachable
         what = "is damaged" if self._replica.reader.is_damaged else "is missing or out of date"
         self._replica.report(f"{NEEDS_DOWNLOAD}: it {what}")
         return RETRY_SECONDS
 
     def _publish(self, progress: SyncProgress, found: CopyState, writes: int) -> float:
-        """Tell the readers how fresh the file is."""
+        """Report the replica's freshness to readers. Return the seconds until the next round."""
         replica = self._replica
         if found.clock < replica.time:
-            # After a restore. The reader remembers the later time, and would believe that it has newer writes.
+            # A restore moved the clock back. Discard the later time that the reader has cached.
             replica.reader.close()
         replica.time = found.clock
         replica.reader.resume()
@@ -337,18 +353,18 @@ class LogApplier:
             replica.mark.refresh()  # another process may have made the lock file during this round
             serves = self._is_confirmed(progress)
             replica.record_poll(writes, progress, self._epoch, found.database, serves=serves)
-        # It is up to date, but looks older. To poll for each read would not help.
+        # After a restore, an up-to-date replica can appear to be behind. More polls would not help.
         is_behind = found.clock < min(self._missed_time, self._session.database.clock.latest)
         replica.report("looks old until the next write: a backup was loaded" if is_behind else None)
-        # The others have to get the lock too, however long a poll takes.
+        # Always leave other processes time to acquire the lock, even after a slow poll.
         return max(progress.polled_at + POLL_SECONDS - monotonic(), _CHECK_SECONDS)
 
     def fail(self, error: Exception) -> float:
-        """Tell the readers why a round has failed. Return the seconds until the next one."""
+        """Report a failed round to readers. Return the seconds until the next round."""
         replica = self._replica
         self._file.close()
         if isinstance(error, apsw.ConnectionClosedError):
-            replica.report(None)  # by a fork; the nodes answer those who have waited
+            replica.report(None)  # closed by a fork; waiting readers fall back to the cluster
             return 0.0
         self._database, self._writes = 0, None
         if isinstance(error, AccessDeniedError):

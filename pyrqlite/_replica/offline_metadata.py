@@ -1,7 +1,7 @@
-"""What a replica stores about its cluster, so that a program can start while no node answers.
+"""Cluster metadata stored in the replica, so that an application can start offline.
 
-The driver and the ORMs ask for the schema and the server's version when they connect. Without stored answers they
-would fail before their first read.
+The driver and the ORMs query the schema and server version when they connect. Without stored
+results, they would fail before their first read.
 """
 
 from __future__ import annotations
@@ -16,8 +16,8 @@ from pyrqlite._protocol.messages import WireResult
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.schema_queries import schema_from_rows
 
-# What the driver, SQLAlchemy, Django and the usual PRAGMAs of programs ask when they connect. The answers depend on
-# the server, and not on the data. Each has the text that the download sends for it.
+# Queries that the driver, SQLAlchemy, Django and typical applications run on connect. The results
+# depend on the server, not on the data. Each maps to the SQL that the download sends for it.
 SERVER_QUERIES = {
     text.lower(): text
     for text in (
@@ -31,30 +31,30 @@ SERVER_QUERIES = {
     )
 } | {"pragma journal_mode": "SELECT * FROM pragma_journal_mode"}
 
-# The arguments of a `WireResult`, by the keys of SERVER_QUERIES.
+# `WireResult` constructor arguments, keyed like SERVER_QUERIES.
 ServerMetadata = Mapping[str, Sequence[Any]]
 
 
 def metadata_of(results: Sequence[WireResult]) -> ServerMetadata:
-    """Return the results of SERVER_QUERIES in a form for JSON."""
+    """Convert the results of SERVER_QUERIES to a JSON-serializable form."""
     fields = ((each.columns, each.types, each.values, None, 0, each.error) for each in results)
     return dict(zip(SERVER_QUERIES, fields, strict=False))
 
 
 @dataclass
 class StoredDatabase:
-    """The schema and the server's answers, as of the last download."""
+    """The schema and server metadata as of the last download."""
 
     number: int
-    schema_texts: Sequence[str]  # its answers to SCHEMA_QUERIES
+    schema_texts: Sequence[str]  # the results of SCHEMA_QUERIES
     metadata: ServerMetadata
 
     @cached_property
     def schema(self) -> Schema:
-        """The schema of the cluster, also of the tables that the replica lacks."""
+        """The cluster's schema, including tables that the replica lacks."""
         return schema_from_rows(self.schema_texts)
 
     def result_of(self, text: str) -> WireResult | None:
-        """Return the result of one of SERVER_QUERIES; None for any other text."""
+        """Return the stored result for a query in SERVER_QUERIES, or None for any other SQL."""
         fields = self.metadata.get(text.lower())
         return None if fields is None else WireResult(*fields)

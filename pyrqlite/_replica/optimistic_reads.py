@@ -1,21 +1,21 @@
-"""Let the replica answer the reads and prefetches of a transaction. The leader validates them at the commit.
+"""Serve a transaction's reads and prefetches from the replica, to be validated at commit.
 
-    rule                                           without it
-    the clock of a file proves nothing: all its    a commit passes after a write that the clock does not count,
-    steps run again at the leader before a commit  after one that the file's node has refused, and after a restore
-    a file answers no probe, and chooses no key    a replica has neither the versions nor sqlite_sequence
-    the leader confirms an error, and answers      a key that was freed a moment ago is still taken, and a lock
-    all reads under a lock                         prevents no conflict
+    rule                                            without it
+    rerun all replica reads on the leader before    a commit could pass validation after a write
+      committing; never trust the replica's clock     that the clock missed, a write that the source
+                                                      node rejected, or a restore
+    never probe versions or allocate keys locally   the replica lacks versions and sqlite_sequence
+    use the leader to confirm errors, and for all   a recently freed key would still look taken, and
+      reads under a lock                              locks would not prevent conflicts
 
-A probe asks the leader whether earlier reads still hold. Instead, the replica runs these reads again: if they
-return the same rows, the transaction's snapshot moves forward.
+Normally a version probe asks the leader whether earlier reads are still valid. With a replica,
+those reads are rerun locally instead. If the rows match, the transaction's snapshot advances.
 
-A transaction that the program has begun needs neither while it only reads from the file: it keeps a
-`ReplicaSnapshot`,
-so all its steps have one time. They are logged like any others, so the snapshot may end at any moment.
+An explicit transaction needs neither check while it only reads from the replica, because it holds a
+`ReplicaSnapshot`. Its reads are still logged, so the snapshot can be dropped at any time.
 
-A step is an entry in the transaction's log. Making one takes longer than the read, so a transaction that only
-reads defers it until another statement or the commit needs the log.
+Creating a statement log entry costs more than the read itself. A read-only transaction therefore
+defers logging until another statement or the commit needs the log.
 """
 
 from __future__ import annotations
@@ -48,10 +48,11 @@ from pyrqlite._transaction.log.version_probe import take_time
 from pyrqlite._transaction.workspace.predicate_queries import FOR_ROW_CACHE
 from pyrqlite._transport.sans_io import Flow
 
-# To run more queries again takes longer than a probe at a near leader. So many steps or bytes count as one more.
+# Rerunning more queries than this is slower than probing a nearby leader. The other two constants
+# convert VM steps and result bytes into an equivalent number of queries.
 _MAX_QUERIES, _STEPS_OF_QUERY, _BYTES_PER_QUERY = 200, 500, 4096
 
-# A connection that only reads may never commit.
+# Limits on deferred reads, because a read-only connection may never commit.
 _MAX_WAITING, _MAX_WAITING_BYTES = 20_000, 16 << 20
 
 
@@ -60,7 +61,7 @@ _BYTES_PER_ROW = 100
 
 @dataclass(slots=True)
 class OptimisticReads:
-    """The queries that the file has answered, their rows, and what it takes to run them again."""
+    """The queries served by the replica, their results, and the cost of rerunning them."""
 
     reads: list[ReplicaRead] = field(default_factory=list)
     results: list[Rows] = field(default_factory=list)
@@ -68,15 +69,18 @@ class OptimisticReads:
 
 
 class TransactionReads:
-    """The reads that the replica has answered in one transaction. Implements the core's `ReplicaReads`."""
+    """One transaction's replica reads. Implements the core's `ReplicaReads` protocol."""
 
     def __init__(self) -> None:
-        # The reads to run again; None once a node has answered one, one has changed, or they cost too much.
+        # The reads to rerun for local revalidation. None once a node has served a read, a result
+        # has changed, or rerunning would cost too much.
         self.replica_reads: OptimisticReads | None = OptimisticReads()
-        # Deferred reads, not in the log yet, each with its rows and its time; and their bytes.
+        # Reads not yet in the statement log, as (read, rows, logical time), and their size in
+        # bytes.
         self.waiting: list[tuple[ReplicaRead, Rows, int]] = []
         self._waiting_size = 0
-        # The state of the file that its reads see. After `end_snapshot` it takes no other.
+        # The snapshot that the transaction reads from. No new snapshot is taken after
+        # `end_snapshot`.
         self._snapshot: ReplicaSnapshot | None = None
         self._may_keep_snapshot = True
 
@@ -92,7 +96,7 @@ class TransactionReads:
         needs_consistent_snapshot: bool,
         keeps_snapshot: bool,
     ) -> Flow[CursorResult | None]:
-        # The commit has to be able to run it again.
+        # The query must be repeatable for validation at commit.
         if plan.is_volatile or READS_ALL in rw_sets.read_set:
             return None
         ask = partial(
@@ -118,7 +122,7 @@ class TransactionReads:
         query: ParameterizedStatement,
         options: CallOptions,
     ) -> Flow[ReplicaSnapshot | None]:
-        """Return the transaction's snapshot if it can answer. Only a new one has to be fresh."""
+        """Return the transaction's snapshot if it is usable. Only a new snapshot must be fresh."""
         replica = freshness_of(session)
         self._snapshot = self._snapshot or take_snapshot(session, options)
         if self._snapshot is None:
@@ -162,7 +166,7 @@ class TransactionReads:
         self.replica_reads = None
 
     def add_waiting(self, read: ReplicaRead, rows: Rows, time: int) -> int:
-        """Keep a deferred read. Return the approximate bytes of all deferred reads."""
+        """Store a deferred read, and return the approximate size of all deferred reads in bytes."""
         self.waiting.append((read, rows, time))
         self._waiting_size += size_of(rows) + _BYTES_PER_ROW * len(rows)
         return self._waiting_size
@@ -175,7 +179,7 @@ class TransactionReads:
 def _reaches(
     session: Session, log: StatementLog, snapshot: ReplicaSnapshot, options: CallOptions
 ) -> bool:
-    """Return whether all earlier steps hold in a snapshot. Those from before it may have to run again."""
+    """Return whether all earlier reads are valid in `snapshot`, rerunning them if necessary."""
     if not log.read_set.holds_at(snapshot.time):
         query_replica(
             session, freshness_of(session), log, (), options, needs_consistent_snapshot=True
@@ -194,7 +198,7 @@ def read_replica(
     *,
     needs_consistent_snapshot: bool,
 ) -> Flow[CursorResult | None]:
-    """Return the rows of a query, and add it to the log; None if the file cannot answer it."""
+    """Run a query on the replica and log it. Return None if the replica cannot serve it."""
     if snapshot and needs_consistent_snapshot and not _reaches(session, log, snapshot, options):
         return None
     replica = freshness_of(session)
@@ -239,9 +243,9 @@ def read_replica(
 def _whole_row_read(
     replica: ReplicaFreshness, plan: ReadPlan, query: ParameterizedStatement
 ) -> ReplicaRead | None:
-    """Return a query for all columns of the rows that `query` selects; None if the row cache cannot use one.
+    """Return a query for the full rows that `query` selects, or None if they cannot be cached.
 
-    A transaction that has written often changes what it reads next, and the sandbox then needs the whole row.
+    A writing transaction often updates the rows it reads, and the sandbox then needs every column.
     """
     cached_read = plan.cached_read
     if not cached_read or cached_read.row is not None:
@@ -259,11 +263,13 @@ def read_waiting(
     query: ParameterizedStatement,
     options: CallOptions,
 ) -> CursorResult | None:
-    """Answer a query from the replica, and put off adding it to the read set.
+    """Run a query on the replica, and defer adding it to the read set.
 
-    Logging a read costs more than a read by key. So we only keep its rows; `log_waiting` logs them before the next
-    statement that needs the log. The transaction must not have written. Its reads may come from different
-    snapshots: the commit validates them. Return None if the query has to take the normal path.
+    Logging costs more than a key lookup, so only the rows are kept. `log_waiting` logs them before
+    the next statement that needs the log. The transaction must not have written. Its reads may come
+    from different snapshots, because the commit validates them.
+
+    Returns None if the query must take the normal path.
     """
     own: Any = log.replica_reads
     planned = replica_query(session, replica, query)
@@ -295,7 +301,7 @@ def log_waiting(session: Session, log: StatementLog) -> None:
     for read, rows, time in own.waiting:
         plan = _plan_of(log, read[0])
         rw_sets = plan.rw_sets_for([read[1]])
-        if rw_sets.keys is not None:  # nobody has asked for them
+        if rw_sets.keys is not None:  # the keys were never fetched
             rw_sets = plan.rw_sets.wide
         entry = _add_entry(session, log, plan, rw_sets, read, rows, [], time)
         if plan.cached_read is not None:
@@ -306,7 +312,7 @@ def log_waiting(session: Session, log: StatementLog) -> None:
 
 
 def find_consistent_snapshot(session: Session, log: StatementLog) -> None:
-    """Try to show, without the leader, that all reads of a read-only transaction hold in one snapshot."""
+    """Try to prove locally that a read-only transaction saw a consistent snapshot."""
     own: Any = log.replica_reads
     if own.waiting:
         time = own.waiting[0][2]
@@ -321,7 +327,7 @@ def find_consistent_snapshot(session: Session, log: StatementLog) -> None:
 
 
 def _merge_waiting(log: StatementLog) -> None:
-    """Replace the deferred reads by the tables that they have read, to bound memory."""
+    """Collapse the deferred reads into table-level dependencies, to limit memory use."""
     own: Any = log.replica_reads
     queries = {query.text: query for (query, _), _, _ in own.waiting}
     all_rw_sets = [_plan_of(log, query).rw_sets.wide for query in queries.values()]
@@ -334,7 +340,7 @@ def _merge_waiting(log: StatementLog) -> None:
 
 
 def _plan_of(log: StatementLog, query: ReplicaQuery) -> ReadPlan:
-    """Return the plan of a deferred read, and record that the transaction depends on its tables' definitions."""
+    """Return a deferred read's plan, and record its schema dependencies in the transaction."""
     assert query.plan is not None
     plan = ReadPlan.of(query.plan.statement, log.schema.base)
     log.schema.use(plan.asserted_names, log.schema.base)
@@ -380,9 +386,10 @@ def query_replica(
     *,
     needs_consistent_snapshot: bool,
 ) -> ReplicaResult | None:
-    """Return the rows of queries; None if a node has to answer.
+    """Run queries on the replica. Return None if they must go to a node.
 
-    If it `needs_consistent_snapshot`, the file answers only if all earlier steps hold at its time.
+    With `needs_consistent_snapshot`, the transaction's earlier reads must also be valid at the
+    replica's current logical time.
     """
     own: Any = log.replica_reads
     replica_result = read_together(session, replica, reads, options)
@@ -409,7 +416,7 @@ def query_replica(
 def _record(
     session: Session, log: StatementLog, reads: Sequence[ReplicaRead], replica_result: ReplicaResult
 ) -> None:
-    """Tell the transaction that the file has answered, and at which time."""
+    """Record replica reads and their logical time in the transaction."""
     _remember(log, reads, replica_result.results, replica_result.vm_steps)
     log.mark_follower_read()
     take_time(
@@ -424,7 +431,7 @@ def _record(
 def _remember(
     log: StatementLog, reads: Sequence[ReplicaRead], results: Sequence[Rows], vm_steps: int
 ) -> None:
-    """Keep queries to run them again, unless that would take too long."""
+    """Keep reads for local revalidation, unless rerunning them would cost too much."""
     own: Any = log.replica_reads
     if (earlier := own.replica_reads) is not None:
         earlier.reads += reads
@@ -442,7 +449,10 @@ def fetch_from_replica(
     fetches: Sequence[WireStatement],
     options: CallOptions,
 ) -> Flow[tuple[int, list[WireResult]] | None]:
-    """Return a time at which all steps hold, and the results of fetches; None if a node has to answer."""
+    """Run prefetch queries on the replica. Return None if they must go to a node.
+
+    On success, return a logical time at which all earlier reads are valid, and the results.
+    """
     options = (yield from refresh_for(session, replica, None, options)) or options
     reads = [replica.reader.read_of(*parts_of(each)) for each in fetches]
     replica_result = query_replica(

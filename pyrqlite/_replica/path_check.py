@@ -1,6 +1,6 @@
-"""Check that a path is free for a replica, so that a mistyped path never overwrites the user's file.
+"""Validate the replica path, so that a typo never overwrites an unrelated file.
 
-A replica is recognized by the application id in its SQLite header.
+A replica is identified by the application ID in its SQLite header.
 """
 
 from __future__ import annotations
@@ -19,7 +19,11 @@ APPLICATION_ID = 0x72716C52
 
 
 def is_free(path: str) -> bool | None:
-    """Return whether a file is missing, empty or a replica; None if it is not a SQLite file. Raises OSError."""
+    """Return True if the file is missing, empty or a replica.
+
+    Returns None for a file that is not a valid SQLite database, and False for anything else. Raises
+    OSError if the file cannot be read.
+    """
     import apsw
 
     try:
@@ -30,12 +34,12 @@ def is_free(path: str) -> bool | None:
         return False
     if not status.st_size:
         return True
-    # Only SQLite may open it: to close any other descriptor releases the locks of this process. An immutable
-    # connection leaves no files beside it.
+    # Open the file only through SQLite, because closing any other descriptor would release this
+    # process's POSIX locks. An immutable connection creates no WAL or journal files.
     flags = apsw.SQLITE_OPEN_READONLY | apsw.SQLITE_OPEN_URI
     try:
         with closing(apsw.Connection(f"file:{quote(path)}?immutable=1", flags)) as connection:
-            connection.config(apsw.SQLITE_DBCONFIG_WRITABLE_SCHEMA, 1)  # it may be cut short
+            connection.config(apsw.SQLITE_DBCONFIG_WRITABLE_SCHEMA, 1)  # tolerate a truncated file
             return bool(connection.execute("PRAGMA application_id").get == APPLICATION_ID)
     except (apsw.NotADBError, apsw.CorruptError):
         return None
@@ -44,15 +48,16 @@ def is_free(path: str) -> bool | None:
 
 
 def check_path(path: str) -> None:
-    """Raise InterfaceError if this path cannot have a replica."""
+    """Raise InterfaceError if a replica cannot be stored at `path`."""
     if not hasattr(os, "geteuid"):
         raise InterfaceError("replica needs Linux, macOS or another Unix: leave the option out")
     try:
         with fork_barrier():
             found = is_free(path)
     except OSError:
-        return  # the poller reports it, and the nodes answer
-    # With a lock beside it, it may be a replica that is damaged. That is no reason to stop the program.
+        return  # the poller reports the error, and reads go to the cluster
+    # An invalid file with a lock file may be a corrupt replica, which should not stop the
+    # application.
     if found is False or (found is None and not os.path.exists(path + lock_file.SUFFIX)):
         raise InterfaceError(
             f"{path} is not a replica, so the driver does not overwrite it: give replica another path"

@@ -1,7 +1,7 @@
-"""The thread that keeps the replica up to date while it is read, so that reads need not wait for the leader.
+"""The background thread that keeps the replica up to date while it is in use.
 
-It is a thread for asyncio too: an event loop may be busy, or stopped between two calls. It also does all
-writing to the disk, which would block the loop.
+Polling ahead saves reads from waiting for the leader. asyncio connections also use a thread,
+because the event loop may be busy or stopped between calls, and disk writes would block it.
 """
 
 from __future__ import annotations
@@ -20,14 +20,14 @@ from pyrqlite._replica.freshness import ReplicaFreshness, freshness_of
 from pyrqlite._runner import run
 from pyrqlite.options import Options
 
-# It outlives its connections: many programs open one for each request.
+# The poller outlives its connections, because many applications connect once per request.
 _IDLE_SECONDS = 60.0
-# A fork waits for so long until a download is copied into the replica.
+# How long a fork waits for a download to be installed.
 _FORK_SECONDS = 60.0
 
 
 def start_poller(session: Session) -> None:
-    """Start the thread for this session's replica, unless it runs."""
+    """Start the poller thread for the session's replica, unless it is already running."""
     replica = freshness_of(session)
     if replica.download_awaits_read:
         replica.request_download()
@@ -49,7 +49,7 @@ def _follow(database: Database[Replica], replica: ReplicaFreshness, options: Opt
             if replica.is_used:
                 replica.is_used, used_at = False, monotonic()
             elif monotonic() - used_at > _IDLE_SECONDS and not replica.reader.has_snapshots():
-                break  # with a snapshot it stays, to end that if the WAL gets too large
+                break  # open snapshots keep the poller alive, so that it can limit WAL growth
             try:
                 with fork_barrier():  # it may import the transport
                     send = database.cluster.open_transport().send

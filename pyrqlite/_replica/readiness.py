@@ -1,4 +1,4 @@
-"""Tell a program whether its replica answers. Reads fall back to the nodes silently, so it has to ask."""
+"""Report the replica's status, since reads fall back to the cluster without raising an error."""
 
 from __future__ import annotations
 
@@ -20,13 +20,13 @@ _CHECK_SECONDS = 0.05
 
 
 class BaseReplicaStatus:
-    """What the blocking status and that of asyncio share."""
+    """The base class of the sync and asyncio replica status objects."""
 
     def __init__(self, connection: BaseConnection[Any]) -> None:
         self._connection = connection
 
     def _in_use(self) -> ReplicaFreshness:
-        """Count a question as a read. Else a program that asks before it reads would never get a file."""
+        """Mark the replica as in use, so that a status check alone starts the first download."""
         session = self._connection._session
         replica = freshness_of(session)
         replica.is_used = True
@@ -35,17 +35,23 @@ class BaseReplicaStatus:
 
     @property
     def is_ready(self) -> bool:
-        """Whether the file answers. At the level `none` it may do so despite a `problem`."""
+        """Whether the replica can serve reads.
+
+        At consistency level `none`, this can be true even when `problem` is set.
+        """
         return _is_ready(self._connection._session, self._in_use())
 
     @property
     def age(self) -> float | None:
-        """The seconds since the file was last known to be up to date; None until this process has seen that."""
+        """Seconds since the replica was last known to be up to date.
+
+        None until this process has seen the replica synchronize for the first time.
+        """
         return _age(self._in_use())
 
     @property
     def problem(self) -> str | None:
-        """A sentence that says why the file is not up to date; None if it is."""
+        """A message explaining why the replica is not up to date, or None if it is up to date."""
         replica = self._in_use()
         problem = _problem(replica)
         return problem and f"the replica {replica.path} {problem}"
@@ -68,7 +74,7 @@ def _is_ready(session: Session, replica: ReplicaFreshness) -> bool:
 
 
 def wait_until_ready(session: Session, timeout: float | None) -> Flow[bool]:
-    """Wait for a poll, and for the download that it may show the need of. Return whether the file answers."""
+    """Wait for a poll and any download it triggers. Return whether the replica is ready."""
     end = inf if timeout is None else monotonic() + timeout
     replica, options = freshness_of(session), call_options(session.options)
     replica.want_poll(monotonic(), options.replace(level=None, freshness=None))
@@ -83,7 +89,7 @@ def wait_until_ready(session: Session, timeout: float | None) -> Flow[bool]:
 
 
 def replica_ages() -> dict[str, float]:
-    """Return the age in seconds of each replica that this process has open and has polled, by its path."""
+    """Return the age in seconds of each open, synchronized replica, keyed by path."""
     ages: dict[str, float] = {}
     for each in lock_owners():
         if isinstance(each, ReplicaFreshness) and each.asked_at and not each.closed.is_set():

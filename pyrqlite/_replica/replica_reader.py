@@ -1,16 +1,15 @@
-"""Run queries on the replica's file, which this or another process may be updating.
+"""Run queries on the replica while this or another process may be updating it.
 
-rule                                           without it
-the connection is read-only, but not           an immutable file is read without locks, so its rows are torn
-`immutable`
-the file is opened only if it has its WAL,     SQLite creates the missing files as ours, and the owner of the
-and never by a user who could block its owner  replica cannot write any more
-all connections of a process to a file are     SQLite keeps one index of the WAL for a process: an old
-closed together                                connection spoils it for new ones
-the connection is closed before a fork         the child inherits SQLite's record of locks that it lacks
-a change of the schema closes the connection   a cached query reports its old columns
-a read ends after 50 ms, in an event loop 5    it blocks the other threads, or the loop
-calls of some functions are checked by value   versions of SQLite differ in what functions return
+rule                                            without it
+open it read-only, but not `immutable`          reads would take no locks and see torn data
+open it only if its WAL exists, and never as    SQLite would create the missing files as this
+  a user who could lock out the owner             user, and the owner could no longer write
+close all of a process's connections together   an old connection would keep SQLite's stale per-
+                                                  process WAL index in use
+close the connection before a fork              the child would assume locks it does not hold
+close the connection on a schema change         a cached query would report its old columns
+abort reads after 50 ms (5 ms under asyncio)    a read would block other threads or the loop
+check the arguments of certain functions        results could differ between SQLite versions
 """
 
 from __future__ import annotations
@@ -39,7 +38,7 @@ from pyrqlite._sql.statement import ParameterizedStatement, Statement
 from pyrqlite.types import Value
 
 if TYPE_CHECKING:
-    import apsw  # it is large, so it is imported when a file is read
+    import apsw  # imported lazily at run time, because it is large
 
 T = TypeVar("T")
 # Names and declared types.
@@ -47,29 +46,29 @@ Columns = list[tuple[str, str]]
 
 _MAX_SECONDS, _MAX_SECONDS_IN_LOOP = 0.05, 0.005
 _PAUSE_SECONDS = 0.05
-# For so long the nodes answer a query that took too long, or had values that only they can compute with.
+# How long a query bypasses the replica after being too slow or using unsupported values.
 _SLOW_SECONDS = 10.0
 _MAX_PLAN_BYTES = 10_000_000  # most of these statements are also in the driver's shared cache
-# SQLite compiles a larger statement (about 500 tokens) for each run, since apsw's cache only counts entries.
+# Larger statements (about 500 tokens) are not cached, because apsw limits its cache by count only.
 _MAX_COMPILED_BYTES = 150_000
 _MAX_COMPILED_VALUES = 250  # the same limit for the driver's own queries, which are not parsed
-# apsw compiles a statement again if so many others have run since, even the same one again and again.
+# apsw recompiles a statement after this many other executions, even of a single statement.
 _KEPT_STATEMENTS = 512
-# How many instructions of SQLite's virtual machine run between two checks of the deadline.
+# The number of SQLite VM instructions between deadline checks.
 _STEPS = 2000
 
 
 class ReplicaState(NamedTuple):
-    """Which state of which cluster a file shows."""
+    """Identifies the database that a replica copies, and the version that it has reached."""
 
-    database: int  # its random number
-    time: int  # by the clock of the version table
-    schema_version: int  # as a node counts it
+    database: int  # the random database ID
+    time: int  # the logical time, from the version table
+    schema_version: int  # the server's value, not the local file's
 
 
 _NO_STATE = ReplicaState(0, 0, 0)
-# A table with one row: the position in the change log. A replica's version table has only the clock and the
-# database's number.
+# A single-row table that holds the change log position. A replica's version table holds only the
+# clock and the database ID.
 POSITION = f"{INTERNAL_PREFIX}position"
 _STATE = (
     f"SELECT clock.*, schema_version FROM ({version_table.DATABASE_AND_CLOCK}) AS clock, {POSITION}"
@@ -78,16 +77,16 @@ _STATE = (
 
 @dataclass(slots=True)
 class ReplicaQuery:
-    """A query as the file runs it. It is only for the `generation` of the file that it was made in."""
+    """A query prepared for the replica. It is valid only in the reader's current `generation`."""
 
     text: str
     generation: int
     columns: Columns
-    plan: ReadPlan | None = None  # of the program's query, by the schema of the file
+    plan: ReadPlan | None = None  # the original query, planned against the replica's schema
     counts_table: bool = False
     can_cache: bool = True  # whether apsw may keep the compiled statement
     paused_until: float = 0.0  # by monotonic()
-    # A transaction may defer logging it, since its read set needs no keys from the same snapshot.
+    # Whether logging can be deferred, because the read set needs no keys from the same snapshot.
     may_wait: bool = False
 
 
@@ -105,44 +104,47 @@ class ReplicaResult:
 
 
 class ReplicaReader:
-    """The connection to a replica that all threads share. The tables that the file lacks are not in its schema."""
+    """A read-only replica connection shared by all threads.
+
+    Its schema includes only the tables that are present in the replica.
+    """
 
     _lock: Any
 
     def __init__(self, path: str) -> None:
         self.path = path
-        # A read has found damage. The log applier then replaces the file.
+        # Set when a read detects corruption. The log applier then replaces the file.
         self.is_damaged = False
         self.users = 0
-        # How often it was opened or closed, and how many reads it has answered.
+        # `generation` counts opens and closes, and `hits` counts the reads served.
         self.generation = self.hits = 0
-        # By their texts; None for those that it cannot answer. It changes under the lock, and is read without it.
+        # Keyed by SQL text, with None for ineligible queries. Only modifications need the lock.
         self.queries: dict[str, ReplicaQuery | None] = {}
         self._plan_bytes = 0
         self._connection: apsw.Connection | None = None
         self._schema = Schema(0, False, {}, {}, {})
         self._has_compiled = False
-        # The last state that was read, and SQLite's count of changes by then.
+        # The last state read, and SQLite's `data_version` at that time.
         self._state, self._data_version = _NO_STATE, -1
         self._retry_at = 0.0
-        # The deadline of the running read, 0 before its first check; and the calls of the progress handler.
+        # The current read's deadline (0 until first checked) and number of progress handler calls.
         self._until, self._ticks = 0.0, 0
-        # The readers that `replica_snapshot` has made from this one, and those of them that nobody uses.
+        # All snapshots created from this reader, and the subset available for reuse.
         self.snapshots: WeakSet[ReplicaReader] = WeakSet()
         self.idle_snapshots: list[ReplicaReader] = []
         self._inode = 0
         with_lock(self, ReplicaReader._close_in_child)
 
     def _close_in_child(self) -> None:
-        """Close what is still open after a fork that has not run `_close_files`."""
+        """Close connections left open by a fork that bypassed `_close_files`."""
         for snapshot in self.snapshots:
-            with_lock(snapshot)  # a thread of the parent may hold the old one
+            with_lock(snapshot)  # a parent thread may have held the old lock
         self.close()
 
-    # Reads. Each returns None if a node has to answer.
+    # Read methods. Each returns None if the query must go to a node.
 
     def query_for(self, query: ParameterizedStatement) -> ReplicaQuery | None:
-        """Return the form in which the file runs a query of the program."""
+        """Prepare an application query for the replica. Return None if it must go to a node."""
         if query.statement is not query.original or query.original.locks:
             return None  # it has values or functions that only the server understands
         found = self.queries.get(query.original.text) or self._run(
@@ -156,7 +158,7 @@ class ReplicaReader:
         return monotonic() < query.paused_until
 
     def read_of(self, text: str, values: Sequence[Value]) -> ReplicaRead:
-        """Return a query of the driver for `read_together`."""
+        """Wrap a driver-generated query for `read_together`."""
         return ReplicaQuery(
             text, self.generation, [], can_cache=len(values) <= _MAX_COMPILED_VALUES
         ), values
@@ -164,24 +166,23 @@ class ReplicaReader:
     def read(
         self, query: ReplicaQuery, values: Sequence[Value], database: int, time: int
     ) -> Rows | None:
-        """Return the rows of a query, if the file is of this database and has reached this time."""
+        """Run a query. Return None unless the replica copies `database` and has reached `time`."""
         return self._run(self._read, query, values, database, time)
 
     def read_together(
         self, reads: Sequence[ReplicaRead], database: int, time: int
     ) -> ReplicaResult | None:
-        """Return the rows of several queries from one snapshot, and the state of that snapshot.
+        """Run several queries in one snapshot, and return their rows and the snapshot's state.
 
-        Return None unless the file is a copy of `database` and its clock has reached `time`.
+        Returns None unless the replica is a copy of `database` and has reached the logical `time`.
         """
         return self._run(self._read_together, reads, database, time)
 
     def state(self) -> ReplicaState | None:
-        """Return the state that the file shows now."""
+        """Return the replica's current state, or None if it cannot be read."""
         return self._run(self._look)
 
     def _read_state(self, connection: apsw.Connection) -> ReplicaState:
-        """Return the state of the file, by one query."""
         return ReplicaState(*connection.execute(_STATE).get)
 
     def _look(self, connection: apsw.Connection) -> ReplicaState:
@@ -211,7 +212,7 @@ class ReplicaReader:
     ) -> ReplicaResult | None:
         results: list[Rows] | None
         state, results = self._state, None
-        # Most reads find the file as it was, and that shows without a transaction and a query for the state.
+        # The replica is usually unchanged, which `data_version` can confirm without a transaction.
         if reads and state.time >= time and state.database == database:
             results = []
             for query, values in reads:
@@ -251,7 +252,7 @@ class ReplicaReader:
         return rows
 
     def _is_late(self) -> bool:
-        """Return whether the running read has to end. Its time counts from the first call."""
+        """Return whether the read is over its time limit. The first call starts the timer."""
         now = monotonic()
         self._until = self._until or now + _max_seconds()
         return now > self._until
@@ -278,14 +279,14 @@ class ReplicaReader:
             )
         return self.queries[statement.text]
 
-    # The connection
+    # Connection management
 
     def _run(
         self, work: Callable[..., T | None], *arguments: object, opens: bool = False
     ) -> T | None:
-        """Return `work(connection, *arguments)`; None if there is no connection, or a query fails.
+        """Return `work(connection, *arguments)`, or None if the replica is unavailable or fails.
 
-        After any other error the file is closed, and not opened again for 50 ms.
+        After a file error, the connection is closed and stays closed for at least 50 ms.
         """
         lock = self._lock
         if not (lock.acquire(False) or lock.acquire(timeout=_max_seconds())):
@@ -299,7 +300,7 @@ class ReplicaReader:
             self._until, self._ticks = 0.0, 0
             try:
                 result = work(connection, *arguments)
-            except errors_of_queries():  # the server has to say what is wrong
+            except errors_of_queries():  # let the server report the error
                 result, self._until = None, inf
                 if connection.in_transaction:
                     connection.execute("ROLLBACK")
@@ -324,7 +325,7 @@ class ReplicaReader:
             self.is_damaged = True
 
     def resume(self) -> None:
-        """Let the next read open the file, although an earlier one could not."""
+        """Let the next read reopen the replica immediately after a failure."""
         self._retry_at = 0.0
 
     def _connect(self) -> apsw.Connection:
@@ -362,7 +363,7 @@ class ReplicaReader:
         connection.set_progress_handler(self._on_tick, _STEPS)
 
     def _on_compile(self, *_: object) -> int:
-        """Record that SQLite compiles a statement, as it does again after the schema has changed."""
+        """Record that SQLite is compiling a statement, which may indicate a schema change."""
         self._has_compiled = True
         return 0  # SQLITE_OK
 
@@ -373,7 +374,7 @@ class ReplicaReader:
         self._has_compiled = False
 
     def close_if_replaced(self) -> None:
-        """Close the connection if the path has another file now, or the file another download."""
+        """Close the connection if the file was replaced or a new download was installed."""
 
         def is_same(connection: apsw.Connection) -> bool:
             self._check_schema(connection)
@@ -397,7 +398,7 @@ class ReplicaReader:
             self.idle_snapshots.clear()
 
     def close(self) -> None:
-        """Close the connection, and end the snapshots. The next read opens it again."""
+        """Close the connection and all snapshots. The next read reopens the connection."""
         with self._lock:
             if self.snapshots:
                 self.end_snapshots()
@@ -423,7 +424,7 @@ def errors_of_files() -> tuple[type[Exception], ...]:
 
 
 def _max_seconds() -> float:
-    """Return for how long a read may keep this thread."""
+    """Return the time limit for a read, which is shorter inside an event loop."""
     if (asyncio := sys.modules.get("asyncio")) is not None:
         with suppress(RuntimeError):
             asyncio.get_running_loop()
@@ -432,7 +433,10 @@ def _max_seconds() -> float:
 
 
 def _call(plain: apsw.Connection, function: str, *arguments: Any) -> Any:
-    """Return the result of a built-in function, which is hidden in the file. Raises NeedsServer."""
+    """Evaluate a built-in function on `plain`, a connection that does not override it.
+
+    Raises NeedsServer if the server might return a different result.
+    """
     marks = ",".join("?" * len(arguments))
     result = plain.execute(f'SELECT "{function}"({marks})', arguments).get
     if reads_clock(function, arguments) or not is_supported_call(function, arguments, result):
@@ -441,7 +445,7 @@ def _call(plain: apsw.Connection, function: str, *arguments: Any) -> Any:
 
 
 def _columns_of(connection: apsw.Connection, statement: Statement) -> Columns:
-    """Return the columns of a query, and do not run it."""
+    """Return a query's column names and declared types without running it."""
     import apsw
 
     columns: Columns = []
@@ -458,18 +462,21 @@ def _columns_of(connection: apsw.Connection, statement: Statement) -> Columns:
 
 
 def check_access(path: str) -> None:
-    """Raise OSError if the file is missing, or if SQLite could make files beside it that its owner cannot write."""
+    """Raise OSError if the replica is missing, or if opening it could lock out its owner.
+
+    SQLite could create WAL files as this user, and the owner would be unable to write to them.
+    """
     is_owner = os.geteuid() in (0, os.stat(path).st_uid)
     if not is_owner and os.access(os.path.dirname(path), os.W_OK):
         raise PermissionError(f"{path} belongs to another user")
 
 
-# By their real paths.
+# Readers, keyed by resolved path.
 _files: dict[str, ReplicaReader] = {}
 
 
 def acquire(path: str) -> ReplicaReader:
-    """Return the reader of the replica at a path, which the whole process shares. Pair it with `release`."""
+    """Return the process-wide reader for the replica at `path`. Call `release` when done."""
     path = os.path.realpath(path)
     file = _files.setdefault(path, ReplicaReader(path))
     with file._lock:
@@ -478,7 +485,7 @@ def acquire(path: str) -> ReplicaReader:
 
 
 def release(file: ReplicaReader) -> None:
-    """Give back a file of `acquire`. After the last user its connection is closed."""
+    """Release a reader from `acquire`. The last release closes its connection."""
     with file._lock:
         file.users -= 1
         if not file.users:
@@ -486,7 +493,7 @@ def release(file: ReplicaReader) -> None:
 
 
 def _close_files() -> list[Any]:
-    """Close the files for a fork, and return their locks, which keep them closed."""
+    """Lock and close all readers before a fork. Return the locks, which are still held."""
     files = [*_files.values()]
     for file in files:
         file._lock.acquire()

@@ -1,9 +1,14 @@
-"""Answer reads from the replica if it is fresh enough, or else wait for one round of the poller.
+"""Serve reads from the replica, waiting for one poller round if it is stale.
 
-Fresh enough means that the last poll is recent, that it followed the start of the unit of work and the writes of
-this machine, and that the file has reached the latest time that this process has seen. Without that check a program
-could miss a commit that it knows of, or see time go back. The exception is a read at the level none, without
-`freshness`, while no leader answers: it takes the file as it is.
+The replica is fresh enough when all of these conditions hold:
+
+    - The last poll is recent.
+    - That poll came after the start of the consistency scope and after this machine's writes.
+    - The replica has reached the latest logical time that this process has seen.
+
+Otherwise an application could miss a commit that it knows about, or see data go back in time. There
+is one exception: while no leader is reachable, a read at level "none" without `freshness` accepts a
+replica of any age.
 """
 
 from __future__ import annotations
@@ -47,9 +52,10 @@ _LEVEL_NONE = CallOptions(level="none")
 def wait_for_replica(
     session: Session, replica: ReplicaFreshness, options: CallOptions, *, waits: bool = True
 ) -> Flow[CallOptions | None]:
-    """Make the replica fresh enough for a read. Return the options to read with; None if it did not wait.
+    """Wait for the replica to become fresh enough for a read.
 
-    While it has a problem, no read waits. Raises the error that only the user can mend.
+    Returns the options to read with, or None if there was no wait. Reads never wait while the
+    replica has a known problem. Raises `replica.error` if the problem requires user action.
     """
     if session.polled_after == inf:
         session.begin_consistency_scope()
@@ -66,7 +72,8 @@ def wait_for_replica(
     session.database.replica.start_poller(session)  # type: ignore[union-attr]
     if awaited is not None:
         yield Sleep(WAIT_SECONDS, awaited)
-        # On a busy machine the poller starts late. Wait until it has checked whether the file is usable offline.
+        # The poller may start late on a busy machine. Wait until it has checked whether the replica
+        # is usable offline.
         for _ in range(_MAX_CHECKS):
             if not (replica.has_inspected or awaited.done()):
                 yield Sleep(WAIT_SECONDS / 10, awaited)
@@ -77,18 +84,18 @@ def wait_for_replica(
     if awaited is None:
         return None
     is_served = awaited.done() and awaited.result()
-    # On a busy machine somebody writes during each poll. If that counted, the file would never answer.
+    # Ignore writes made during the poll, or a busy machine could never use the replica.
     return options.replace(at_least=time, has_polled=True) if is_served else options
 
 
 def schema_if_cut_off(session: Session) -> Flow[Schema | None]:
-    """Return the schema of the replica's download, if the connection has the level none and no leader answers."""
+    """Return the stored schema if the read level is "none" and no leader is reachable."""
     stored = yield from _stored_if_cut_off(session, session.options.level)
     return None if stored is None else stored.schema
 
 
 def result_if_cut_off(session: Session, text: str, options: CallOptions) -> Flow[WireResult | None]:
-    """Return the stored result of one of SERVER_QUERIES, if the level is none and no leader answers."""
+    """Return a stored SERVER_QUERIES result if the level is "none" and no leader is reachable."""
     if not options.allows_replica or text.lower() not in SERVER_QUERIES:
         return None
     stored = yield from _stored_if_cut_off(session, options.level)
@@ -106,7 +113,7 @@ def _stored_if_cut_off(session: Session, level: str | None) -> Flow[StoredDataba
 def read_replica(
     session: Session, replica: ReplicaFreshness, query: ParameterizedStatement, options: CallOptions
 ) -> CursorResult | None:
-    """Return the rows of a query from the replica; None if a node has to answer, or a poll is needed."""
+    """Run a query on the replica. Return None if it is ineligible or the replica is stale."""
     planned = replica_query(session, replica, query)
     if planned is None or (time := required_time(session, replica, options)) is None:
         return None
@@ -115,7 +122,7 @@ def read_replica(
 
 
 def take_snapshot(session: Session, options: CallOptions) -> ReplicaSnapshot | None:
-    """Return a snapshot of the replica, which the caller has to release; None if it cannot answer now."""
+    """Return a snapshot that the caller must release, or None if the replica is not ready."""
     replica = freshness_of(session)
     if (time := required_time(session, replica, options)) is None:
         return None
@@ -180,14 +187,14 @@ def _read_once(
 def read_together(
     session: Session, replica: ReplicaFreshness, reads: Sequence[ReplicaRead], options: CallOptions
 ) -> ReplicaResult | None:
-    """Return the rows of several queries from one snapshot of the replica; None if it cannot answer now."""
+    """Run several queries in one replica snapshot. Return None if the replica cannot serve them."""
     if (time := required_time(session, replica, options)) is None:
         return None
     return replica.reader.read_together(reads, replica.database, time)
 
 
 def required_time(session: Session, replica: ReplicaFreshness, options: CallOptions) -> int | None:
-    """Return the time that the file has to have reached; None if that is not known."""
+    """Return the logical time that the replica must have reached, or None if a poll is needed."""
     if options.has_polled or (replica.is_cut_off and _takes_any_age(options)):
         time = 0
     elif replica.is_fresh(session.polled_after, options):
@@ -196,13 +203,13 @@ def required_time(session: Session, replica: ReplicaFreshness, options: CallOpti
         return None
     if not replica.is_used:
         replica.is_used = True
-        # With a long `freshness`, the file still answers after an idle poller has ended.
+        # With a long `freshness`, the replica can still be fresh after the idle poller has exited.
         session.database.replica.start_poller(session)  # type: ignore[union-attr]
     return time if options.at_least is None else max(time, options.at_least)
 
 
 def _takes_any_age(options: CallOptions) -> bool:
-    """Return whether a read has the level none and no `freshness`, and so must work without a leader."""
+    """Return whether a read accepts any staleness: level "none" without `freshness`."""
     return options.allows_stale and options.max_age is None
 
 
@@ -212,7 +219,7 @@ def replica_query(
     query: ParameterizedStatement,
     snapshot: ReplicaSnapshot | None = None,
 ) -> ReplicaQuery | None:
-    """Return the form in which the file runs a query; None if these servers might give another answer."""
+    """Prepare a query for the replica. Return None if the server's result might differ."""
     planned = (snapshot or replica.reader).query_for(query)
     capabilities = session.database.capabilities
     if planned is None or (capabilities.has_exact_json_reals and not capabilities.overridden):
@@ -238,23 +245,23 @@ def refresh_for(
     *,
     for_snapshot: bool = False,
 ) -> Flow[CallOptions | None]:
-    """Wait for a round of the poller if the replica is too old for a query.
+    """Wait for a poller round if the replica is too stale for a query.
 
-    Return the options with which to ask the file again; None if it did not wait.
-    `query` is None for the driver's own queries.
+    Returns the options for retrying the read, or None if there was no wait. `query` is None for
+    driver-generated queries.
     """
-    # A query that only a node can answer need not wait for a poll.
+    # A query that must go to a node anyway need not wait for a poll.
     waits = query is None or not replica.database or replica.reader.query_for(query) is not None
     if query and not waits and (for_snapshot or not options.read_kind.needs_leader):
-        # A snapshot also answers what the shared reader is too busy for, or has found too slow.
+        # A snapshot can still serve a query if the shared reader is busy or found it too slow.
         waits = replica.reader.queries.get(query.original.text, query) is not None
     return wait_for_replica(session, replica, options, waits=waits)
 
 
 def options_after(session: Session, options: CallOptions) -> CallOptions:
-    """Return options for a read at a node, so that its rows are not older than the replica's were, or would be.
+    """Return options that make a read from a node at least as fresh as a replica read.
 
-    At the level weak a new leader may answer before it has applied all writes.
+    Level "weak" is not enough, because a new leader may respond before it has applied all writes.
     """
     replica, clock = freshness_of(session), session.database.clock
     replaces_file = options.allows_replica and not _takes_any_age(options)
@@ -268,7 +275,7 @@ def options_after(session: Session, options: CallOptions) -> CallOptions:
             and state.database == replica.database
         ):
             clock.record(state.time)
-        elif replica.reader.hits:  # nobody knows the latest time that the file has shown
+        elif replica.reader.hits:  # the latest time served by the replica is unknown
             options = _linearizable(options)
     if replaces_file or options.read_kind.needs_leader:
         options = options.replace(at_least=max(clock.latest, options.at_least or 0))
@@ -280,7 +287,7 @@ def _linearizable(options: CallOptions) -> CallOptions:
 
 
 def leader_clock(session: Session) -> Flow[tuple[int, int]]:
-    """Return the number of the leader's database, which gets one if it has none, and its clock."""
+    """Return the leader's database ID and logical time, assigning an ID if there is none."""
     for _ in range(2):
         capabilities = session.database.capabilities
         asked = [CAPABILITIES_QUERY] if capabilities.sqlite_version is None else []

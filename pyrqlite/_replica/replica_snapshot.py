@@ -1,11 +1,13 @@
-"""Keep one state of the replica for a report or a long query: a read transaction on a connection of its own.
+"""Replica snapshots for reports and long queries.
 
-rule                                             without it
-a query that takes long runs again in a thread   it blocks an event loop, and no deadline can end it
-snapshots close with the shared connection       they outlive a fork, or the file that they have opened
-while the WAL is too large, all snapshots end    SQLite cannot reuse a WAL that somebody reads, so reports that
-and none begins                                  overlap fill the disk
-a connection that was closed stays closed        a transaction goes on in a later state without noticing
+Each snapshot is a read transaction on a dedicated connection.
+
+    rule                                            without it
+    rerun a slow query in a thread                  it would block the loop and ignore deadlines
+    close snapshots with the shared connection      they would outlive a fork or a replaced file
+    end and refuse snapshots while the WAL is too   overlapping reports would fill the disk, because
+      large                                           SQLite cannot reset a WAL that has readers
+    never reopen a closed snapshot                  a transaction would silently see newer data
 """
 
 from __future__ import annotations
@@ -36,18 +38,21 @@ T = TypeVar("T")
 MAX_WAL_BYTES = 64 << 20
 # Each connection takes two file descriptors, and up to 2 MB for its cache.
 _MAX_OPEN, _MAX_IDLE = 100, 16
-# Each check whether to stop waits for Python's global lock, so a thread runs many instructions between two.
+# Each cancellation check must acquire the GIL, so a background query checks infrequently.
 _STEPS_IN_THREAD = 1_000_000
 _WAIT_SECONDS = 0.1
 
 
 class ReplicaSnapshot(ReplicaReader):
-    """A reader that stays at one state from `take` to `release`. Once it has ended, its reads return None."""
+    """A reader that sees one fixed state from `take` until `release`.
+
+    Reads return None once the snapshot has ended.
+    """
 
     def __init__(self, shared: ReplicaReader) -> None:
-        """The caller holds the lock of `shared`, which is open."""
+        """`shared` must be open, and the caller must hold its lock."""
         super().__init__(shared.path)
-        # With one schema and generation, the shared reader can run the queries of this one again.
+        # Sharing the schema and generation lets the shared reader rerun this snapshot's queries.
         self._shared, self._schema, self.generation = shared, shared._schema, shared.generation
         self._is_closing = self._is_in_thread = False
         shared.snapshots.add(self)
@@ -55,7 +60,11 @@ class ReplicaSnapshot(ReplicaReader):
 
     @classmethod
     def take(cls, shared: ReplicaReader, database: int, time: int) -> ReplicaSnapshot | None:
-        """Return a snapshot of the file as it is now; None unless that is of `database`, and has reached `time`."""
+        """Take a snapshot of the replica.
+
+        Returns None if the replica is not a copy of `database`, has not reached the logical `time`,
+        or is over its WAL size or connection limit.
+        """
         if has_large_wal(shared.path):
             return None
         try:
@@ -81,24 +90,24 @@ class ReplicaSnapshot(ReplicaReader):
 
     @property
     def time(self) -> int:
-        """The clock of the version table in this snapshot."""
+        """The snapshot's logical time, from the version table."""
         return self._state.time
 
     def shows(self, database: int, time: int) -> bool:
-        """Return whether it still lasts, is of this database, and has reached this time."""
+        """Return whether the snapshot is open, is a copy of `database`, and has reached `time`."""
         return not self._is_closing and self._state.database == database and self.time >= time
 
     def _is_paused(self, query: ReplicaQuery) -> bool:
-        return False  # `query_all` runs such a query in a thread
+        return False  # `query_all` runs slow queries in a thread instead
 
     def query_all(self, reads: Sequence[ReplicaRead]) -> Flow[ReplicaResult | None]:
-        """Return the rows of queries, however long they take; None if a node has to answer."""
+        """Run queries without a time limit. Return None if they must go to a node."""
         if not _are_slow(reads):
             found = self._run(self._query_all, reads)
             if found is not None or not _are_slow(reads):
                 return found
         done, result = Future[None](), Future[ReplicaResult | None]()
-        done.set_running_or_notify_cancel()  # now no runner can cancel it
+        done.set_running_or_notify_cancel()  # prevents cancellation by the runner
 
         def work() -> None:
             try:
@@ -142,7 +151,10 @@ class ReplicaSnapshot(ReplicaReader):
     def _run(
         self, work: Callable[..., T | None], *arguments: object, opens: bool = False
     ) -> T | None:
-        """Return `work(connection, *arguments)`; None if it fails. A failed query does not end the snapshot."""
+        """Return `work(connection, *arguments)`, or None on failure.
+
+        A failed query does not end the snapshot.
+        """
         with self._lock:
             if self._connection is None:
                 return None
@@ -160,7 +172,7 @@ class ReplicaSnapshot(ReplicaReader):
                 raise
 
     def release(self) -> None:
-        """End the snapshot, and keep its connection for another one. The caller must not use it again."""
+        """End the snapshot and pool its connection. The caller must not use the snapshot again."""
         idle = self._shared.idle_snapshots
         if self._is_in_thread or len(idle) >= _MAX_IDLE or not self._run(self._become_idle):
             self.close()
@@ -183,7 +195,7 @@ def _are_slow(reads: Sequence[ReplicaRead]) -> bool:
 
 
 def has_large_wal(path: str) -> bool:
-    """Return whether the WAL of a replica has outgrown the bound for snapshots."""
+    """Return whether the replica's WAL is too large to allow snapshots."""
     try:
         return os.path.getsize(f"{path}-wal") > MAX_WAL_BYTES
     except OSError:

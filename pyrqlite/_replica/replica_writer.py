@@ -1,13 +1,13 @@
-"""Write to a replica. Only the log applier does that, while it holds the lock file.
+"""Write to the replica. Only the log applier uses this module, and it writes under the lock.
 
-rule                                             without it
-triggers, foreign keys and CHECKs are off        what they have done at the leader happens twice
-all logged keys are deleted, then rows inserted  a row that has left its key stays
-one commit at the end of the log, with the       readers see half a transaction; a process that is killed
-position and the clock                           leaves rows of one position with another
-only the download's own schema tells which       changes between DDL and the renewal of triggers are lost
-tables are logged; all others are dropped
-a download is copied in by SQLite, not renamed   open readers keep the old file
+rule                                            without it
+disable triggers, foreign keys and CHECKs       their effects on the leader would be repeated
+delete all logged keys, then insert the rows    a row whose key changed would stay behind
+commit rows, position and clock together, at    readers would see partial transactions, and a
+  the end of the log                              crash would leave rows and position mismatched
+keep only the tables that are tracked in the    changes made after DDL but before the triggers
+  download's own schema                           were recreated would be lost
+install downloads with SQLite's backup API      after a rename, readers would keep the old file
 """
 
 from __future__ import annotations
@@ -42,49 +42,49 @@ _POSITION_MARKS = ", ".join("?" for _ in LogPosition._fields)
 _BUSY_MILLISECONDS = 5000
 # A read outside of a snapshot ends within this time.
 _READ_MILLISECONDS = 60
-# A download leaves a WAL of its own size.
+# Installing a download grows the WAL to the size of the database, so truncate it afterwards.
 _MAX_WAL_BYTES = 1 << 22
 _Writer = Callable[[LoggedTable, Sequence[str]], str]
 
 
 class OtherFileError(Exception):
-    """The path has a file that the driver must not overwrite. The message says what it is."""
+    """The replica path holds a file that the driver must not overwrite."""
 
 
 class CopyState(NamedTuple):
-    """Where in the log a copy is."""
+    """A database copy's identity and its position in the change log."""
 
     position: LogPosition
-    database: int  # its number
+    database: int  # the database ID
     clock: int
-    download: int  # that of its `Origin`
+    download: int  # matches `Origin.download`
 
 
 class Origin(NamedTuple):
-    """The download of a copy."""
+    """Metadata about the download that a database copy came from."""
 
-    download: int  # a random number
+    download: int  # a random ID
     rows: int
-    addresses: Sequence[str]  # of the cluster
-    schema_texts: Sequence[str]  # what the leader would have answered to SCHEMA_QUERIES
+    addresses: Sequence[str]  # the cluster's node addresses
+    schema_texts: Sequence[str]  # the results of SCHEMA_QUERIES, as on the leader
     metadata: ServerMetadata
-    tables: Mapping[str, LoggedTable]  # all that the copy has, by their folded names
+    tables: Mapping[str, LoggedTable]  # the copied tables, keyed by case-folded name
 
 
 class DatabaseCopy:
-    """A SQLite file with the rows of the logged tables at one position of the log."""
+    """A SQLite file that holds the tracked tables as of one change log position."""
 
     def __init__(self, path: str) -> None:
         self.connection = connection = apsw.Connection(path, apsw.SQLITE_OPEN_READWRITE)
         connection.set_busy_timeout(_BUSY_MILLISECONDS)
         connection.config(apsw.SQLITE_DBCONFIG_ENABLE_TRIGGER, 0)
         connection.config(apsw.SQLITE_DBCONFIG_ENABLE_FKEY, 0)
-        # Readers open the file only while it has its WAL.
+        # Keep the WAL on close, because readers open the replica only if the WAL exists.
         connection.config(apsw.SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 1)
         connection.execute("PRAGMA ignore_check_constraints = 1")
 
     def state(self) -> CopyState | None:
-        """Return the state; None if the file has no download yet."""
+        """Return the copy's state, or None if no download has been installed yet."""
         query = f"SELECT * FROM {POSITION}, ({version_table.DATABASE_AND_CLOCK})"
         try:
             *position, download, database, clock = self.connection.execute(query).get
@@ -93,7 +93,7 @@ class DatabaseCopy:
         return CopyState(LogPosition(*position), database, clock, download)
 
     def origin(self) -> Origin:
-        """Return what was stored about the download."""
+        """Return the stored download metadata."""
         *fields, tables = json.loads(self.connection.execute(f"SELECT * FROM {_ORIGIN}").get)
         logged = {name: LoggedTable(own[0], *map(tuple, own[1:])) for name, own in tables.items()}
         return Origin._make([*fields, logged])
@@ -105,7 +105,10 @@ class DatabaseCopy:
         addresses: Collection[str],
         metadata: ServerMetadata,
     ) -> bool:
-        """Make a replica of a download, whose schema has this version at the leader. False if it has no log."""
+        """Convert a downloaded database into a replica. Return False if it has no change log.
+
+        `version` is the leader's `schema_version` for the downloaded schema.
+        """
         connection = self.connection
         self.skip_journal()
         texts = [connection.execute(text).get for text in SCHEMA_QUERIES]
@@ -132,11 +135,11 @@ class DatabaseCopy:
         return True
 
     def skip_journal(self) -> None:
-        """Write faster. That is for a download, which is not used after a crash."""
+        """Disable journaling and fsync. This is safe for downloads, which a crash discards."""
         self.connection.execute("PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF").fetchall()
 
     def compact_into(self, path: str) -> bool:
-        """Write a new file without the pages of dropped tables. False if that needs an extension of the server."""
+        """Write a vacuumed copy to `path`. Return False if that requires a server extension."""
         os.close(open_private(path, os.O_EXCL))
         try:
             self.connection.execute("VACUUM INTO ?", (path,))  # a plain VACUUM may change rowids
@@ -145,7 +148,7 @@ class DatabaseCopy:
         return True
 
     def _can_write(self, table: LoggedTable) -> bool:
-        """Return False if a table or its indexes need an extension of the server."""
+        """Return False if the table or its indexes require a server-side SQLite extension."""
         marks = ["NULL"] * max(len(table.columns), len(table.key))
         try:
             for text in (_delete(table, marks), _insert(table, marks)):
@@ -157,7 +160,7 @@ class DatabaseCopy:
     def _drop_all_but(self, kept: Collection[str]) -> None:
         connection = self.connection
         connection.pragma("secure_delete", True)  # `compact_into` may not be possible
-        # DROP TABLE needs the module of a virtual table, and this SQLite may lack it.
+        # Dropping a virtual table requires its module, which the client's SQLite may lack.
         connection.config(apsw.SQLITE_DBCONFIG_DEFENSIVE, 0)
         connection.execute(
             "PRAGMA writable_schema = ON;"
@@ -170,7 +173,7 @@ class DatabaseCopy:
                 connection.execute(f"DROP TABLE {quote_name(name)}")
 
     def apply(self, page: LogPage, tables: Mapping[str, LoggedTable]) -> None:
-        """Apply a page of the log. Readers see it after the page that `is_end`."""
+        """Apply one page of the change log. Changes are committed with the final page."""
         connection = self.connection
         if not connection.in_transaction:
             connection.execute("BEGIN IMMEDIATE")
@@ -191,7 +194,7 @@ class DatabaseCopy:
             return
         try:
             self.connection.executemany(write(table, ["?"] * len(rows[0])), rows)
-        except UnicodeEncodeError:  # a text is not UTF-8; both writes can be repeated
+        except UnicodeEncodeError:  # a string is not valid UTF-8; both writes are idempotent
             for row in rows:
                 marks = ["CAST(? AS TEXT)" if type(each) is str else "?" for each in row]
                 values = [
@@ -214,7 +217,7 @@ def _delete(table: LoggedTable, marks: Sequence[str]) -> str:
 
 
 def _insert(table: LoggedTable, marks: Sequence[str]) -> str:
-    # A row that it replaces has changed too, so a later page has its key.
+    # Any row that REPLACE removes has also changed, so a later page includes its key.
     columns, values = map(quote_name, table.columns), marks[: len(table.columns)]
     return (
         f"REPLACE INTO {quote_name(table.name)} ({', '.join(columns)}) VALUES ({', '.join(values)})"
@@ -222,22 +225,25 @@ def _insert(table: LoggedTable, marks: Sequence[str]) -> str:
 
 
 class ReplicaFile:
-    """The path of a replica, and the log applier's connection to the file that it has now."""
+    """The log applier's connection to the replica, reopened whenever the file is replaced."""
 
     _lock: Any
 
     def __init__(self, path: str, on_other_file: Callable[[], None]) -> None:
-        """`on_other_file` is called before it opens a file that it has not had before."""
+        """`on_other_file` is called before a new or replaced file is opened."""
         self.path = path
         self._on_other_file = on_other_file
         self._copy: DatabaseCopy | None = None
-        # The inodes of the file, and of its WAL and the index of that.
+        # The inodes of the database file, its WAL and its WAL index.
         self._inode: int | None = None
         self._wal_inodes: list[int | None] = []
-        with_lock(self, ReplicaFile.close)  # it is still open if the fork has not run our hook
+        with_lock(self, ReplicaFile.close)  # in case a fork bypassed `_close_files`
 
     def open(self) -> DatabaseCopy | None:
-        """Return the file; None if it is missing or empty. Raises OtherFileError, OSError or apsw.Error."""
+        """Open the replica, or return None if the file is missing or empty.
+
+        Raises OtherFileError, OSError or apsw.Error.
+        """
         found = is_free(self.path)
         if not found:
             self.close()
@@ -251,7 +257,7 @@ class ReplicaFile:
         if self._copy is not None and wal_inodes != self._wal_inodes:
             if None not in self._wal_inodes:
                 raise apsw.CorruptError("its WAL was deleted")
-            self.close()  # another process was just making the file
+            self.close()  # another process was still creating the file
         if self._copy is None and inode is not None and os.path.getsize(self.path):
             for path in _files_of(self.path):
                 with suppress(FileNotFoundError):
@@ -273,10 +279,10 @@ class ReplicaFile:
         return [*map(inode_of, _files_of(self.path)[:3])]
 
     def replace_by(self, download: DatabaseCopy) -> None:
-        """Copy a download in. Readers keep their snapshot, and then see the new one."""
+        """Install a download. Open read transactions keep their existing snapshot."""
         page_size = download.connection.pragma("page_size")
         copy = self.open()
-        # SQLite cannot change the size of pages while the file has a WAL.
+        # SQLite cannot change the page size in WAL mode.
         if copy is None or not copy.state() or copy.connection.pragma("page_size") != page_size:
             copy = self._create(page_size)
         with copy.connection.backup("main", download.connection, "main") as backup:
@@ -284,7 +290,7 @@ class ReplicaFile:
         self.empty_wal()
 
     def empty_wal(self) -> None:
-        """Move the WAL of the open file into it, unless a snapshot needs it. A later commit or call then does."""
+        """Checkpoint and truncate the WAL. If a snapshot still needs it, leave it for later."""
         if self._copy is not None:
             connection = self._copy.connection
             connection.set_busy_timeout(_READ_MILLISECONDS)
@@ -297,7 +303,7 @@ class ReplicaFile:
         os.close(open_private(self.path, os.O_EXCL))
         connection = DatabaseCopy(self.path).connection
         try:
-            # The header says from the first byte on that the file is ours.
+            # Set the application ID first, so that the file is always recognizable as a replica.
             connection.execute(
                 f"PRAGMA page_size = {page_size}; PRAGMA application_id = {APPLICATION_ID};"
                 "PRAGMA journal_mode = WAL"
@@ -319,7 +325,7 @@ class ReplicaFile:
                     os.remove(path)
 
     def close(self) -> None:
-        """Close the connection. That rolls back pages without the last one."""
+        """Close the connection, rolling back any partially applied changes."""
         copy, self._copy = self._copy, None
         _open_files.discard(self)
         if copy is not None:
@@ -334,7 +340,7 @@ _open_files: set[ReplicaFile] = set()
 
 
 def _close_files() -> list[Any]:
-    """Close the files for a fork: SQLite in the child would believe that it has the locks of its parent."""
+    """Close replicas before a fork, or the child would assume that it holds the parent's locks."""
     for file in [*_open_files]:
         file.close()
     return []

@@ -1,19 +1,20 @@
-"""Send one HTTP request to one node. Choosing nodes and retrying is the job of `_cluster`.
+"""Send one HTTP request to one node. Node selection and retries belong to `_cluster`.
 
-A transport reports a failure as NotSent only if the complete request provably never left, and otherwise as
-ResponseLost. Retries rely on that: a wrong NotSent would apply a write twice.
+A transport raises NotSent only if it can prove that the request was not fully sent, and
+ResponseLost otherwise. Retries depend on this: an incorrect NotSent could apply a write twice.
 
-    sans_io           requests, responses, errors, and the steps that flows yield
-    blocking          the default transport, for threads
-    event_loop        the transport for asyncio
-    embedded          the transport to the embedded server
-    requests_session  the transport through a `requests.Session`
+    sans_io           requests, responses, errors, and the I/O operations that flows yield
+    blocking          the default, synchronous transport
+    event_loop        the asyncio transport
+    embedded          the transport for the embedded server
+    requests_session  the transport that uses a `requests.Session`
     file_transfer     streams backups and loads
     http1             parses responses
-    sockets           opens blocking sockets, and waits on them
-    dns               looks up host names without blocking the caller
+    sockets           opens and waits on blocking sockets
+    dns               resolves host names without blocking the caller
 
-This file has what they share: the `Transport` protocol, TLS and header options, keepalive, and error texts.
+This module holds the shared parts: the `Transport` protocol, TLS and header options, TCP keepalive,
+and error messages.
 """
 
 from __future__ import annotations
@@ -36,16 +37,16 @@ if TYPE_CHECKING:
     import ssl
 
 
-# SO_LINGER: the socket is closed by a reset, and the kernel sends nothing more.
+# An SO_LINGER value that makes close() reset the connection and discard unsent data.
 RESET_ON_CLOSE = struct.pack("ii", 1, 0)
-# While a node does not answer, the request's watch is called at this interval, in seconds.
+# Seconds between watchdog calls while waiting for a response.
 PROBE_INTERVAL = 1.0
-# A socket that was idle for longer is not used again: something on the way may have forgotten it.
+# Sockets idle for longer are not reused, because a middlebox may have dropped the connection.
 MAX_IDLE_SECONDS = 15.0
-# The kernel ends a connection after 7 seconds without an acknowledgement. A busy node's kernel still sends those.
+# Drop a connection after 7 seconds without an ACK. A busy node's kernel still sends ACKs.
 _KEEPALIVE = {
     "TCP_KEEPIDLE": 3,
-    "TCP_KEEPALIVE": 3,  # the same on macOS
+    "TCP_KEEPALIVE": 3,  # the macOS name for TCP_KEEPIDLE
     "TCP_KEEPINTVL": 1,
     "TCP_KEEPCNT": 4,
     "TCP_USER_TIMEOUT": 7000,
@@ -53,10 +54,13 @@ _KEEPALIVE = {
 
 
 class Transport(Protocol):
-    """Sends one request to one node and reads the complete response. Used by many threads at once."""
+    """Sends a request to a node and reads the complete response. Must be thread-safe."""
 
     def send(self, node: Node, request: Request) -> Response:
-        """Return the response, whatever its status; raises NotSent or ResponseLost. Redirects are not followed."""
+        """Send the request and return the response, regardless of its HTTP status.
+
+        Redirects are not followed. Raises NotSent or ResponseLost.
+        """
 
     def close(self) -> None:
         """Close all sockets."""
@@ -64,9 +68,10 @@ class Transport(Protocol):
 
 @dataclass(frozen=True)
 class TransportOptions:
-    """The headers of every request, and how to connect.
+    """Connection settings, and the headers sent with every request.
 
-    `connect_timeout` is in seconds. Certificates are paths of PEM files; `ca_cert` None means the system's.
+    `connect_timeout` is in seconds. Certificates are paths to PEM files. If `ca_cert` is None, the
+    system trust store is used.
     """
 
     headers: Mapping[str, str] = field(repr=False)  # they hold the credentials
@@ -85,28 +90,32 @@ class TransportOptions:
         vars(self).update(_lines=_header_lines(self.headers))
 
     def set_authorization(self, value: str) -> None:
-        """Have all further requests carry this header, those of other threads too."""
+        """Set the Authorization header for subsequent requests from all threads."""
         headers = {**self.headers, "Authorization": value}
         vars(self).update(headers=headers, _lines=_header_lines(headers))
 
     def message(self, request: Request, host: str) -> bytes:
-        """Return the bytes of a request to the node of this `host_line`.
+        """Serialize a request. `host` is the result of `host_line`.
 
-        They contain the credentials. Error reporters print local variables, so store them only as a memoryview.
+        The bytes contain credentials. Error reporters print local variables, so wrap the result in
+        a memoryview before storing it.
         """
         body = request.body or b""
         head = f"{request.method} {request.target}{host}{len(body)}"
         return head.encode() + self._lines[request.is_anonymous] + body
 
     def connect_seconds(self, request: Request) -> float | None:
-        """Return how long to wait for a connection for this request."""
+        """Return the connect timeout, limited by the request's deadline."""
         if request.until is None:
             return self.connect_timeout
         left = max(0.001, request.until - time.monotonic())
         return left if self.connect_timeout is None else min(left, self.connect_timeout)
 
     def make_ssl_context(self) -> ssl.SSLContext:
-        """Return the user's context, or one for the other options. That is made again if a file has changed."""
+        """Return `ssl_context` if set, or build a context from the TLS options.
+
+        The built context is cached until a certificate file changes.
+        """
         import ssl
 
         if self.ssl_context is not None:
@@ -128,18 +137,18 @@ class TransportOptions:
 
 
 def host_line(node: Node) -> str:
-    """Return what each request to a node has between its target and the length of its body."""
+    """Return the fixed text between the request target and the Content-Length value."""
     return f" HTTP/1.1\r\nHost: {node.netloc}\r\nContent-Length: "
 
 
 def _header_lines(headers: Mapping[str, str]) -> tuple[bytes, ...]:
-    """Return the headers as HTTP writes them after another one: with the credentials, and without them."""
+    """Serialize the headers that follow Content-Length, with and without credentials."""
     lines = {name: f"{name}: {value}\r\n" for name, value in headers.items()}
     both = (lines, {**lines, "Authorization": ""})
     return tuple(f"\r\n{''.join(each.values())}\r\n".encode("latin-1") for each in both)
 
 
-@lru_cache(16)  # to read the system's certificates takes as long as a hundred requests
+@lru_cache(16)  # loading the system certificates takes as long as 100 requests
 def _ssl_context(
     ca_cert: str | None, cert: str | None, key: str | None, insecure: bool, _file_versions: object
 ) -> ssl.SSLContext:
@@ -155,7 +164,7 @@ def _ssl_context(
 
 
 def reason(error: BaseException, awaited: str = "answer", seconds: float | None = None) -> str:
-    """Return why a request failed, in the operating system's words. `awaited` is what did not come in time."""
+    """Describe a network error for the user. `awaited` names what timed out, if anything."""
     import ssl
 
     error = innermost(error)
@@ -171,7 +180,7 @@ def reason(error: BaseException, awaited: str = "answer", seconds: float | None 
 
 
 def connect_error(error: BaseException, seconds: float | None = None) -> NotSent:
-    """Return the error for a connection that could not be opened, within so many seconds."""
+    """Build the error for a failed connection attempt. `seconds` is the connect timeout."""
     import ssl
 
     is_cut = isinstance(innermost(error), (ConnectionResetError, ssl.SSLEOFError))
@@ -179,14 +188,14 @@ def connect_error(error: BaseException, seconds: float | None = None) -> NotSent
 
 
 def innermost(error: BaseException) -> BaseException:
-    """Return the error that urllib3 and requests have wrapped in their own."""
+    """Unwrap urllib3 and requests exceptions, and return the root cause."""
     wrapped = (getattr(error, "reason", None), *error.args[-1:], error.__cause__)
     inner = next((each for each in wrapped if isinstance(each, BaseException)), None)
     return error if inner is None else innermost(inner)
 
 
 def keep_alive(sock: socket.socket) -> None:
-    """Have the kernel notice if the packets of this socket are dropped, as far as the system can."""
+    """Enable TCP keepalive with whichever options the platform supports."""
     with contextlib.suppress(OSError):
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
         for name, value in _KEEPALIVE.items():
@@ -195,14 +204,14 @@ def keep_alive(sock: socket.socket) -> None:
 
 
 def is_timeout(error: BaseException) -> bool:
-    """Return whether this is a time-out of Python's, not of the kernel's (which has an errno)."""
+    """Return whether this is a Python-level timeout. Kernel timeouts have an errno."""
     return isinstance(error, TimeoutError) and error.errno is None
 
 
 def next_probe_delay(waited: float, timeout: float | None) -> float:
-    """Return in how many seconds to call the watch, after `waited` seconds without a response.
+    """Return the seconds until the next watchdog call.
 
-    Raises TimeoutError after `timeout` seconds.
+    `waited` is the time spent waiting so far. Raises TimeoutError once it reaches `timeout`.
     """
     if timeout is None:
         return PROBE_INTERVAL

@@ -1,11 +1,13 @@
-"""The default transport: it keeps urllib3's connections open, and sends one request after another on each.
+"""The default transport: blocking HTTP/1.1 over a pool of keep-alive connections.
 
-urllib3 makes the sockets and checks TLS. Its pool and response objects are not used: on one machine they take more
-time than all the rest of a request, and the driver does not need what they add. The head and the body of a request
-are sent in one piece: http.client sends two, which costs a system call on either side.
+urllib3 only establishes connections and verifies TLS. Its pool and response classes are not used,
+because on loopback they cost more than the rest of the request. This module pools the sockets and
+writes the requests, and `http1.py` parses the responses. Headers and body go in one write, which
+saves a system call at each end compared with http.client.
 
-An idle connection is checked before it is reused: a write sent on one that the node has closed would have an
-unknown outcome. A connection whose request fails is reset, so that the kernel does not deliver the request later.
+An idle connection is checked before reuse, because a write sent on a closed connection would have
+an unknown outcome. After a failure the connection is reset, so that the kernel cannot deliver the
+request later.
 """
 
 from __future__ import annotations
@@ -50,30 +52,30 @@ from pyrqlite._transport.sockets import close_if_own, identity_of, open_connecti
 from pyrqlite.node import Node
 
 _SENT_AT_ONCE = 1 << 18
-# An idle connection takes so many bytes without waiting.
+# Bodies below this size can be written to an idle socket without blocking.
 _SMALL = 1 << 13
 _MAX_IDLE = 64  # for each node
 _CANCEL_INTERVAL = 0.01  # seconds
 
 
 class _NodeConnection:
-    """A connection to a node, and the headers that all its requests share."""
+    """A blocking keep-alive connection to a node."""
 
     def __init__(self, connection: HTTPConnection, node: Node, options: TransportOptions) -> None:
         self.sock: socket.socket = connection.sock
         keep_alive(self.sock)
         self.idle_since = 0.0
         self._identity = identity_of(self.sock)
-        # The finalizer keeps the socket, which would close its descriptor without checking its identity.
+        # The finalizer holds the socket, whose own destructor would skip the identity check.
         self._finalizer = weakref.finalize(self, close_if_own, self.sock, self._identity)
-        self._finalizer.atexit = False  # other threads, and functions of `atexit`, may still use it
+        self._finalizer.atexit = False  # other threads and atexit handlers may still use it
         self._peer: tuple[object, ...] = ()
         with contextlib.suppress(OSError):  # the node has reset it already
             self._peer = self.sock.getpeername()[:2]
-        self._addresses: tuple[Address, ...] | None = None  # the last ones that had the peer
+        self._addresses: tuple[Address, ...] | None = None  # the last tuple to contain the peer
         self.parser = ResponseParser(node)
         self._timeout: float | None = self.sock.gettimeout()
-        # When the wait began, by `perf_counter`, and after how many seconds the driver's own time-out ends it.
+        # The perf_counter() time at which the wait began, and its timeout in seconds.
         self._began = 0.0
         self._expected: float | None = 0.0
         self._host = host_line(node)
@@ -84,24 +86,24 @@ class _NodeConnection:
             self._poll.register(self.sock, select.POLLIN)
 
     def close(self) -> None:
-        """Close the socket. While Python exits, a finalizer does not run."""
+        """Close the socket directly, because finalizers do not run during interpreter shutdown."""
         self._finalizer.detach()
         close_if_own(self.sock, self._identity)
 
     def is_usable(self, addresses: tuple[Address, ...] | None) -> bool:
-        """Return whether an idle connection can carry a request for one of these addresses."""
+        """Return whether this idle connection is still open and connected to one of `addresses`."""
         if addresses is not self._addresses and addresses is not None:
             if self._peer not in [each[:2] for each in addresses]:
                 return False
             self._addresses = addresses
         return (
             time.monotonic() - self.idle_since < MAX_IDLE_SECONDS
-            and identity_of(self.sock) == self._identity  # a daemon closes all descriptors
+            and identity_of(self.sock) == self._identity  # daemonizing closes all descriptors
             and not self.is_readable(0)
         )
 
     def is_readable(self, seconds: float) -> bool:
-        """Return whether the node sends something, or closes the connection, within so many seconds."""
+        """Return whether data or EOF arrives within `seconds`."""
         if self._has_tls and self.sock.pending():  # type: ignore[attr-defined]
             return True  # data that TLS has already read from the socket
         if self._poll is not None:
@@ -123,7 +125,7 @@ class _NodeConnection:
             else:
                 self.sock.sendall(self._message(request, self._host))
         except (BrokenPipeError, ConnectionResetError):
-            # If a node refuses a request, it answers before it has read all of it. Then the response counts.
+            # A node can reject a request before reading all of it, so still try to read a response.
             self._expect_timeout(delay)
         if request.is_cancelled is not None:
             self._expect_timeout(timeout)
@@ -153,7 +155,7 @@ class _NodeConnection:
     def _wait(
         self, is_ready: Callable[[float], bool], request: Request, error: TimeoutError
     ) -> None:
-        """Go on waiting after the socket's time-out, for as long as the request's watch agrees."""
+        """Keep waiting after a socket timeout, for as long as the watchdog allows."""
         if request.watch is None or not is_timeout(error) or self.is_foreign(error):
             raise error
         waited = self._timeout or 0.0
@@ -164,12 +166,13 @@ class _NodeConnection:
         self._began, self._expected = time.perf_counter(), seconds
 
     def is_foreign(self, error: BaseException) -> bool:
-        """Return whether a TimeoutError came too early to be the socket's, so that a signal handler must have
-        raised it.
+        """Return whether a TimeoutError came from a signal handler rather than the socket.
+
+        A signal handler is assumed if the error arrived before the socket timeout was due.
         """
         # Coarse timers may end a wait a little early.
         due = math.inf if self._expected is None else self._began + self._expected * 0.9 - 0.02
-        # If the tests of a program have frozen the clock, it tells nothing.
+        # Ignore the clock if the application's tests have frozen it.
         return is_timeout(error) and self._began < time.perf_counter() < due
 
     def _write_in_chunks(self, request: Request) -> None:
@@ -182,7 +185,7 @@ class _NodeConnection:
             self._expect_timeout(self._timeout)
 
     def reset(self) -> None:
-        """Close with a reset, so that the kernel does not go on sending the request."""
+        """Close with a TCP reset, so that the kernel discards unsent data."""
         if isinstance(self.sock, socket.socket):
             with contextlib.suppress(OSError):
                 self.sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, RESET_ON_CLOSE)
@@ -192,7 +195,7 @@ class _NodeConnection:
 def _unless_cancelled(
     is_ready: Callable[[float], bool], is_cancelled: Callable[[], bool], seconds: float
 ) -> bool:
-    """Return whether a socket gets ready within so many seconds; raises ResponseLost."""
+    """Return whether the socket is ready within `seconds`. Raises ResponseLost if cancelled."""
     end = time.monotonic() + seconds
     while not is_ready(max(0.0, min(_CANCEL_INTERVAL, end - time.monotonic()))):
         if is_cancelled():
@@ -203,17 +206,18 @@ def _unless_cancelled(
 
 
 class BlockingTransport:
-    """Keeps connections open, and gives each to one thread at a time."""
+    """A blocking transport that pools connections and lends each to one thread at a time."""
 
     _lock: Any
 
     def __init__(self, options: TransportOptions) -> None:
         self._options = options
-        # The connection that was used last is taken first.
+        # Idle connections are reused in LIFO order.
         self._idle = defaultdict[Node, list[_NodeConnection]](list)
         self._closed = False
         self._answered_at = -math.inf
-        # A forked process closes its copies. That sends nothing, so the parent can go on.
+        # A forked child closes its inherited sockets. This sends nothing, so the parent is
+        # unaffected.
         with_lock(self, BlockingTransport._close_idle)
 
     def send(self, node: Node, request: Request) -> Response:
@@ -230,7 +234,7 @@ class BlockingTransport:
             connection.reset()
             if connection.is_foreign(error):
                 raise
-            # What has happened to one socket has often happened to all.
+            # The other pooled sockets to this node are probably broken too.
             while not request.has_own_socket and (other := self._take_idle(node)):
                 other.close()
             if isinstance(error, NodeUnresponsive):
@@ -240,7 +244,7 @@ class BlockingTransport:
         except BaseException:
             connection.reset()
             raise
-        if response.status == 200 and request.body:  # a node without a leader still answers probes
+        if response.status == 200 and request.body:  # leaderless nodes still respond to probes
             self._answered_at = _monotonic.now()
         idle = self._idle[node]
         is_needed = not (request.has_own_socket or self._closed) and len(idle) < _MAX_IDLE
@@ -268,7 +272,7 @@ class BlockingTransport:
 
     @property
     def has_idle_socket(self) -> bool:
-        """Whether some node has kept a connection open."""
+        """Whether the pool has a usable idle connection."""
         for node, idle in list(self._idle.items()):
             if connection := self._take_idle(node):
                 idle.append(connection)
@@ -276,7 +280,7 @@ class BlockingTransport:
         return False
 
     def has_answered_within(self, seconds: float) -> bool:
-        """Return whether a node has answered statements in the last `seconds`, and a socket is still open."""
+        """Return whether a node ran SQL in the last `seconds` and a socket is still open."""
         return _monotonic.now() - self._answered_at < seconds and self.has_idle_socket
 
     def _close_idle(self) -> None:

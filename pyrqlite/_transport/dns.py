@@ -1,12 +1,12 @@
-"""Look up the addresses of a host in a background thread.
+"""Resolve host names in a background thread.
 
-`socket.getaddrinfo` has no time-out. Called directly, a slow resolver would hold a request beyond its deadline,
-or block an event loop. Callers wait for `DnsLookup.done` only as long as they can afford.
+`socket.getaddrinfo` has no timeout, so calling it directly could overrun a deadline or block an
+event loop. Callers instead wait on `DnsLookup.done` with their own timeout.
 """
 
 from __future__ import annotations
 
-import encodings.idna  # noqa: F401  (else the resolver imports it, perhaps during a fork)
+import encodings.idna  # noqa: F401  (avoids a lazy import by the resolver during a fork)
 import ipaddress
 import socket
 import time
@@ -20,13 +20,13 @@ from pyrqlite._transport import reason
 from pyrqlite._transport.sans_io import Address
 from pyrqlite.node import Node
 
-# A resolver usually answers in this time, and holds locks of the C library meanwhile.
+# How long a fork waits for a lookup, which holds libc locks. Most lookups finish in this time.
 _FORK_SECONDS = 0.1
 
 
 @lru_cache(256)
 def has_name(node: Node) -> bool:
-    """Return whether the host of a node is a name that may get other addresses."""
+    """Return whether the node's host is a DNS name other than localhost."""
     with suppress(ValueError):
         ipaddress.ip_address(node.host)
         return False
@@ -34,7 +34,7 @@ def has_name(node: Node) -> bool:
 
 
 class DnsLookup:
-    """One question to the resolver. When it is `done`, it has `addresses` or an `error`."""
+    """A single DNS lookup. Once `done` completes, it has either `addresses` or an `error`."""
 
     def __init__(self, node: Node) -> None:
         self.began = time.monotonic()
@@ -45,23 +45,24 @@ class DnsLookup:
         self._node = node
 
     def run(self) -> None:
-        """Ask the resolver, however long that takes."""
+        """Resolve the host, blocking without a timeout."""
         host, port = self._node.host, self._node.port
         try:
             with fork_barrier(_FORK_SECONDS):
                 found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
-            # On "localhost" rqlited listens only at 127.0.0.1, and Windows takes two seconds to refuse ::1.
+            # Try ::1 last. For "localhost", rqlited listens only on 127.0.0.1, and Windows takes
+            # two seconds to refuse ::1.
             found = sorted(found, key=lambda each: each[4][0] == "::1")
             self.addresses = tuple(dict.fromkeys(each[4] for each in found))
             self.error = f"{host} has no address"
-        except Exception as error:  # nobody can catch it in this thread
+        except Exception as error:  # report it to the waiting callers
             self.error = reason(error)
         finally:
             self.done.set_result(None)
 
 
 class _Lookups:
-    """The lookups of this process. There is one at a time for each node, so a slow resolver piles up no threads."""
+    """Runs at most one DNS lookup per node, so that a slow resolver cannot pile up threads."""
 
     _lock: Any
 

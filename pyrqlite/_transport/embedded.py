@@ -1,8 +1,8 @@
-"""The transport to the embedded server (`rqlite_embedded`), which answers rqlite's API from an SQLite database.
+"""The transport for `rqlite_embedded`, which serves rqlite's API from a local SQLite database.
 
-With it the rest of the driver runs unchanged without rqlited. Only one process can have the file open: it calls
-the server directly, and other processes send it HTTP requests on a local socket. When it ends, one of them takes
-over. Without that, the workers of a web server could not share a file.
+It lets the rest of the driver run unchanged without rqlited. One process owns the database file and
+calls the server directly. Other processes, such as a web server's workers, send HTTP requests to
+the owner over a local socket. When the owner exits, another process takes over.
 """
 
 from __future__ import annotations
@@ -28,12 +28,12 @@ from pyrqlite._transport.sans_io import (
 from pyrqlite.errors import InterfaceError, NotSupportedError, OperationalError
 from pyrqlite.node import Node, node_from_url
 
-# Seconds for another process to open the file, and between two attempts.
+# How long to wait for another process to open the file, and the delay between attempts (seconds).
 _OPEN_TIMEOUT, _RETRY_DELAY = 30.0, 0.002
 
 
 class EmbeddedHandler(Protocol):
-    """The embedded server: each call is one HTTP request."""
+    """The embedded server's interface. Each `stream` call handles one HTTP request."""
 
     def stream(
         self,
@@ -57,12 +57,12 @@ def _take(chunks: Iterable[bytes], download: Download) -> None:
             download.write(chunk)
     except LocalFailure:
         raise
-    except Exception as error:  # any error of a damaged database
+    except Exception as error:  # a corrupt database can raise anything
         raise ResponseLost(f"the copy failed: {error}; check the free disk space") from error
 
 
 class _OtherProcess:
-    """The process that has the file open. It takes requests on a local socket."""
+    """Sends requests over a local socket to the process that owns the database file."""
 
     def __init__(self, options: TransportOptions, url: str, password: str) -> None:
         with fork_barrier():
@@ -75,10 +75,10 @@ class _OtherProcess:
         self.close = self._transport.close
 
     def send(self, node: Node, request: Request) -> Response:
-        """Return the response; raises NotSent if that process has certainly not run the request."""
+        """Send the request. Raises NotSent if the owning process definitely did not run it."""
         response = self._transport.send(self._address, request._replace(watch=None))
         is_closing = response.status == 503 and response.body.startswith(b"leader not found")
-        # If it has ended, another program may have its port.
+        # If the owner has exited, another program may have reused its port.
         is_other_server = response.status == 401 or not response.headers.get("x-rqlite-version", "")
         if is_closing or is_other_server:
             raise NotSent("the process that has the file open is closing it: try again")
@@ -86,7 +86,7 @@ class _OtherProcess:
 
 
 class _ThisProcess:
-    """The embedded server's handler."""
+    """Passes requests directly to the embedded server in this process."""
 
     def __init__(self, options: TransportOptions, handler: EmbeddedHandler) -> None:
         self._headers = options.headers
@@ -107,7 +107,7 @@ class _ThisProcess:
             )
         except LocalFailure:
             raise
-        except Exception as error:  # any error of a file that was damaged meanwhile
+        except Exception as error:  # a corrupt database can raise anything
             raise OperationalError(
                 f"the database cannot be used: {reason(error)}; check the file, or restore a backup"
             ) from error
@@ -121,9 +121,9 @@ class _ThisProcess:
 
 
 class EmbeddedTransport:
-    """Runs requests on a file, or on a database in memory.
+    """Runs requests against an embedded database, on disk or in memory.
 
-    One process has the file open, and serves the others. When it ends, another one opens the file.
+    One process owns the file and serves the others. When it exits, another process takes over.
     """
 
     _lock: Any
@@ -137,7 +137,7 @@ class EmbeddedTransport:
         self._server: _ThisProcess | _OtherProcess | None = self._open()
 
     def send(self, node: Node, request: Request) -> Response:
-        """Return the response. If another process ended before it ran the request, send it again."""
+        """Send the request, retrying if the owning process exited before running it."""
         end = time.monotonic() + _OPEN_TIMEOUT if request.until is None else request.until
         while True:
             server = self._server or self._replace(None)
@@ -153,9 +153,9 @@ class EmbeddedTransport:
             self._replace(server)
 
     def _replace(self, server: _OtherProcess | None) -> _ThisProcess | _OtherProcess:
-        """Open the file, or find out who has it open now."""
+        """Open the database file, or connect to the process that now owns it."""
         with self._lock:
-            if self._is_closed:  # nobody would close the file again
+            if self._is_closed:  # reopening would leak the file
                 raise OperationalError("the database was closed while a request ran")
             if self._server is server or self._server is None:
                 if server is not None:

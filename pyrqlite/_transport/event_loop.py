@@ -1,12 +1,12 @@
-"""The transport of event loops: it keeps connections open, and sends one request after another on each.
+"""The asyncio transport: HTTP/1.1 over a pool of keep-alive connections.
 
-On one machine an HTTP client library takes more time than all the rest of a request, and the driver does not need
-what it adds (redirects, cookies, decoding). If a body comes from a file or goes to one, requests
-streams it in a thread.
+On loopback, an HTTP client library costs more than the rest of the request, and the driver does not
+need its redirects, cookies or decoding. Only file uploads and downloads use `requests`, in a
+thread.
 
-The blocking transport would stop the loop while it waits. Here a task can also be cancelled at any `await`: if
-nothing was sent yet, the CancelledError is raised from a NotSent. Without that mark, every cancelled write would
-have an unknown outcome.
+A task can be cancelled at any `await`. If nothing has been sent yet, the CancelledError has a
+NotSent as its `__cause__`. Without this marker, every cancelled write would have an unknown
+outcome.
 """
 
 from __future__ import annotations
@@ -54,16 +54,16 @@ if TYPE_CHECKING:
     from pyrqlite._transport.file_transfer import Transfer
 
 T = TypeVar("T")
-# From one event loop to one node. If all are in use, further requests wait.
+# The limit per event loop and node. Further requests wait for a free connection.
 MAX_CONNECTIONS = 100
-# A blocked event loop uses up at most so much of a `LoopTimeout`.
+# The maximum time that one event loop stall can consume from a `LoopTimeout`.
 _TICK_SECONDS = 0.1
 
 
 class LoopTimeout:
-    """A time limit that leaves out the time in which the event loop was blocked, which is no fault of a node.
+    """A timeout that excludes time during which the event loop was blocked.
 
-    It ends at `until` (by time.monotonic()) in any case.
+    This avoids blaming a node for a local stall. `until` is a hard deadline on the monotonic clock.
     """
 
     def __init__(self, seconds: float | None, until: float | None = None) -> None:
@@ -71,7 +71,7 @@ class LoopTimeout:
         self._until = math.inf if until is None else until
 
     async def wait(self, futures: Collection[asyncio.Future[T]]) -> set[asyncio.Future[T]]:
-        """Wait until any of the futures is done, and return those that are; none if the time is over."""
+        """Wait for any future. Return the finished futures, or an empty set on timeout."""
         while self._left > 0 and (began := time.monotonic()) < self._until:
             tick = min(self._left, _TICK_SECONDS)
             done, _ = await asyncio.wait(futures, timeout=tick, return_when=asyncio.FIRST_COMPLETED)
@@ -82,7 +82,7 @@ class LoopTimeout:
 
 
 class AsyncioTransport:
-    """Sends the requests of all connections that one event loop has to one cluster."""
+    """The transport shared by all connections from one event loop to one cluster."""
 
     def __init__(self, options: TransportOptions) -> None:
         self._options = options
@@ -93,7 +93,10 @@ class AsyncioTransport:
         self._transfers: set[Transfer] = set()
 
     async def send(self, node: Node, request: Request) -> Response:
-        """Return the response, whatever its status; raises NotSent or ResponseLost. Redirects are not followed."""
+        """Send the request and return the response, regardless of its HTTP status.
+
+        Redirects are not followed. Raises NotSent or ResponseLost.
+        """
         if request.is_transfer():
             return await self._send_in_thread(node, request)
         limit = None if request.has_own_socket else self._limits[node]
@@ -126,10 +129,10 @@ class AsyncioTransport:
         return response
 
     def _raise_if_lost(self, node: Node, request: Request, error: BaseException) -> None:
-        """Raise ResponseLost if this is the error of a broken connection."""
+        """Raise ResponseLost if `error` indicates a broken connection."""
         if not isinstance(error, (OSError, InvalidResponse, NodeUnresponsive)):
             return
-        # What has happened to one socket has often happened to all.
+        # The other pooled sockets to this node are probably broken too.
         while not request.has_own_socket and (other := self._take_idle(node)):
             other.close()
         if not isinstance(error, NodeUnresponsive):
@@ -139,7 +142,7 @@ class AsyncioTransport:
             self._limits[node].fail_waiting(str(error))
 
     async def _send_in_thread(self, node: Node, request: Request) -> Response:
-        """Send a request whose bodies are not held in memory. A cancellation ends it before it is raised."""
+        """Run a file transfer in a thread. If cancelled, stop the transfer before re-raising."""
         with fork_barrier():
             from pyrqlite._transport.file_transfer import Transfer
 
@@ -148,7 +151,7 @@ class AsyncioTransport:
         loop = asyncio.get_running_loop()
         watch, timeout = request.watch, request.timeout
         if watch is not None:
-            # The time-out is needed if the loop is stopped meanwhile.
+            # The timeout keeps the thread from hanging if the loop stops.
             request = request._replace(
                 watch=lambda: asyncio.run_coroutine_threadsafe(watch(), loop).result(timeout)
             )
@@ -180,7 +183,7 @@ class AsyncioTransport:
         return None
 
     async def _connect(self, node: Node, request: Request) -> _LoopConnection:
-        """Open a connection to the first of the node's addresses that accepts one."""
+        """Connect to the node, trying each of its addresses in order."""
         failed = NotSent(f"{node.host} has no address")
         for address in await self._addresses(node, request):
             if self._closed:
@@ -190,7 +193,7 @@ class AsyncioTransport:
             except NotSent as error:
                 failed = error
                 continue
-            if self._closed:  # meanwhile
+            if self._closed:  # closed while connecting
                 connection.reset()
                 raise NotSent("the connection was closed")
             if not connection.gone.done():
@@ -223,7 +226,7 @@ class AsyncioTransport:
             return request.addresses
         if not has_name(node) and node.host != "localhost":
             return [(node.host, node.port)]
-        # `asyncio.run` would wait at its end for a lookup in the loop's own threads.
+        # Avoid the loop's executor, or `asyncio.run` would wait for the lookup at shutdown.
         lookup = look_up(node)
         await self._in_time(asyncio.wrap_future(lookup.done), request)
         if not lookup.addresses:
@@ -231,9 +234,9 @@ class AsyncioTransport:
         return lookup.addresses
 
     async def _in_time(self, work: Awaitable[T], request: Request) -> T:
-        """Do a part of connecting within the time for it; raises NotSent."""
+        """Await `work` under the connect timeout. Raises NotSent on failure."""
         seconds = self._options.connect_seconds(request)
-        # In older Pythons wait_for() loses a cancellation that comes together with the result.
+        # In older Python versions, wait_for() loses a cancellation that coincides with the result.
         working = asyncio.ensure_future(work)
         try:
             done = await LoopTimeout(seconds, request.until).wait([working])
@@ -250,7 +253,7 @@ class AsyncioTransport:
 
     @property
     def has_idle_socket(self) -> bool:
-        """Whether some node has kept a connection open."""
+        """Whether the pool has a usable idle connection."""
         return any(idle and idle[-1].is_usable for idle in self._idle.values())
 
     @property
@@ -259,13 +262,13 @@ class AsyncioTransport:
         return bool(self._transfers) or any(limit.is_used for limit in self._limits.values())
 
     async def close(self) -> None:
-        """Close all sockets. Those that wait for a response are reset."""
+        """Close all sockets, resetting any with a request in flight."""
         self.begin_closing()
         for connection in list(self._connections):
             await connection.gone
 
     def begin_closing(self) -> None:
-        """Start to close all sockets and interrupt transfers, without waiting. The loop finishes that later."""
+        """Start closing all sockets and interrupting transfers, without waiting for completion."""
         self._closed = True
         self._idle.clear()
         for transport in self._transfers:
@@ -280,7 +283,7 @@ def _cancel(working: asyncio.Future[Any]) -> None:
 
 
 class ConnectionLimit:
-    """Limits how many requests are sent to a node at once. Further requests wait, the oldest goes first."""
+    """A FIFO semaphore that limits the number of concurrent requests to a node."""
 
     def __init__(self, places: int) -> None:
         self._free = self._places = places
@@ -288,18 +291,18 @@ class ConnectionLimit:
 
     @property
     def is_used(self) -> bool:
-        """Whether a place is taken."""
+        """Whether any slot is in use."""
         return self._free < self._places
 
     def take(self) -> bool:
-        """Take a place if one is free, and return whether that was so."""
+        """Try to acquire a slot without waiting, and return whether it succeeded."""
         if not self._free:
             return False
         self._free -= 1
         return True
 
     async def acquire(self, until: float | None) -> None:
-        """Take a place, or raise DeadlineExceeded if none is free `until` then (time.monotonic())."""
+        """Wait for a slot. Raises DeadlineExceeded at the monotonic time `until`."""
         if self.take():
             return
         loop = asyncio.get_running_loop()
@@ -313,7 +316,7 @@ class ConnectionLimit:
             await place
         except BaseException as error:
             if place.done() and not place.cancelled() and place.exception() is None:
-                self.release()  # it came together with the cancellation
+                self.release()  # the slot was granted just as the task was cancelled
             place.cancel()
             if isinstance(error, asyncio.CancelledError):
                 raise error from NotSent("it was cancelled before it was sent")
@@ -323,7 +326,7 @@ class ConnectionLimit:
                 timer.cancel()
 
     def release(self) -> None:
-        """Give a place back."""
+        """Release a slot, handing it to the oldest waiter if there is one."""
         while self._waiting:
             place = self._waiting.popleft()
             if not place.done():
@@ -332,7 +335,7 @@ class ConnectionLimit:
         self._free += 1
 
     def fail_waiting(self, why: str) -> None:
-        """Have all waiting requests raise NodeSkipped, so that they go to another node."""
+        """Fail all waiting requests with NodeSkipped, so that they try another node."""
         while self._waiting:
             _refuse(self._waiting.popleft(), NodeSkipped(why))
 
@@ -357,7 +360,7 @@ class _LoopConnection(asyncio.Protocol):
         self.address: Address = ()
         self.waiter: asyncio.Future[Response] | None = None
         self.parser = ResponseParser(node)
-        # When data last moved either way, and for how long the next may take.
+        # The time of the last activity in either direction, and the inactivity timeout.
         self._active_at = 0.0
         self._idle_limit: float | None = None
         self._unsent = 0
@@ -366,7 +369,10 @@ class _LoopConnection(asyncio.Protocol):
         self.gone: asyncio.Future[None] = loop.create_future()
 
     def write(self, request: Request, options: TransportOptions) -> asyncio.Future[Response]:
-        """Send a request. Return the future of the response, or of OSError, InvalidResponse or TimeoutError."""
+        """Send a request and return a future for the response.
+
+        The future may fail with OSError, InvalidResponse or TimeoutError.
+        """
         transport = self._transport
         if transport is None or transport.is_closing():
             raise NotSent("the node has closed the connection")
@@ -380,8 +386,8 @@ class _LoopConnection(asyncio.Protocol):
         return waiter
 
     async def wait_longer(self, request: Request, error: TimeoutError) -> Response:
-        """Go on waiting after a time-out, for as long as the request's watch agrees."""
-        # If the kernel gives up a connection, it raises this class too.
+        """Keep waiting after a timeout, for as long as the watchdog allows."""
+        # TimeoutError can also mean that the kernel dropped the connection.
         while request.watch is not None and self._is_open:
             await self._ask_watch(request.timeout, request.watch)
             assert self.waiter is not None
@@ -392,7 +398,7 @@ class _LoopConnection(asyncio.Protocol):
         raise error
 
     async def _ask_watch(self, timeout: float | None, watch: Watch) -> None:
-        """Ask the watch whether to go on waiting; raises TimeoutError or NodeUnresponsive."""
+        """Run the watchdog. Raises TimeoutError or NodeUnresponsive if waiting should stop."""
         waited = self._loop.time() - self._active_at
         limit = waited + next_probe_delay(waited, timeout)
         self._idle_limit = None
@@ -402,21 +408,21 @@ class _LoopConnection(asyncio.Protocol):
                 raise NodeUnresponsive
         except BaseException:
             if waiter.done():
-                waiter.exception()  # else asyncio logs that nobody has read it
+                waiter.exception()  # avoids asyncio's "exception was never retrieved" message
             raise
         self._set_idle_limit(limit)
 
     def _set_idle_limit(self, seconds: float | None) -> None:
-        """Set for how long nothing may come or go."""
+        """Set the inactivity timeout."""
         self._idle_limit = seconds
         if seconds is not None:
             self._set_timer(self._active_at + seconds)
 
     @property
     def is_usable(self) -> bool:
-        """Whether the connection can carry another request.
+        """Whether the connection can be reused.
 
-        If anything has come since the last response, the node has closed it: the loop may not know yet.
+        A readable idle socket means that the node closed it, even if the loop has not noticed yet.
         """
         if self._loop.time() - self._active_at >= MAX_IDLE_SECONDS or not self._is_open:
             return False
@@ -426,7 +432,7 @@ class _LoopConnection(asyncio.Protocol):
 
     @property
     def has_sent_all(self) -> bool:
-        """Whether the last request was sent completely: a node may answer before it has read all."""
+        """Whether the last request was fully sent. A node may respond before reading all of it."""
         return self._transport is not None and self._transport.get_write_buffer_size() == 0
 
     @property
@@ -445,7 +451,7 @@ class _LoopConnection(asyncio.Protocol):
             self._transport.abort()  # close() would wait for the node's part of the TLS shutdown
 
     def reset(self) -> None:
-        """Close with a reset, so that the kernel does not go on sending the request."""
+        """Close with a TCP reset, so that the kernel discards unsent data."""
         self._is_reset = True
         transport = self._transport
         if transport is None:
@@ -457,7 +463,7 @@ class _LoopConnection(asyncio.Protocol):
             same.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, RESET_ON_CLOSE)
         transport.abort()
 
-    # The methods that the loop calls.
+    # asyncio.Protocol callbacks
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast("asyncio.Transport", transport)
@@ -501,7 +507,7 @@ class _LoopConnection(asyncio.Protocol):
             self.gone.set_result(None)
 
     def _set_timer(self, when: float) -> None:
-        """Have the time-out checked then. A timer that rings earlier is kept, and set again when it rings."""
+        """Schedule a timeout check at `when`. An earlier timer is kept and reschedules itself."""
         if self._timer is None or when < self._timer_at:
             if self._timer is not None:
                 self._timer.cancel()

@@ -1,8 +1,8 @@
-"""Stream the bodies of backups and loads, which may not fit into memory, with the library `requests`.
+"""Stream backups and loads with `requests`, because they may not fit in memory.
 
-The driver opens the connection and hands it to `requests`. So TLS is the same as for all other requests, and the
-driver can end a transfer if the task is cancelled or the node is gone. `requests` is slow to import, so this
-module is imported with the first transfer.
+The driver opens the connection and hands it to `requests`. This keeps TLS handling consistent, and
+lets the driver abort a transfer if the task is cancelled or the node fails. `requests` is slow to
+import, so this module is imported on first use.
 """
 
 from __future__ import annotations
@@ -38,32 +38,32 @@ class Transfer:
     def send(self, node: Node, request: Request) -> Response:
         """Return the response, whatever its status; raises NotSent or ResponseLost."""
         with contextlib.closing(open_connection(self._options, node, request)) as connection:
-            # The kernel must not go on sending a load that the driver has given up.
+            # Stop the kernel from sending the rest of an abandoned upload.
             with contextlib.suppress(OSError):
                 connection.sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, RESET_ON_CLOSE)
             self._sock = connection.sock
-            if self._interrupted:  # meanwhile
+            if self._interrupted:  # interrupted while connecting
                 raise NotSent("the connection was closed")
             if request.watch is not None:
                 connection.response_class = partial(_WatchedResponse, request.watch)  # type: ignore[assignment]
-            # requests uses the time-out of connecting for each piece that it sends.
+            # requests applies the connect timeout to each chunk that it sends.
             options = TransportOptions(self._options.headers, connect_timeout=request.timeout)
             with _session_on(connection) as session:
                 return RequestsTransport(options, session).send(node, request._replace(until=None))
 
     def interrupt(self) -> bool:
-        """Have the request fail at once. Return False if it has no connection yet: then nothing will be sent."""
+        """Abort the transfer. Return False if it had not connected, so nothing was sent."""
         self._interrupted = True
         if self._sock is None:
             return False
         with contextlib.suppress(OSError):
-            # After SSLSocket.shutdown() the other thread would go on without TLS.
+            # SSLSocket.shutdown() would let the other thread continue without TLS.
             socket.socket.shutdown(self._sock, socket.SHUT_RDWR)
         return True
 
 
 def _session_on(connection: HTTPConnection) -> requests.Session:
-    """Return a session that uses this connection, and no proxy or password of the environment."""
+    """Return a session that uses `connection` and ignores environment proxies and credentials."""
     pool: Any = HTTPConnectionPool(connection.host, connection.port)
     pool.ConnectionCls = lambda **_: connection
     adapter, session = HTTPAdapter(), requests.Session()
@@ -78,7 +78,7 @@ def _session_on(connection: HTTPConnection) -> requests.Session:
 
 
 class _WatchedResponse(http.client.HTTPResponse):
-    """Calls `watch` from time to time until its first byte arrives."""
+    """An HTTP response that calls the watchdog periodically until the first byte arrives."""
 
     def __init__(self, watch: Watch, sock: socket.socket, *args: Any, **kwargs: Any) -> None:
         super().__init__(sock, *args, **kwargs)
@@ -94,7 +94,7 @@ class _WatchedResponse(http.client.HTTPResponse):
 
     def _is_readable(self, seconds: float) -> bool:
         while wait_for_read(self._sock, seconds):
-            # What has arrived may be a message of TLS itself.
+            # The data may be a TLS control message rather than the response.
             with contextlib.suppress(ssl.SSLWantReadError):
                 self.fp.peek(1)
                 return True

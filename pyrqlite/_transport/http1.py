@@ -1,8 +1,9 @@
-"""Turn the bytes of a connection into HTTP/1 responses, for the blocking and the asyncio transport.
+"""Parse HTTP/1 responses for the blocking and asyncio transports.
 
-httptools parses; this module collects the parts, and decides whether the connection can be reused. Without its
-checks, a truncated body could pass for a result, or surplus bytes for the response to the next request. A
-response that arrives in one piece with a head that was seen before skips the parser, for speed.
+httptools does the parsing. This module assembles each response and decides whether the connection
+is reusable. Its checks prevent a truncated body from being accepted, and extra bytes from being
+read as the next response. For speed, a response skips the parser if it arrives in one chunk with
+headers that were seen before.
 """
 
 from __future__ import annotations
@@ -17,17 +18,17 @@ import httptools
 from pyrqlite._transport.sans_io import Download, Headers, Response
 from pyrqlite.node import EMBEDDED, Node
 
-# So many bytes may come in a row that are not part of the body.
+# The maximum number of consecutive non-body bytes.
 _MAX_OVERHEAD = 1 << 16
-_MAX_DIGITS = 20  # of a length without padding
-# From this status on, a socket is not used again. A load balancer may tie it to one node. If that is cut off from
-# the others, a new socket finds another.
+_MAX_DIGITS = 20  # in an unpadded Content-Length
+# A socket is not reused after a server error. A load balancer may have tied it to a partitioned
+# node, whereas a new socket can reach a healthy node.
 _SERVER_ERROR_STATUS = 500
 _DATE = re.compile(rb"\r\nDate: [\w ,:]{29}(?=\r\n)")
 
 
 class InvalidResponse(Exception):
-    """The response is not HTTP, or not complete."""
+    """The response is incomplete or is not valid HTTP."""
 
 
 def _decoded(headers: dict[bytes, bytes]) -> Headers:
@@ -37,19 +38,20 @@ def _decoded(headers: dict[bytes, bytes]) -> Headers:
 
 
 class ResponseParser:
-    """Reads the responses of one connection. It cannot read those to HEAD, which the driver does not send."""
+    """Parses the responses on one connection. HEAD is unsupported; the driver never sends it."""
 
     def __init__(self, node: Node) -> None:
         self._node = node
         self._parser = httptools.HttpResponseParser(self)
         self._response: Response | None = None
         self._rejection: InvalidResponse | None = None
-        # It takes the body of the next response, if that has the status 200.
+        # Receives the next response's body if the status is 200.
         self.download: Download | None = None
         self._overhead = 0
         self._is_between_responses = True
-        # The head of the last 200 up to its final Content-Length value, and its parsed headers. A node sends
-        # the same head each time, except for its Date header, which the driver does not use.
+        # The last 200 response's header bytes, up to the Content-Length value, and their parsed
+        # form. A node sends identical headers every time, except for Date, which the driver
+        # ignores.
         self._start = b"HTTP/1.1 200 OK\r\nContent-Length: "
         self._last_headers: Headers = {}
         self._reset()
@@ -60,7 +62,7 @@ class ResponseParser:
         self._body: list[bytes] = []
 
     def feed(self, data: bytes) -> Response | None:
-        """Take the next bytes, and return the response if it is complete; raises InvalidResponse."""
+        """Parse a chunk, and return the response once it is complete. Raises InvalidResponse."""
         if self._is_between_responses and self.download is None:
             rest = data.removeprefix(self._start)
             length, end, body = rest.partition(b"\r\n\r\n")
@@ -99,8 +101,8 @@ class ResponseParser:
         try:
             self._parser.feed_data(data)
         except httptools.HttpParserCallbackError as error:
-            # What a callback raised is the context of this error, unless the caller is in an `except` block: then
-            # it is lost. If the callback did not raise it itself, a signal has interrupted it.
+            # The callback's exception is in `__context__`, but is lost if the caller is in an
+            # `except` block. If the callback did not reject the response, a signal interrupted it.
             raised = None if error.__context__ is handled else error.__context__
             raise raised or self._rejection or KeyboardInterrupt() from None
         except (httptools.HttpParserError, httptools.HttpParserUpgrade) as error:
@@ -108,11 +110,11 @@ class ResponseParser:
 
     @property
     def is_refusal(self) -> bool:
-        """Whether the status refuses the request. If the node has not read all of it, a reset may follow."""
+        """Whether the status is 400 or above. A reset may follow if the request was left unread."""
         return self._status >= 400
 
     def end(self) -> Response:
-        """Return the response after the connection was closed; raises InvalidResponse if it is not complete."""
+        """Return the response at EOF. Raises InvalidResponse if it is incomplete."""
         if self._status < 200 or self._headers.keys() & {b"content-length", b"transfer-encoding"}:
             raise InvalidResponse("the node closed the connection before its answer was complete")
         return self._collect(reusable=False)
@@ -129,7 +131,7 @@ class ResponseParser:
         self._rejection = InvalidResponse(reason)
         raise self._rejection
 
-    # The methods that httptools calls.
+    # httptools callbacks
 
     def on_message_begin(self) -> None:
         if self._response is not None:
@@ -162,14 +164,14 @@ class ResponseParser:
             self._response = self._collect(reusable=self._parser.should_keep_alive())
 
 
-@lru_cache(64)  # connections share it, and a proxy may put the length elsewhere
+@lru_cache(64)  # shared by connections; also helps if a proxy reorders the headers
 def _parse_head(head: bytes) -> tuple[int, Headers, int] | None:
-    """Return status, headers and length if a body of known length follows, and the connection stays open."""
+    """Return (status, headers, length) for a keep-alive response of known length, or None."""
     alone = ResponseParser(EMBEDDED)
     alone._feed(head + b"\r\n\r\n")
     length = alone._headers.get(b"content-length")
     is_reusable = alone._parser.should_keep_alive()
-    del alone._parser  # a cycle
+    del alone._parser  # break the reference cycle
     if alone._status < 200 or length is None or not is_reusable or len(length) > _MAX_DIGITS:
         return None
     return alone._status, _decoded(alone._headers), int(length)

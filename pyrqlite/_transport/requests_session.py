@@ -1,8 +1,9 @@
-"""The transport through a `requests.Session`: the user's own (the option `session`), or that of a file transfer.
+"""A transport built on `requests.Session`, used for the `session` option and file transfers.
 
-The other transports open their sockets themselves, so this is the only way to use a session's proxies and
-adapters. An error of `requests` does not say whether the request was sent. So an error becomes NotSent only if it
-proves that the node cannot have the complete request: otherwise a write could be applied twice.
+The other transports open their own sockets, so only this transport supports a session's proxies and
+adapters. Exceptions from `requests` do not say whether the request was sent. To avoid applying a
+write twice, an exception becomes NotSent only if it proves that the node did not receive the full
+request.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ from pyrqlite.node import Node
 
 
 class RequestsTransport:
-    """Sends requests by a session, and never closes it."""
+    """Sends requests through a `requests.Session` owned by the caller."""
 
     def __init__(self, options: TransportOptions, session: requests.Session) -> None:
         if options.ssl_context is not None:
@@ -43,7 +44,7 @@ class RequestsTransport:
         self._options = options
         self._session = session
 
-    @hides_locals  # those of requests and urllib3 have the headers
+    @hides_locals  # local variables in requests and urllib3 hold the credentials
     def send(self, node: Node, request: Request) -> Response:
         options = self._options
         connect_seconds = options.connect_seconds(request)
@@ -92,7 +93,7 @@ class RequestsTransport:
 
 
 class _Body:
-    """An upload in the form that requests sends with a Content-Length."""
+    """Wraps an upload so that requests sends it with a Content-Length header."""
 
     def __init__(self, upload: Upload) -> None:
         upload.begin()
@@ -107,9 +108,9 @@ class _Body:
 
 
 def _read(response: requests.Response, request: Request) -> bytes:
-    """Return the body, or b"" if the request's download has taken it."""
+    """Return the response body, or b"" if it was streamed to `request.download`."""
     if response.status_code < 200:
-        response.close()  # the final response may still come, and must not answer the next request
+        response.close()  # keep the next request from reading the final response
         raise requests.ConnectionError(f"{response.status_code} is not a final response")
     if request.download is None or response.status_code != 200:
         return response.content
@@ -125,7 +126,7 @@ def _never_left(error: requests.RequestException) -> bool:
     if isinstance(error, requests.ConnectTimeout):
         return True
     if isinstance(error, requests.exceptions.SSLError):
-        # The handshake failed, before anything of the request was sent.
+        # Certificate verification fails before any of the request is sent.
         return isinstance(innermost(error), ssl.SSLCertVerificationError)
     if not isinstance(error, requests.ConnectionError):
         return isinstance(
@@ -137,11 +138,11 @@ def _never_left(error: requests.RequestException) -> bool:
 
 
 def _anonymous(request: requests.PreparedRequest) -> requests.PreparedRequest:
-    """Remove all headers: any of those of the user's session may hold a secret."""
+    """Remove all headers, because any session header may contain a secret."""
     request.headers.clear()
     return request
 
 
 def _keep(request: requests.PreparedRequest) -> requests.PreparedRequest:
-    """Keep the Authorization header. Without this, requests replaces it by what ~/.netrc says."""
+    """A no-op auth hook that stops requests from overriding our credentials with ~/.netrc."""
     return request

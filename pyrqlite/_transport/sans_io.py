@@ -1,11 +1,11 @@
-"""The vocabulary of I/O: requests, responses, transport errors, and the steps that flows yield.
+"""Sans-I/O building blocks: requests, responses, transport errors and I/O operations.
 
-A *flow* is a generator that decides what to do, and never waits itself. It yields steps: `Send`, `SendAll` or
-`Sleep`. A *runner* (`_runner.py`, `aio/_runner.py`) performs each step, and sends or throws the outcome into the
-flow, as the step's class says.
+A *flow* is a generator that contains driver logic but never waits for I/O itself. It yields I/O
+operations: `Send`, `SendAll` or `Sleep`. A *runner* (`_runner.py`, `aio/_runner.py`) performs each
+operation, then resumes the flow with the result or throws the error into it.
 
-Without this separation ("sans I/O") the driver's logic would exist twice, blocking and for asyncio, and could
-not be tested without sockets and clocks.
+This lets the sync and asyncio APIs share one implementation, which can be tested without sockets or
+clocks. See https://sans-io.readthedocs.io/.
 """
 
 from __future__ import annotations
@@ -25,10 +25,11 @@ CHUNK_SIZE = 1 << 16
 
 
 class RequestKind(enum.Enum):
-    """What a request is for. That decides which node is asked, and what a failure means.
+    """The type of a request, which determines how it is routed and retried.
 
-    `repeatable`: it may be sent again without harm, even if it arrived. `needs_leader`: only the
-    leader can answer it.
+    Attributes:
+        repeatable: Whether the request is safe to resend even if the node received it.
+        needs_leader: Whether only the leader can serve the request.
     """
 
     READ = ("a read that the leader answers", True, True)
@@ -49,59 +50,64 @@ class LocalFailure(Exception):
 
 
 class Upload(Protocol):
-    """A request body that is read while it is sent.
+    """A streamed request body.
 
-    A transport calls `begin`, sends `size` as Content-Length, and reads until b"". It never sends chunks: if a
-    chunked body is cut, a node takes it for complete. While `left`, the number of bytes not read yet, is more than
-    0, the request cannot have been sent completely.
+    The transport calls `begin`, sends `size` as Content-Length, and calls `read` until it returns
+    b"". Chunked encoding is never used, because rqlite treats a truncated chunked body as complete.
+    `left` is the number of unread bytes; while it is positive, the request is not fully sent.
     """
 
     size: int
     left: int
 
     def begin(self) -> None:
-        """Go to the first byte. A request may be sent more than once."""
+        """Rewind to the start, because a request may be sent more than once."""
 
     def read(self, maximum: int = CHUNK_SIZE, /) -> bytes:
-        """Return the next bytes; raises LocalFailure."""
+        """Return the next chunk. Raises LocalFailure if reading fails."""
 
 
 class Download(Protocol):
-    """Takes the body of a response with status 200 while it arrives. Other bodies are in the Response.
+    """A sink for the streamed body of a 200 response. Other bodies go to `Response.body`.
 
-    A transport calls `begin` with the Content-Length, or None, and then `write`.
+    The transport calls `begin` with the Content-Length or None, then `write` for each chunk.
     """
 
     def begin(self, length: int | None) -> None:
-        """Start, or start again; raises LocalFailure."""
+        """Start or restart the download. Raises LocalFailure on a file error."""
 
     def write(self, chunk: bytes, /) -> None:
-        """Take the next bytes; raises LocalFailure."""
+        """Store the next chunk. Raises LocalFailure on a file error."""
 
 
 class MergeablePart(Protocol):
-    """A request's share of a merged request (`_database/group_commit.py`). Only parts of one `kind` are merged.
+    """One request's contribution to a group commit (see `_database/group_commit.py`).
 
-    The kind has to tell clusters and users apart. The node and the target of the requests are compared anyway.
+    Parts are merged only if they have the same `kind`, node and request target. `kind` must
+    therefore distinguish clusters and users.
     """
 
     kind: Hashable
 
     def merge(self, parts: Sequence[Any], request: Request) -> tuple[Request, ResponseSplitter]:
-        """Return one request for several parts, and how to split its response. `request` is that of the first."""
+        """Return a merged request for `parts`, and a function that splits its response.
+
+        `request` is the first part's request.
+        """
 
 
-# Returns the response that each part would have got alone; None for one that was not run, and has to go alone.
+# Splits a merged response into one response per part. None means that the part did not run and must
+# be sent separately.
 ResponseSplitter = Callable[["Response"], Sequence["Response | None"]]
 # The query parameters of a URL. True is a flag without a value; False and None are left out.
 Parameters = Mapping[str, str | bool | None]
-# Where a socket connects to, as `socket.getaddrinfo` gives it.
+# A socket address in the format of `socket.getaddrinfo`.
 Address = tuple[Any, ...]
 Watch = Callable[[], Any]  # returns a bool, or an awaitable of one
 
 
 class _Record:
-    """Gives `_replace` to slotted dataclasses. Named tuples would take twice as long to make and to read."""
+    """Adds `_replace` to slotted dataclasses, which are twice as fast as named tuples."""
 
     __slots__ = ()
     __match_args__: ClassVar[tuple[str, ...]]
@@ -121,37 +127,37 @@ def _fields_of(names: tuple[str, ...]) -> Callable[[object], tuple[Any, ...]]:
 
 @dataclass(slots=True)
 class Request(_Record):
-    """One HTTP request, to any node."""
+    """An HTTP request, independent of the node that it is sent to."""
 
     method: str
     path: str
     body: bytes | None
     kind: RequestKind
-    # For how many seconds the node may send nothing; None waits for ever.
+    # The inactivity timeout in seconds. None waits forever.
     timeout: float | None
     parameters: Parameters = field(default_factory=dict)
-    # A follower answers by a redirect and does not forward the request. Only that proves that it was not applied.
+    # Ask followers to redirect instead of forwarding. A redirect proves that nothing was applied.
     wants_redirect: bool = False
-    # The path and the query, for the first line of the request. It follows from the fields above.
+    # The path and query string, derived from the fields above.
     target: str = ""
     # A streamed body, sent in place of `body`.
     upload: Upload | None = None
     # Receives the body of a response with status 200 while it arrives.
     download: Download | None = None
-    # The deadline of the call, by time.monotonic().
+    # The call's deadline on the monotonic clock.
     until: float | None = None
-    # The request is sent without the credentials.
+    # Send the request without credentials.
     is_anonymous: bool = False
-    # It gets a new socket, which is closed afterwards, and does not wait for other requests.
+    # Use a new, single-use socket that bypasses the pool and its connection limit.
     has_own_socket: bool = False
-    # A blocking transport calls it very often while it waits, and gives the request up once it returns True.
+    # Polled by the blocking transport, which abandons the request when this returns True.
     is_cancelled: Callable[[], bool] | None = None
-    # It goes to one of these addresses of the node. If this is None, the transport looks the host up.
+    # The pinned addresses to connect to. If None, the transport resolves the host.
     addresses: tuple[Address, ...] | None = None
     # Set if the request may be merged with concurrent ones.
     part: MergeablePart | None = None
-    # Runners set it. While the node does not answer, a transport calls it from time to time (event loops await it),
-    # and raises NodeUnresponsive if it returns False.
+    # The watchdog callback, set by the runner. The transport calls or awaits it periodically while
+    # waiting, and raises NodeUnresponsive if it returns False.
     watch: Watch | None = field(default=None, compare=False)
 
     def __post_init__(self) -> None:
@@ -165,7 +171,7 @@ class Request(_Record):
         return made
 
     def is_transfer(self) -> bool:
-        """Return whether it is a backup or a load, which gets a connection of its own."""
+        """Return whether this is a backup or load, which needs a dedicated connection."""
         return self.upload is not None or (self.download is not None and not self.body)
 
 
@@ -173,7 +179,7 @@ _OF_TARGET = frozenset({"path", "parameters", "wants_redirect"})
 
 
 def target_of(path: str, parameters: Parameters, wants_redirect: bool) -> str:
-    """Return the `target` of a request."""
+    """Build the request target: the path plus the query string."""
     query = [
         name if value is True else f"{name}={quote(value)}"
         for name, value in parameters.items()
@@ -199,16 +205,17 @@ class Response(_Record):
     headers: Headers
     body: bytes
     node: Node
-    # Its connection can carry another request.
+    # Whether the connection can be reused.
     reusable: bool = field(default=False, compare=False)
 
 
 @dataclass(slots=True)
 class Send(_Record):
-    """Send the request to the node. The flow is sent a Response, or a TransportError is thrown into it.
+    """An I/O operation that sends a request. The flow gets a Response or a TransportError.
 
-    While the node does not answer, the runner runs the flow that `watch` makes from time to time. If that returns
-    False, it throws NodeUnresponsive. For that it sets `request.watch`: no other flow may use this request.
+    While waiting, the runner periodically runs the flow created by `watch`, and throws
+    NodeUnresponsive if it returns False. The runner sets `request.watch` to do this, so the request
+    must not be shared with another flow.
     """
 
     node: Node
@@ -217,14 +224,17 @@ class Send(_Record):
 
 
 class Sleep(NamedTuple):
-    """Wait for so many seconds, or until `wakeup` is done. Any thread may finish that, and none can cancel it."""
+    """An I/O operation that waits for `seconds`, or until the `wakeup` future completes.
+
+    Any thread may complete `wakeup`. It must not be cancellable.
+    """
 
     seconds: float
     wakeup: Future[Any] | None = None
 
 
 class SendResult(NamedTuple):
-    """The outcome of one of several requests, and how many seconds it took."""
+    """The response or error for one request in a `SendAll`, and its duration in seconds."""
 
     node: Node
     outcome: Response | TransportError
@@ -232,11 +242,11 @@ class SendResult(NamedTuple):
 
 
 class SendAll(NamedTuple):
-    """Send several repeatable requests at once, and wait at most `seconds`.
+    """An I/O operation that sends repeatable requests concurrently, waiting up to `seconds`.
 
-    After each result `enough` is called with all results so far. If it returns True, the runner does not wait for
-    the others. The flow is sent the list of results, which may be empty; nothing is thrown into it. A request that
-    nobody waits for ends by its own `timeout`.
+    After each result, the runner calls `enough` with the results so far, and stops waiting if it
+    returns True. The flow gets the list of results, which may be empty; errors are returned rather
+    than raised. An abandoned request runs until its own `timeout`.
     """
 
     sends: Sequence[Send]
@@ -245,15 +255,16 @@ class SendAll(NamedTuple):
 
 
 T = TypeVar("T")
-# What is sent into a flow depends on the step: see the classes above.
+# The value sent back into a flow depends on the I/O operation that it yielded.
 Flow = Generator[Send | Sleep | SendAll, Any, T]
 
 
 class TransportError(Exception):
-    """A request failed.
+    """A request failed at the network level.
 
-    `sent` is False only if the complete request has provably not left this machine. `timed_out`: the node did not
-    answer in time.
+    Attributes:
+        sent: False only if it is certain that the request was not fully sent.
+        timed_out: Whether the node failed to respond in time.
     """
 
     sent = True
@@ -261,17 +272,17 @@ class TransportError(Exception):
 
 
 class NotSent(TransportError):
-    """The request was not sent: there was no connection, no address or no TLS."""
+    """The request was not sent, for example because of a DNS, connection or TLS failure."""
 
     sent = False
 
 
 class HandshakeAborted(NotSent):
-    """The address accepted a connection, and ended it during the handshake of TLS."""
+    """The peer accepted the connection but closed it during the TLS handshake."""
 
 
 class ResponseLost(TransportError):
-    """The request was sent, at least in part, and no complete response came."""
+    """The request was at least partly sent, but no complete response arrived."""
 
     def __init__(self, *args: object, timed_out: bool = False) -> None:
         super().__init__(*args)
@@ -279,7 +290,7 @@ class ResponseLost(TransportError):
 
 
 class NodeUnresponsive(ResponseLost):
-    """The node does not answer, and is not just busy."""
+    """The watchdog determined that the node is unresponsive rather than busy."""
 
     def __init__(self) -> None:
         super().__init__("no answer: the node or its leader is frozen, or cut off")
@@ -290,7 +301,7 @@ class NodeSkipped(NotSent):
 
 
 class DeadlineExceeded(NotSent):
-    """The deadline of the call is over: nothing more is sent to any node."""
+    """The call's deadline has passed, so no further requests are sent."""
 
 
 def sending_error(request: Request, text: str, *, timed_out: bool) -> TransportError:
@@ -300,9 +311,9 @@ def sending_error(request: Request, text: str, *, timed_out: bool) -> TransportE
 
 
 class Interrupted(BaseException):
-    """Thrown into a flow that is interrupted in the middle of a step. The flow has to end at once.
+    """Thrown into a flow that is interrupted during I/O. The flow must exit immediately.
 
-    `sent`: the step was a request that may have reached the node.
+    `sent` is true if the interrupted operation was a request that may have reached the node.
     """
 
     def __init__(self, sent: bool) -> None:
@@ -311,9 +322,9 @@ class Interrupted(BaseException):
 
 
 def interrupt(flow: Flow[Any], io_operation: object, cause: BaseException) -> None:
-    """End a flow in the middle of `io_operation`, because of a cancellation, a KeyboardInterrupt or the like.
+    """Abort a flow during `io_operation`, for example after a cancellation or KeyboardInterrupt.
 
-    If the request was not sent yet, transports raise the interruption from a NotSent.
+    If the request had not been sent, the transport sets `cause.__cause__` to a NotSent.
     """
     sent = isinstance(io_operation, Send) and not isinstance(cause.__cause__, NotSent)
     try:

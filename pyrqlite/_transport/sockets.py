@@ -1,10 +1,10 @@
-"""Open blocking sockets, wait for a response on them, and close them safely.
+"""Open, wait on and safely close blocking sockets.
 
-rule                                               without it
-connect to the request's addresses, if it has any  a new DNS answer could lead to another cluster
-call the request's watchdog while waiting          a frozen node would hold the thread until the time-out
-close a descriptor only if it is still our socket  after a program has closed all descriptors, as daemons
-                                                   do, we could close a file that has reused the number
+rule                                            without it
+connect to the pinned addresses, if any         a DNS change could lead to another cluster
+call the watchdog while waiting                 a frozen node would block until the timeout
+close a descriptor only if it is still ours     after a daemon closes all descriptors, we could
+                                                  close a file that reused the number
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from pyrqlite._transport.dns import has_name, look_up
 from pyrqlite._transport.sans_io import Address, NodeUnresponsive, NotSent, Request, Watch
 from pyrqlite.node import Node
 
-# Linux gives each socket a number of its own. To ask for it takes a quarter of the time of fstat().
+# SO_COOKIE is Linux's unique socket ID. Reading it is four times as fast as fstat().
 _SO_COOKIE = 57 if sys.platform == "linux" and os.uname().machine in ("x86_64", "aarch64") else 0
 
 
@@ -45,7 +45,7 @@ def open_connection(options: TransportOptions, node: Node, request: Request) -> 
             futures.wait([lookup.done], seconds)
             if not (addresses := lookup.addresses):
                 raise NotSent(lookup.error)
-        # The hook of urllib3 for other ways to connect. TLS still checks the name.
+        # Override urllib3's socket factory. TLS still verifies the host name.
         connection._new_conn = partial(_connect, addresses, options, request)  # type: ignore[method-assign]
     try:
         connection.connect()
@@ -58,7 +58,7 @@ def open_connection(options: TransportOptions, node: Node, request: Request) -> 
 def _connect(
     addresses: tuple[Address, ...], options: TransportOptions, request: Request
 ) -> socket.socket:
-    """Return a socket to the first of the addresses that accepts one; raises OSError."""
+    """Try each address in order, and return the first connected socket. Raises OSError."""
     failed = OSError("its name has no address")
     for address in addresses:
         try:
@@ -82,11 +82,11 @@ def _connect(
 
 
 def identity_of(sock: socket.socket) -> object:
-    """Return what tells the open file at a socket's descriptor from any other; None if it is closed."""
+    """Return a unique ID for the open file behind the socket's descriptor, or None if closed."""
     if _SO_COOKIE:
         try:
             return sock.getsockopt(socket.SOL_SOCKET, _SO_COOKIE, 8)
-        except OSError:  # it is not a socket, or the kernel has no such number
+        except OSError:  # not a socket, or the kernel lacks SO_COOKIE
             return _inode_of(sock)
     return _inode_of(sock)
 
@@ -94,13 +94,13 @@ def identity_of(sock: socket.socket) -> object:
 def _inode_of(sock: socket.socket) -> tuple[int, int] | None:
     try:
         found = os.fstat(sock.fileno())
-    except OSError:  # on Windows always: there a socket is not a file
+    except OSError:  # always on Windows, where sockets are not files
         return None
     return found.st_dev, found.st_ino
 
 
 def close_if_own(sock: socket.socket, identity: object) -> None:
-    """Close a socket, unless the program has closed its descriptor: by now that may be a file of the program."""
+    """Close a socket, unless the application has closed and possibly reused its descriptor."""
     if identity_of(sock) == identity:
         sock.close()
     else:
@@ -110,13 +110,16 @@ def close_if_own(sock: socket.socket, identity: object) -> None:
 def wait_watched(
     is_ready: Callable[[float], bool], waited: float, timeout: float | None, watch: Watch
 ) -> None:
-    """Wait until a socket is ready, after `waited` seconds in vain; raises TimeoutError or NodeUnresponsive."""
+    """Wait until a socket is ready, calling the watchdog periodically.
+
+    `waited` is the number of seconds already spent. Raises TimeoutError or NodeUnresponsive.
+    """
     began = time.monotonic() - waited
     while True:
         delay = next_probe_delay(waited, timeout)
         if waited and not watch() and not is_ready(0.0):
             raise NodeUnresponsive
-        # The time that the watch took is part of the pause.
+        # Time spent in the watchdog counts toward the delay.
         if is_ready(max(0.0, began + waited + delay - time.monotonic())):
             return
         waited = time.monotonic() - began
