@@ -152,8 +152,8 @@ class Cluster:
             node = node_from_url(translated)
         if node.scheme != "https" and self.nodes.seeds[0].scheme == "https":
             raise ValueError(
-                f"{node} is not https, as the nodes are that you named: "
-                "give that node a certificate, or use translate_address"
+                f"{node} is not https, unlike the configured nodes: "
+                "enable TLS on that node, or use translate_address"
             )
         return node
 

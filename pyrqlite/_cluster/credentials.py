@@ -27,7 +27,8 @@ class Credentials:
     def __init__(self, options: Options, transport_options: TransportOptions) -> None:
         if ":" in (options.user or ""):
             raise InterfaceError(
-                "a user name with a colon cannot be sent by HTTP basic authentication: choose another name"
+                "HTTP basic authentication does not allow a colon in the user name: "
+                "choose another name"
             )
         self._user, self._password = options.user, options.password
         self._transport_options = transport_options
@@ -61,7 +62,7 @@ class Credentials:
                     self._set_header()
                 except Exception as error:  # if unwrapped, it would look like an interrupted write
                     raise AccessDeniedError(
-                        "the node answered 401, and the function of the option password raised "
+                        "the node returned HTTP 401, and the password callable raised "
                         f"{type(error).__name__}. Nothing was applied"
                     ) from error
             return self.version != refused
@@ -72,9 +73,7 @@ class Credentials:
         if inspect.iscoroutine(password):
             password.close()
         if callable(self._password) and not isinstance(password, str):
-            raise InterfaceError(
-                "the function of the option password has to return a str, and must not be async"
-            )
+            raise InterfaceError("the password callable must return a str and must not be async")
         header = _basic(f"{self._user}:{password or ''}")
         if header != self._transport_options.headers.get("Authorization"):
             self._transport_options.set_authorization(header)
@@ -84,4 +83,4 @@ class Credentials:
 def _basic(pair: str) -> str:
     with suppress(UnicodeEncodeError):  # the exception would expose the password
         return f"Basic {base64.b64encode(pair.encode(errors='surrogateescape')).decode()}"
-    raise InterfaceError("the user or the password is not valid Unicode")
+    raise InterfaceError("the user name or password is not valid Unicode")

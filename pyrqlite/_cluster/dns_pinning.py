@@ -51,7 +51,7 @@ _IDLE_SECONDS = 30.0
 # A node that has not caught up by this time is assumed to be in an identically configured cluster.
 _UNSURE_SECONDS = 25.0
 _MOVED = (
-    "the name of the cluster has moved to another one since this transaction began. "
+    "the host name has moved to another cluster since this transaction began. "
     "Nothing was applied: run the transaction again"
 )
 
@@ -217,7 +217,7 @@ class PinnedAddresses:
         lookup = self._lookups.get(node)
         if lookup is not None and not lookup.addresses:
             return NotSent(lookup.error)
-        return NotSent(f"no node of this cluster answers at {node.host}")
+        return NotSent(f"no member of this cluster responds at {node.host}")
 
     def _find(self, nodes: list[Node], seconds: float) -> Flow[None]:
         """Resolve and pin nodes that have no working address."""
@@ -339,6 +339,7 @@ class PinnedAddresses:
         stayed = [node for node in seeds if node in alive and node not in left]
         if len(left) > len(stayed):
             logger.warning(
-                "%s leads to another cluster now: the driver follows it", ", ".join(map(str, left))
+                "%s now resolves to another cluster; switching to that cluster",
+                ", ".join(map(str, left)),
             )
             self._move(self, left)

@@ -89,7 +89,7 @@ def document(response: Response) -> Any:
     except ValueError:
         start = response.body[:200].decode(errors="replace")
         raise InternalError(
-            f"{response.node}'s answer is not rqlite's: {start!r}; check the address"
+            f"{response.node} did not return a valid rqlite response: {start!r}; check the address"
         ) from None
 
 
@@ -98,4 +98,6 @@ def listed_nodes(response: Response) -> list[NodeInfo]:
     try:
         return [node_info(listed) for listed in document(response)["nodes"]]
     except (KeyError, TypeError, AttributeError):
-        raise InternalError("the node's list of nodes is not rqlite's: check the address") from None
+        raise InternalError(
+            "the server did not return a valid rqlite node list: check the address"
+        ) from None

@@ -35,28 +35,26 @@ class Failure(enum.Enum):
     The comments show how many failed writes had in fact been applied during fault injection.
     """
 
-    NOT_SENT = "no connection, or one that had ended before the first byte left"  # 0 of 3,246
+    NOT_SENT = "the connection failed before the request was sent"  # 0 of 3,246
     LOST = "no response, or an incomplete one"  # 39 of 60 that timed out
     REDIRECTED = "301"  # 0 of 2,632
     LEADERLESS = "503 or 500 `leader not found`"  # 0 of 12,518
     TRANSFER = "200 `leadership transfer in progress`"  # 0 of 50, even if it was forwarded
     STARTING = "200 `store not open` or `store not ready`"  # 0 of 427, when not forwarded
-    STALE = "200 `stale read`: the node does not know enough just now"
-    DISTURBED = (
-        "200 with an error between nodes, or of a leader that fell"  # 16 of 30; 24 of 24 twice
-    )
-    UNSURE = "200 with another error of the complete call that is not SQLite's"
-    GATEWAY = "502, 504, 520 and others, or a 503 that is not rqlite's: something between here and the node"
-    BROKEN = "408, 500 with another text, or another status that neither grants nor refuses"
+    STALE = "200 `stale read`: the node is too far behind"
+    DISTURBED = "200 with an inter-node or lost-leadership error"  # 16 of 30; 24 of 24 twice
+    UNSURE = "200 with any other request-level error that is not from SQLite"
+    GATEWAY = "a proxy error: 502, 504, 520 and similar, or a 503 that is not from rqlite"
+    BROKEN = "408, any other 500, or a status that is neither success nor rejection"
     REFUSED = "any other status, or 200 `timed out enqueuing operation`"
 
 
 class RetryAction(enum.Enum):
     """What the driver does after a failure. Each value completes the sentence "The driver ..."."""
 
-    FOLLOW = "asks the leader that is named"
-    WAIT = "asks another node; when none is left, waits for a leader and asks again"
-    ELSEWHERE = "asks another node; when none is left, raises OperationalError"
+    FOLLOW = "follows the redirect to the leader"
+    WAIT = "tries another node; when none is left, waits for a leader and retries"
+    ELSEWHERE = "tries another node; when none is left, raises OperationalError"
     FAIL = "raises the error: nothing was applied"
     # `IdempotentWrite` catches the error, and sends a write with an idempotency key again.
     UNKNOWN = "raises OutcomeUnknownError: it may have been applied"

@@ -42,19 +42,19 @@ def text_for_replica(statement: Statement, schema: Schema) -> str:
     """
     query = statement.tree
     if not isinstance(query, tree.Query):
-        raise NeedsServer("the driver cannot read its syntax")
+        raise NeedsServer("the driver cannot parse the query")
     for node in _with_definitions(query, schema):
         check_supported(node)
         if any(call.function in CLOCK_KEYWORDS for call in node.walk(tree.FunctionCall)):
-            raise NeedsServer("it reads the clock")
+            raise NeedsServer("the query reads the clock")
         if node is not query and any(True for _ in _matched(node)):
-            raise NeedsServer("a view or a generated column has a pattern")
+            raise NeedsServer("a view or a generated column uses LIKE or GLOB")
     # In apsw's SQLite build, patterns never match blobs. The server treats blobs as text.
     edits: list[Edit] = []
     for each in _matched(query):
         edits += Edit(each.start, each.start, "CAST("), Edit(each.stop, each.stop, " AS TEXT)")
     if edits and any(_NAMES_PATTERN.search(name.folded) for name in query.walk(tree.Name)):
-        raise NeedsServer("it may name a column of a subquery by a text that the edits change")
+        raise NeedsServer("rewriting LIKE or GLOB could rename a subquery column")
     return splice(statement.text, edits)
 
 

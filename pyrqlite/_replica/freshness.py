@@ -261,9 +261,11 @@ class ReplicaFreshness:
             self._warned.add(kind)
         is_first = not (self.database or self.stored or self.reader.is_damaged)
         if is_first and kind in (IS_LATE, NEEDS_DOWNLOAD):
-            logger.info("the replica %s is new. The nodes answer until it is downloaded", self.path)
+            logger.info(
+                "the replica %s is new. Reads go to the nodes until it is downloaded", self.path
+            )
             return
-        others = ", but at the level none they take it as it is" if self.is_cut_off else ""
+        others = ", except at level none, which uses the stale replica" if self.is_cut_off else ""
         logger.warning("the replica %s %s. Reads go to the nodes%s", self.path, problem, others)
 
 

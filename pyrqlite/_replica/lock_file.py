@@ -86,7 +86,7 @@ class LockFile:
         self._descriptor = open_private(self._path)
         try:
             if os.fstat(self._descriptor).st_size not in (0, _SIZE):
-                raise InterfaceError(f"{self._path} is not the lock of a replica: move it away")
+                raise InterfaceError(f"{self._path} is not a replica lock file: move or delete it")
             fcntl.flock(self._descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
             if not os.fstat(self._descriptor).st_size:
                 # Allocate the block now: on a full disk, touching a mapped hole raises SIGBUS.

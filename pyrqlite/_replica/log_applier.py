@@ -191,7 +191,8 @@ class LogApplier:
         if found and self._origin and self._replica.stored is None:
             raise InterfaceError(
                 f"{self._replica.path} is the replica of another cluster, {', '.join(self._origin.addresses)}: "
-                "give replica another path. If that cluster has moved here, delete the file"
+                "choose another path for the replica, or delete the file if the cluster's "
+                "address has changed"
             )
         return found if found is not None and found.database == self._database else None
 
@@ -355,7 +356,9 @@ class LogApplier:
             replica.record_poll(writes, progress, self._epoch, found.database, serves=serves)
         # After a restore, an up-to-date replica can appear to be behind. More polls would not help.
         is_behind = found.clock < min(self._missed_time, self._session.database.clock.latest)
-        replica.report("looks old until the next write: a backup was loaded" if is_behind else None)
+        replica.report(
+            "appears stale until the next write: a backup was loaded" if is_behind else None
+        )
         # Always leave other processes time to acquire the lock, even after a slow poll.
         return max(progress.polled_at + POLL_SECONDS - monotonic(), _CHECK_SECONDS)
 
@@ -369,10 +372,10 @@ class LogApplier:
         self._database, self._writes = 0, None
         if isinstance(error, AccessDeniedError):
             denied = AccessDeniedError(
-                f"replica needs the permissions query, execute and backup. {error}"
+                f"the replica option requires the query, execute and backup permissions. {error}"
             )
             vars(denied).update(vars(error))
-            replica.report(f"is not permitted: {error}", denied)
+            replica.report(f"was denied access to the cluster: {error}", denied)
         elif isinstance(error, InterfaceError):
             replica.report(f"cannot be used: {error}", error)
         elif isinstance(error, (NotSupportedError, DownloadLostError)):

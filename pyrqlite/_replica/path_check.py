@@ -50,7 +50,9 @@ def is_free(path: str) -> bool | None:
 def check_path(path: str) -> None:
     """Raise InterfaceError if a replica cannot be stored at `path`."""
     if not hasattr(os, "geteuid"):
-        raise InterfaceError("replica needs Linux, macOS or another Unix: leave the option out")
+        raise InterfaceError(
+            "the replica option requires Linux, macOS or another Unix: remove the option"
+        )
     try:
         with fork_barrier():
             found = is_free(path)
@@ -60,5 +62,6 @@ def check_path(path: str) -> None:
     # application.
     if found is False or (found is None and not os.path.exists(path + lock_file.SUFFIX)):
         raise InterfaceError(
-            f"{path} is not a replica, so the driver does not overwrite it: give replica another path"
+            f"{path} is not a replica, so the driver does not overwrite it: "
+            "choose another path for the replica"
         )

@@ -236,7 +236,7 @@ class ReplicaReader:
         self, connection: apsw.Connection, query: ReplicaQuery, values: Sequence[Value]
     ) -> Rows:
         if query.generation != self.generation:
-            raise NeedsServer("another thread has opened the file again, perhaps with a new schema")
+            raise NeedsServer("another thread reopened the replica, possibly with a new schema")
         if query.counts_table:
             self._is_late()
         try:
@@ -370,7 +370,7 @@ class ReplicaReader:
     def _check_schema(self, connection: apsw.Connection) -> None:
         self._until = inf
         if connection.execute("PRAGMA schema_version").get != self._schema.version:
-            raise OSError("the schema has changed, and perhaps the columns of the query")
+            raise OSError("the schema has changed, so the query's columns may differ")
         self._has_compiled = False
 
     def close_if_replaced(self) -> None:
@@ -440,7 +440,7 @@ def _call(plain: apsw.Connection, function: str, *arguments: Any) -> Any:
     marks = ",".join("?" * len(arguments))
     result = plain.execute(f'SELECT "{function}"({marks})', arguments).get
     if reads_clock(function, arguments) or not is_supported_call(function, arguments, result):
-        raise NeedsServer(f"the server may have another result of {function}() for its values")
+        raise NeedsServer(f"the server may evaluate {function}() differently for these values")
     return result
 
 

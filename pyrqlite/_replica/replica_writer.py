@@ -248,7 +248,9 @@ class ReplicaFile:
         if not found:
             self.close()
             what = "is not a replica" if found is False else "is damaged, or is not a replica"
-            raise OtherFileError(f"{what}, so the driver does not overwrite it: move it away")
+            raise OtherFileError(
+                f"{what}, so the driver does not overwrite it: move or delete the file"
+            )
         inode, *wal_inodes = self._inodes()
         if inode != self._inode:
             self.close()

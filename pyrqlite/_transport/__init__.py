@@ -163,7 +163,7 @@ def _ssl_context(
     return context
 
 
-def reason(error: BaseException, awaited: str = "answer", seconds: float | None = None) -> str:
+def reason(error: BaseException, awaited: str = "response", seconds: float | None = None) -> str:
     """Describe a network error for the user. `awaited` names what timed out, if anything."""
     import ssl
 

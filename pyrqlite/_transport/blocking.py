@@ -199,7 +199,7 @@ def _unless_cancelled(
     end = time.monotonic() + seconds
     while not is_ready(max(0.0, min(_CANCEL_INTERVAL, end - time.monotonic()))):
         if is_cancelled():
-            raise ResponseLost("the program has cancelled the request")
+            raise ResponseLost("the application cancelled the request")
         if time.monotonic() >= end:
             return False
     return True
@@ -239,7 +239,7 @@ class BlockingTransport:
                 other.close()
             if isinstance(error, NodeUnresponsive):
                 raise
-            text = reason(error, "answer", request.timeout)
+            text = reason(error, "response", request.timeout)
             raise ResponseLost(text, timed_out=is_timeout(error)) from error
         except BaseException:
             connection.reset()

@@ -39,7 +39,7 @@ class DnsLookup:
     def __init__(self, node: Node) -> None:
         self.began = time.monotonic()
         self.addresses: tuple[Address, ...] = ()
-        self.error = f"the resolver has not found {node.host} in time"
+        self.error = f"the DNS resolver timed out looking up {node.host}"
         self.done: Future[None] = Future()
         self.done.set_running_or_notify_cancel()  # so that no waiter can cancel it
         self._node = node

@@ -58,7 +58,9 @@ def _take(chunks: Iterable[bytes], download: Download) -> None:
     except LocalFailure:
         raise
     except Exception as error:  # a corrupt database can raise anything
-        raise ResponseLost(f"the copy failed: {error}; check the free disk space") from error
+        raise ResponseLost(
+            f"copying the database failed: {error}; check the free disk space"
+        ) from error
 
 
 class _OtherProcess:
@@ -156,7 +158,7 @@ class EmbeddedTransport:
         """Open the database file, or connect to the process that now owns it."""
         with self._lock:
             if self._is_closed:  # reopening would leak the file
-                raise OperationalError("the database was closed while a request ran")
+                raise OperationalError("the database was closed during a request")
             if self._server is server or self._server is None:
                 if server is not None:
                     server.close()
@@ -175,13 +177,14 @@ class EmbeddedTransport:
         try:
             return _ThisProcess(self._options, open_database(self._path, **self._settings))
         except (TypeError, ExtensionError) as error:
-            raise InterfaceError(f"the option embedded: {error}") from error
+            raise InterfaceError(f"invalid value for the embedded option: {error}") from error
         except Exception as error:  # from the operating system or SQLite
             if isinstance(error, DatabaseInUse) and error.password:
                 return _OtherProcess(self._options, error.url, error.password)
             raise OperationalError(
-                f"cannot open the database {self._path} ({reason(error)}): it has to be an SQLite file in a folder "
-                "that exists, and this process needs the right to write to both"
+                f"cannot open the database {self._path} ({reason(error)}): "
+                "it must be an SQLite file in an existing folder, "
+                "and this process needs write access to both"
             ) from error
 
     def _after_fork(self) -> None:

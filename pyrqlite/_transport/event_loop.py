@@ -136,7 +136,7 @@ class AsyncioTransport:
         while not request.has_own_socket and (other := self._take_idle(node)):
             other.close()
         if not isinstance(error, NodeUnresponsive):
-            text = reason(error, "answer", request.timeout)
+            text = reason(error, "response", request.timeout)
             raise ResponseLost(text, timed_out=is_timeout(error)) from error
         if not request.has_own_socket:
             self._limits[node].fail_waiting(str(error))
@@ -164,7 +164,7 @@ class AsyncioTransport:
         except asyncio.CancelledError as error:
             if not transport.interrupt():
                 _cancel(sending)
-                raise error from NotSent("it was cancelled before it was sent")
+                raise error from NotSent("the request was cancelled before it was sent")
             await asyncio.wait([sending])
             raise error from sending.exception()  # NotSent if the request was not sent completely
         finally:
@@ -242,7 +242,7 @@ class AsyncioTransport:
             done = await LoopTimeout(seconds, request.until).wait([working])
         except asyncio.CancelledError as error:
             _cancel(working)
-            raise error from NotSent("it was cancelled before it was sent")
+            raise error from NotSent("the request was cancelled before it was sent")
         if not done:
             _cancel(working)
             raise NotSent(f"no connection within {seconds:.3g} s")
@@ -310,7 +310,7 @@ class ConnectionLimit:
         self._waiting.append(place)
         timer = None
         if until is not None:
-            late = DeadlineExceeded("all connections were in use until the deadline was over")
+            late = DeadlineExceeded("all connections were in use until the deadline expired")
             timer = loop.call_later(until - time.monotonic(), _refuse, place, late)
         try:
             await place
@@ -319,7 +319,7 @@ class ConnectionLimit:
                 self.release()  # the slot was granted just as the task was cancelled
             place.cancel()
             if isinstance(error, asyncio.CancelledError):
-                raise error from NotSent("it was cancelled before it was sent")
+                raise error from NotSent("the request was cancelled before it was sent")
             raise
         finally:
             if timer is not None:

@@ -91,7 +91,7 @@ class ResponseParser:
                 raise
             self._response.reusable = False  # more bytes follow it
         if self._overhead > _MAX_OVERHEAD:
-            raise InvalidResponse("the headers of the answer have no end")
+            raise InvalidResponse("the response headers are too long")
         response, self._response = self._response, None
         self._is_between_responses = response is not None and response.reusable
         return response
@@ -106,7 +106,7 @@ class ResponseParser:
             raised = None if error.__context__ is handled else error.__context__
             raise raised or self._rejection or KeyboardInterrupt() from None
         except (httptools.HttpParserError, httptools.HttpParserUpgrade) as error:
-            raise InvalidResponse(f"this is not HTTP ({error}): {data[:40]!r}") from None
+            raise InvalidResponse(f"the response is not HTTP ({error}): {data[:40]!r}") from None
 
     @property
     def is_refusal(self) -> bool:
@@ -116,7 +116,7 @@ class ResponseParser:
     def end(self) -> Response:
         """Return the response at EOF. Raises InvalidResponse if it is incomplete."""
         if self._status < 200 or self._headers.keys() & {b"content-length", b"transfer-encoding"}:
-            raise InvalidResponse("the node closed the connection before its answer was complete")
+            raise InvalidResponse("the node closed the connection before its response was complete")
         return self._collect(reusable=False)
 
     def _collect(self, *, reusable: bool) -> Response:
@@ -135,7 +135,7 @@ class ResponseParser:
 
     def on_message_begin(self) -> None:
         if self._response is not None:
-            self._reject("these bytes belong to no request")
+            self._reject("unexpected data after the response")
 
     def on_header(self, name: bytes, value: bytes) -> None:
         self._headers.setdefault(name.lower(), value)
@@ -143,10 +143,10 @@ class ResponseParser:
     def on_headers_complete(self) -> None:
         self._status = self._parser.get_status_code()
         if self._status < 100 or self._status == 101:
-            self._reject(f"the status {self._status} was not expected")
+            self._reject(f"unexpected HTTP status {self._status}")
         coding = self._headers.get(b"transfer-encoding")
         if coding is not None and coding.strip().lower() != b"chunked":
-            self._reject(f"this transfer coding was not requested: {coding!r}")
+            self._reject(f"unsupported transfer coding: {coding!r}")
         if self.download is not None and self._status == 200:
             self.download.begin(None)
 

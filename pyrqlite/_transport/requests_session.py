@@ -38,8 +38,8 @@ class RequestsTransport:
     def __init__(self, options: TransportOptions, session: requests.Session) -> None:
         if options.ssl_context is not None:
             raise InterfaceError(
-                "a requests.Session makes its own TLS context: give ca_cert, client_cert and client_key, or "
-                "mount an adapter with your ssl_context on a session of your own"
+                "ssl_context cannot be used with a requests.Session: pass ca_cert, client_cert "
+                "and client_key instead, or mount an adapter that uses your ssl_context"
             )
         self._options = options
         self._session = session
@@ -77,7 +77,7 @@ class RequestsTransport:
             timed_out = isinstance(error, requests.Timeout) or isinstance(
                 innermost(error), TimeoutError
             )
-            text = reason(error, "answer", request.timeout)
+            text = reason(error, "response", request.timeout)
             raise sending_error(request, text, timed_out=timed_out) from error
         except LocationParseError as error:
             raise NotSent(str(error)) from error

@@ -32,12 +32,12 @@ class RequestKind(enum.Enum):
         needs_leader: Whether only the leader can serve the request.
     """
 
-    READ = ("a read that the leader answers", True, True)
-    ANY_NODE = ("a read at the level none, which any node answers itself", True, False)
-    AUTO = ("a read at the level auto: read replicas answer it themselves", True, False)
-    REPEATABLE_WRITE = ("a write that may be applied twice, or a dry run", True, True)
+    READ = ("a read served by the leader", True, True)
+    ANY_NODE = ("a read at level none, served by any node", True, False)
+    AUTO = ("a read at level auto, served locally by non-voters", True, False)
+    REPEATABLE_WRITE = ("an idempotent write or a dry run", True, True)
     WRITE = ("a write, a script, a commit", False, True)
-    ADMIN = ("a question about nodes, statements or the schema", True, True)
+    ADMIN = ("a query about nodes, statements or the schema", True, True)
 
     def __init__(self, meaning: str, repeatable: bool, needs_leader: bool) -> None:
         self.meaning = meaning
@@ -293,7 +293,7 @@ class NodeUnresponsive(ResponseLost):
     """The watchdog determined that the node is unresponsive rather than busy."""
 
     def __init__(self) -> None:
-        super().__init__("no answer: the node or its leader is frozen, or cut off")
+        super().__init__("no response: the node or its leader is frozen or unreachable")
 
 
 class NodeSkipped(NotSent):
@@ -331,4 +331,4 @@ def interrupt(flow: Flow[Any], io_operation: object, cause: BaseException) -> No
         flow.throw(Interrupted(sent))
     except (Interrupted, StopIteration):
         return
-    raise RuntimeError("a flow went on after an interruption")
+    raise RuntimeError("a flow continued after an interruption")

@@ -59,7 +59,7 @@ def _connect(
     addresses: tuple[Address, ...], options: TransportOptions, request: Request
 ) -> socket.socket:
     """Try each address in order, and return the first connected socket. Raises OSError."""
-    failed = OSError("its name has no address")
+    failed = OSError("the host name has no address")
     for address in addresses:
         try:
             sock = socket.socket(socket.AF_INET if len(address) == 2 else socket.AF_INET6)

@@ -114,7 +114,7 @@ def test_function_has_to_return_a_text(connect: Connect) -> None:
         return "x"
 
     for function in (later, lambda: None):
-        with pytest.raises(InterfaceError, match="has to return a str"):
+        with pytest.raises(InterfaceError, match="must return a str"):
             connect("http://app@127.0.0.1:1", password=function)
 
 

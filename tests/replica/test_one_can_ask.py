@@ -44,7 +44,7 @@ def test_a_question_starts_the_download(any_site: Site, monkeypatch: pytest.Monk
 def test_it_says_why_not(any_site: Site, io_mode: IOMode) -> None:
     status = status_of(any_site.connect(io_mode.connect))
     any_site.path.write_bytes(b"something else" * 100)
-    wait_until(lambda: "move it away" in (status.problem or ""), what="it names the problem")
+    wait_until(lambda: "move or delete" in (status.problem or ""), what="it names the problem")
     assert (status.wait(0), status.is_ready, status.age) == (False, False, None)
     any_site.path.unlink()
     assert status.wait(60)

@@ -237,13 +237,13 @@ class TestLostResponses:
 
 
 class TestReadsThatTakeTooLong:
-    SLOW = ResponseLost("no answer within 3.0 s", timed_out=True)
+    SLOW = ResponseLost("no response within 3.0 s", timed_out=True)
 
     def test_error_says_what_to_do(self) -> None:
         error = failure_of(Nodes(self.SLOW), READ)
         assert type(error) is OperationalError, "the node was reached"
-        assert "http://a:4001: no answer within 3.0 s" in str(error)
-        assert "longer `timeout`" in str(error)
+        assert "http://a:4001: no response within 3.0 s" in str(error)
+        assert "increase `timeout`" in str(error)
         assert error.node == "http://a:4001"
 
     def test_are_asked_of_one_more_node(self) -> None:
@@ -263,7 +263,7 @@ class TestNodesThatCannotBeReached:
         assert type(error) is UnreachableError
         assert all(word in str(error) for word in ("a:4001", "refused", "b:4001", "no such name"))
         assert error.node == "http://b:4001"
-        assert "Check that rqlited runs" in str(error)
+        assert "Check that rqlited is running" in str(error)
 
     def test_are_named_once(self) -> None:
         error = failure_of(Nodes(ResponseLost("reset"), ResponseLost("reset again")), READ)

@@ -51,12 +51,12 @@ class TestWrites:
         assert nodes.sent == []
         assert len(nodes.looks) == 4
         assert sorted(attempt[:2] for attempt in caught.value.attempts) == [
-            ("http://a:4001", "no answer"),
-            ("http://b:4001", "says that it does not lead"),
-            ("http://c:4001", "says that it does not lead"),
+            ("http://a:4001", "no response"),
+            ("http://b:4001", "not the leader"),
+            ("http://c:4001", "not the leader"),
         ]
-        assert "http://b:4001: says that it does not lead" in str(caught.value)
-        assert "start those that are missing" in str(caught.value)
+        assert "http://b:4001: not the leader" in str(caught.value)
+        assert "A leader needs a quorum" in str(caught.value)
 
     def test_dead_nodes_are_reported_with_the_reason(self) -> None:
         known = made()
@@ -302,7 +302,7 @@ class TestNoResponse:
         fake_cluster = FakeCluster(
             {"a": Told(silent=True), "b": Told(term=3), "c": Told(leads=True, term=3)}
         )
-        with pytest.raises(OutcomeUnknownError, match="frozen, or cut off"):
+        with pytest.raises(OutcomeUnknownError, match="frozen or unreachable"):
             self.ask(fake_cluster, WRITE, silent())
 
     def test_there_is_no_other_leader_yet(self) -> None:
@@ -331,7 +331,7 @@ class TestNoResponse:
         fake_cluster = FakeCluster(
             {"a": Told(term=3), "b": Told(term=3), "c": Told(leads=True, term=3)}
         )
-        with pytest.raises(OutcomeUnknownError, match="frozen, or cut off"):
+        with pytest.raises(OutcomeUnknownError, match="frozen or unreachable"):
             self.ask(fake_cluster, WRITE, silent(60))
 
     def test_it_leads_only_now(self) -> None:
@@ -396,7 +396,7 @@ class TestReads:
         )
         nodes = Nodes(OK, self.SILENCE, OK, together=fake_cluster.together)
         nodes.run(send_request(known, READ))
-        with pytest.raises(OperationalError, match=r"silence.*longer `timeout`"):
+        with pytest.raises(OperationalError, match=r"silence.*increase `timeout`"):
             nodes.run(send_request(known, READ))
         assert nodes.hosts == ["a", "a"]
         nodes.play(send_request(known, READ))  # others are not kept waiting

@@ -104,7 +104,7 @@ def expect_end(network: Network, cluster: Cluster, request: Request, *then: Answ
     if request is READ:
         play(network, send_request(cluster, READ), network.slow, *then)
     else:
-        with pytest.raises(OutcomeUnknownError, match="frozen, or cut off"):
+        with pytest.raises(OutcomeUnknownError, match="frozen or unreachable"):
             play(network, send_request(cluster, WRITE), network.slow)
     assert network.now - START < 10
 
@@ -161,7 +161,7 @@ def test_nobody_answers(network: Network, hosts: str) -> None:
     cluster = network.begin(hosts)
     for told in network.told.values():
         told.silent = True
-    with pytest.raises(UnreachableError, match="frozen, or cut off"):
+    with pytest.raises(UnreachableError, match="frozen or unreachable"):
         play(network, send_request(cluster, READ), network.slow)
     assert network.now - START < 10
 
@@ -169,7 +169,7 @@ def test_nobody_answers(network: Network, hosts: str) -> None:
 def test_proxy_that_swallows_each_attempt(network: Network) -> None:
     cluster = network.begin("lb")
     network.elect(is_frozen=True)
-    with pytest.raises(UnreachableError, match="frozen, or cut off"):
+    with pytest.raises(UnreachableError, match="frozen or unreachable"):
         play(network, send_request(cluster, READ), *[network.slow] * 5)
     assert network.now - START < 10
 

@@ -72,7 +72,7 @@ def test_flow_that_goes_on_is_a_bug() -> None:
 
     started = stubborn()
     io_operation = next(started)
-    with pytest.raises(RuntimeError, match="went on"):
+    with pytest.raises(RuntimeError, match="continued"):
         interrupt(started, io_operation, KeyboardInterrupt())
 
 

@@ -95,7 +95,7 @@ def test_it_says_that_waiting_is_worth_it(make: MakeTransport, name: str) -> Non
 
 def test_it_says_that_it_is_not(make: MakeTransport, name: str) -> None:
     watch = Watch(name, False)
-    with pytest.raises(NodeUnresponsive, match="frozen, or cut off"):
+    with pytest.raises(NodeUnresponsive, match="frozen or unreachable"):
         ask(make, watch, no_response)
     assert watch.calls == 1
 
