@@ -187,7 +187,7 @@ class Hooks:
     def _hooked(self, trigger: Trigger, layout: TableLayout) -> str:
         definition = trigger.definition
         if isinstance(definition, tree.Unknown):
-            raise NeedsServer(f"the driver cannot read the trigger {trigger.name}")
+            raise NeedsServer(f"the driver cannot parse the trigger {trigger.name}")
         edits = []
         if (when := definition.when) is not None:
             call, text = self._part(when, trigger, layout.table)
@@ -215,7 +215,11 @@ class Hooks:
         except NeedsServer as reason:
             return _refusal(f"{reason}, in the trigger {trigger.name}"), None
         edits = [
-            Edit(each.start - node.start, each.stop - node.start, _refusal("a trigger refuses it"))
+            Edit(
+                each.start - node.start,
+                each.stop - node.start,
+                _refusal("a trigger raises an error"),
+            )
             for each in node.walk(tree.Raise)
             if each.resolution in PARTIAL_RESOLUTIONS
         ]
@@ -299,7 +303,7 @@ def _index_lookup(layout: TableLayout, index: Index) -> _HookCall:
     """Return the lookup for a unique index with expressions, collations or a WHERE clause."""
     definition = index.definition
     if isinstance(definition, tree.Unknown):
-        raise NeedsServer(f"the driver cannot read the index {index.name}")
+        raise NeedsServer(f"the driver cannot parse the index {index.name}")
     columns = sorted(layout.table.depends_on(index))
     numbers = {name: f"?{number}" for number, name in enumerate(columns, 1)}
     conditions = []

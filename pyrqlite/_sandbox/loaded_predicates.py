@@ -232,7 +232,7 @@ class LoadedPredicates:
             else:
                 found = [operand.value(values) for operand in term]
             if float in map(type, found) and scan.layout.is_text(column):
-                raise NeedsServer("it compares a text with a REAL")  # '1.0' is not '1'
+                raise NeedsServer("it compares a TEXT column with a REAL value")  # '1.0' is not '1'
             choices.append([value for value in dict.fromkeys(found) if value is not None])
         if prod(map(len, choices)) > _MAX_PREDICATES:
             return [Predicate(name)]
@@ -255,7 +255,7 @@ class LoadedPredicates:
             if predicate.table in self.stale and [
                 *self._values_in([predicate], predicate.columns[0])
             ]:
-                raise NeedsServer("only the server has deleted the row that had its key")
+                raise NeedsServer("it reuses the key of a row that was deleted in a dry run")
             attempt.free[predicate] = None
             return True
         name = layout.name
@@ -282,9 +282,7 @@ class LoadedPredicates:
             or not {*layout.columns} - changed >= {*predicate.columns}
             or [*self._values_in([predicate], predicate.columns[0])]
         ):
-            raise NeedsServer(
-                f"only the server knows what an earlier write has done to {predicate.table}"
-            )
+            raise NeedsServer(f"an earlier write to {predicate.table} could not run locally")
 
     def look_for_next_key(self, attempt: SandboxRun, layout: TableLayout) -> None:
         """Request the rows that the sandbox needs to generate the same rowid as the server."""

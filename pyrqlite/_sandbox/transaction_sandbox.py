@@ -298,7 +298,7 @@ class TransactionSandbox:
         before = sqlite.total_changes()
         self._execute(attempt, rows)
         if not attempt.with_automatic_keys.isdisjoint(attempt.read):
-            attempt.refusal = "a trigger reads rows whose keys the server makes"
+            attempt.refusal = "a trigger reads rows with server-generated keys"
         if attempt.missing and all(map(take_if_empty, attempt.missing)):
             # A second run would find the same rows.
             self._predicates.held.update(dict.fromkeys(attempt.missing))
@@ -402,7 +402,7 @@ class TransactionSandbox:
             if any(function in each.table.pure_functions for each in attempt.plan.written):
                 self._refuse(f"{function}() may read the clock where SQLite does not allow it")
         if not supported_sql.is_supported_call(function, arguments, result):
-            self._refuse(f"the server may have another result of {function}() for its values")
+            self._refuse(f"{function}() may return a different result on the server")
         return result
 
     def _refuse(self, reason: Any, *_: Any) -> None:
@@ -421,10 +421,10 @@ class TransactionSandbox:
         is_new = name in self._predicates.made
         if (target and target.name == name) or (is_new and name not in self._predicates.stale):
             if not constraint_hooks.can_make_keys(layout, is_new=is_new):
-                self._refuse(f"the server makes the keys of {name}")
+                self._refuse(f"the server must generate the keys for {name}")
             self._need_next_key(attempt, layout)
         elif any(each.fires_on("INSERT") for each in layout.table.triggers):
-            self._refuse(f"the server makes the keys of {name}")
+            self._refuse(f"the server must generate the keys for {name}")
         else:
             attempt.with_automatic_keys |= {name}
 
@@ -450,7 +450,7 @@ class TransactionSandbox:
         self._attempt.ticks += 1
         if self._attempt.ticks <= _MAX_TICKS:
             return False
-        self._refuse("it takes long")
+        self._refuse("it takes too long to run locally")
         return True
 
     # Predicates

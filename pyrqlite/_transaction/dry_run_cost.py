@@ -31,7 +31,7 @@ class DryRunCost:
 
     def set_cause(self, statement: str, reason: object, rw_sets: ReadWriteSets) -> None:
         """Record why a statement needs a dry run."""
-        cause = f"{statement[:500]!r} needs one, because {reason}"
+        cause = f"{statement[:500]!r} needs a dry run because {reason}"
         earlier = {self._first_writes.get(table, cause) for table in rw_sets.tables} - {cause}
         self._cause = f"{cause}. Before that, {min(earlier)}" if earlier else cause
         for table in rw_sets.written:
@@ -52,8 +52,8 @@ class DryRunCost:
         self.count += 1
         if self.count == _MAX_DRY_RUNS:
             warn(
-                f"this transaction gets slower with each statement: it has needed {self.count} dry runs, and "
-                f"each sends all its earlier writes again. {self._cause}. Commit more often, or use executemany "
-                "or a pipeline",
+                f"this transaction gets slower with each statement: it has needed {self.count} "
+                f"dry runs, each of which resends all earlier writes. {self._cause}. Commit "
+                "more often, or use executemany() or a pipeline",
                 PerformanceWarning,
             )

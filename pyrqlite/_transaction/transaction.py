@@ -215,7 +215,9 @@ class Transaction:
         changed. After any error, further commits also fail.
         """
         if self._session.pipelines:
-            raise NotSupportedError("commit after the pipeline block, not inside of it")
+            raise NotSupportedError(
+                "cannot commit inside a pipeline: commit after the pipeline block"
+            )
         try:
             yield from self._commit()
         except Error as error:
@@ -224,7 +226,9 @@ class Transaction:
         except RowcountWarning:  # raised by a warnings filter after a successful commit
             raise
         except BaseException:  # a signal handler can raise any exception
-            self._stay_failed(OperationalError("the commit was interrupted: roll back"))
+            self._stay_failed(
+                OperationalError("the commit was interrupted: roll back the transaction")
+            )
             raise
 
     def _stay_failed(self, error: Error) -> None:
@@ -378,8 +382,8 @@ class Transaction:
         if joined is not None or self.log.writes:
             self.fail(
                 OperationalError(
-                    "this transaction was open at the fork, and belongs to the parent process; this process has "
-                    "applied nothing. Open a connection after the fork"
+                    "this transaction was open at the fork and belongs to the parent process, "
+                    "so the child has applied nothing. Open a new connection after forking"
                 )
             )
 
@@ -436,7 +440,9 @@ class Transaction:
         except Error:
             raise
         except BaseException:
-            self.fail(OperationalError("a statement about a savepoint was interrupted: roll back"))
+            self.fail(
+                OperationalError("a savepoint statement was interrupted: roll back the transaction")
+            )
             raise
 
     # Statements
@@ -449,12 +455,13 @@ class Transaction:
             raise self.error
         if self._status is FAILED:
             raise OperationalError(
-                f"the transaction has failed, and has to be rolled back before anything else: {self.error}"
+                "the transaction has failed and has to be rolled back before you run another "
+                f"statement: {self.error}"
             ) from self.error
         if self._status is ENDED:
             raise OperationalError(
-                "the transaction was rolled back, by another task, while this statement ran: it has no effect. "
-                "Open a connection for each task"
+                "another task rolled back the transaction while this statement was running, "
+                "so the statement has no effect. Open a connection for each task"
             )
 
     @contextmanager
@@ -533,9 +540,9 @@ class Transaction:
         if self.log.changes_schema:
             schema = self.log.schema.base  # the workspace begins without the DDL
         if schema is None:
-            raise NeedsServer("the user may not read the schema")
+            raise NeedsServer("the user lacks permission to read the schema")
         if self._session.retry_hints.has_failed_write:
-            raise NeedsServer("a write of the last transaction has failed at its commit")
+            raise NeedsServer("a write in the previous transaction failed at commit")
         if (workspace := self.workspace) is None:
             workspace = self.workspace = Workspace(self._session, self.log, schema)
         elif schema is not workspace.schema:

@@ -262,7 +262,7 @@ def test_block_that_ends_while_another_task_works_in_it(url: str) -> None:
             with pytest.raises(pyrqlite.ProgrammingError, match="another task is using"):
                 await block()
             assert not connection.in_transaction
-            with pytest.raises(pyrqlite.OperationalError, match="it has no effect"):
+            with pytest.raises(pyrqlite.OperationalError, match="has no effect"):
                 await others[0]
             await connection.execute("INSERT INTO t VALUES (4, 4)")
         assert await stored(url) == [(1, 0), (4, 4)]
@@ -307,7 +307,7 @@ def test_transaction_that_is_dropped_under_a_statement(url: str) -> None:
             ended = end()
             if ended is not None:
                 await ended
-            with pytest.raises(pyrqlite.OperationalError, match="it has no effect"):
+            with pytest.raises(pyrqlite.OperationalError, match="has no effect"):
                 await statement
         await connection.close()
 

@@ -253,7 +253,7 @@ class Write(LoggedStatement):
             error.args = (f"{error} (in a pipeline: {self.statement})",)
             return error
         lost = SerializationError(
-            "another client has written something meanwhile that this write of the transaction conflicts with "
+            "a write in this transaction conflicts with a concurrent change by another client "
             f"({error}): run the transaction again. The statement: {self.statement}",
             self.statement,
             self.rw_sets.write_set,

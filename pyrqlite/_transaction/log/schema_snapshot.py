@@ -85,5 +85,6 @@ class UsedSchema:
         """Raise SerializationError if a schema object used by the transaction has changed."""
         if self.has_changed:
             raise SerializationError(
-                "another client has changed the schema of what this transaction uses: run the transaction again"
+                "another client has changed the schema of a table or view that this "
+                "transaction uses: run the transaction again"
             )

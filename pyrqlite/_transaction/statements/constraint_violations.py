@@ -55,8 +55,8 @@ def resolve_violation(
     if "FAIL" in violation.resolutions:
         cause = error
         error = NotSupportedError(
-            f"{text}; FAIL would keep what the statement has done before this error, but rqlite has undone all of "
-            "it: use ABORT in the statement, the constraint or the trigger"
+            f"{text}; the FAIL conflict resolution is not supported, because rqlite rolls back "
+            "the whole statement: use ABORT in the statement, constraint or trigger"
         )
         error.__cause__ = cause
     if transaction is not None:

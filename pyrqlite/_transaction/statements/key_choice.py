@@ -124,8 +124,9 @@ def refuse_sequence_read(log: StatementLog, read: Plan) -> None:
         return
     if any(table and table.autoincrement for table in map(schema.table, taken)):
         raise NotSupportedError(
-            "sqlite_sequence counts reserved keys, not the rows that this transaction has inserted: use "
-            "lastrowid or RETURNING, or read it before the first INSERT"
+            "cannot read sqlite_sequence after an INSERT in this transaction, because it "
+            "includes reserved keys: use lastrowid or RETURNING, or read it before the first "
+            "INSERT"
         )
 
 

@@ -160,8 +160,9 @@ def turn_keys_off(
         known = [write.schema] if write.is_dml and write.schema is not None else schemas
         if any(_may_have_actions(write, each) for each in known):
             raise NotSupportedError(
-                "this statement needs foreign keys off for its whole transaction, but an earlier write may rely "
-                f"on their ON DELETE or ON UPDATE: commit after that one. It is: {write.statement}"
+                "this statement needs foreign keys off for the whole transaction, but an "
+                "earlier write may rely on an ON DELETE or ON UPDATE action: commit that "
+                f"write first. The earlier write: {write.statement}"
             )
     log.add_pragma(FOREIGN_KEYS_OFF)
     if session.is_migrating and session.state.foreign_keys is not False:

@@ -101,7 +101,7 @@ def try_split(
         if statement.is_dml:
             return (yield from run(statement, values))
         if statement is not split.query and not split.is_random:
-            raise NeedsServer("nodes may count its rowids differently")
+            raise NeedsServer("its rowids may differ between nodes")
         try:
             found = yield from run(statement, values)
             check_strings(found.rows)
@@ -110,7 +110,7 @@ def try_split(
                 raise NeedsServer(str(error)) from None
             raise
         if split.uses_rowid and len(found.rows) <= 1:
-            raise NeedsServer("one constant serves, and needs no rowid")
+            raise NeedsServer("it affects at most one row, so a single constant is enough")
         return found
 
     try:

@@ -99,8 +99,8 @@ def _check_possible(log: StatementLog, plan: WritePlan, rows: Rows) -> None:
     refuse_sequence_read(log, plan)
     if plan.resolution == "FAIL":
         raise NotSupportedError(
-            "OR FAIL keeps what was done before the failure, which no commit can repeat: use OR ABORT, or an "
-            "autocommit connection"
+            "OR FAIL is not supported in a transaction, because a partially applied statement "
+            "cannot be committed: use OR ABORT or an autocommit connection"
         )
     if rows:
         check_use(plan, log.provisional)

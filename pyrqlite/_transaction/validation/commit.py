@@ -329,8 +329,9 @@ def _compare_counts(log: StatementLog, results: Sequence[WireResult]) -> None:
             count = sum([result.rows_affected for result in results[start:end]])
         if count != write.rowcount and write.is_local and write.rowcount != -1:
             warn(
-                f"the transaction is committed, but a write has changed {count} rows and its rowcount was "
-                f"{write.rowcount}: check the data. The statement: {write.statement}",
+                f"the transaction is committed, but a write changed {count} rows after "
+                f"reporting a rowcount of {write.rowcount}: check the data. The statement: "
+                f"{write.statement}",
                 RowcountWarning,
             )
 

@@ -52,8 +52,8 @@ _Places = Sequence[tuple[LoggedStatement | LoggedSavepoint, slice]]
 def contention_error() -> SerializationError:
     """Build the error raised when validation cannot keep up with concurrent writes."""
     return SerializationError(
-        "other clients change what this transaction has read faster than it can be validated: run the transaction "
-        "again, or lock what it reads"
+        "other clients are changing the data faster than this transaction can validate its "
+        "reads: run the transaction again, or lock the rows that it reads"
     )
 
 
@@ -176,8 +176,8 @@ def _rerun(
     """Rerun entries in one request, compare their results, and return the logical time."""
     if log.compacted in due:
         raise SerializationError(
-            "other clients have changed tables that this transaction has read, and it has read too much to "
-            "compare: run the transaction again"
+            "other clients have changed tables that this transaction read, and it ran too "
+            "many queries to recheck them: run the transaction again"
         )
     predicates, asked = _fetches_and_statements(due)
     before, ordered = _arrange(log, asked, replays)

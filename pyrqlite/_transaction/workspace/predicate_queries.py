@@ -305,7 +305,7 @@ def _text(predicate: Predicate, result: WireResult, text: Value) -> str:
     if text is None:
         return ""
     if type(text) is not str:
-        raise NeedsServer(f"it uses too many rows of {predicate.table}, or too large ones")
+        raise NeedsServer(f"it uses too many rows of {predicate.table}, or the rows are too large")
     if "\ufffd" in text:
-        raise NeedsServer(f"a text in {predicate.table} is not valid UTF-8")
+        raise NeedsServer(f"a string in {predicate.table} is not valid UTF-8")
     return text

@@ -336,8 +336,9 @@ class Workspace:
                 if entry.is_local and entry.observed is not None:
                     if isinstance(reason, SandboxStorageError):
                         raise OperationalError(
-                            f"this transaction cannot write to the client's temporary folder ({reason}): "
-                            "free some space there, or set TMPDIR to another folder"
+                            "this transaction cannot write to the client's temporary folder "
+                            f"({reason}): free some disk space, or set TMPDIR to another "
+                            "folder"
                         ) from reason.__cause__
                     raise entry.conflict() from None  # it ran here before its rows changed
                 entry.bound_plan.refused_at = self.predicates.scale
@@ -346,7 +347,8 @@ class Workspace:
         """Return a sandbox that reflects exactly the first `_applied` entries, resetting if needed."""
         if self._is_closed:
             raise OperationalError(
-                "the transaction was rolled back, by another task, while this statement ran: it has no effect"
+                "another task rolled back the transaction while this statement was running, "
+                "so the statement has no effect. Open a connection for each task"
             )
         needs_file = self.predicates.kept.file is not None
         if self._sandbox is None or needs_file > self._sandbox.is_in_file:
@@ -422,7 +424,7 @@ class Workspace:
         attempt = self._attempt(sandbox, bound_plan, rows)
         if attempt.error is not None:  # a PRAGMA may have deferred its foreign keys
             self._extra = False
-            raise NeedsServer("it fails here, but the transaction has accepted it")
+            raise NeedsServer("an already accepted write fails in the sandbox")
         self._dependencies.add_effect(attempt)
         self._work += len(rows)
         self._applied_rows += len(rows)
@@ -505,7 +507,7 @@ class Workspace:
         """Fetch the rows for `predicates`, or just yield to other tasks if there are none."""
         # A key derived from the clock would request a new row on every run.
         if rounds > _MAX_ROUNDS:
-            raise NeedsServer("its rows lead to ever more rows")
+            raise NeedsServer("fetching its rows takes too many round trips")
         self._work = 0
         if predicates:
             yield from self.predicates.fetch(predicates)

@@ -299,7 +299,7 @@ def test_claims_and_table_locks_wait_for_each_other(
     with pytest.raises(OperationalError, match="database is locked"):
         query(one, f"{NEW} FOR UPDATE NOWAIT")
     clock.each_round = two.commit
-    with pytest.warns(PerformanceWarning, match="not by their keys"):
+    with pytest.warns(PerformanceWarning, match="lock on the whole table"):
         assert query(one, NEXT) == [(1025,)]
 
 

@@ -115,7 +115,7 @@ def test_commit_reports_another_count(one: Connection, other: Connection) -> Non
     with mock.patch.object(Dependencies, "_show"):
         assert one.execute("UPDATE part SET n = 7").rowcount == 1
         other.execute("INSERT INTO part (id) VALUES (2)")
-        with pytest.warns(RowcountWarning, match="2 rows.* was 1.*UPDATE part"):
+        with pytest.warns(RowcountWarning, match="2 rows.*rowcount of 1.*UPDATE part"):
             one.commit()
     assert not one.in_transaction
     assert other.execute("SELECT n FROM part").fetchall() == [(7,), (7,)]
