@@ -3,6 +3,11 @@
 Rows are fetched by predicate, a condition on one table, and arrive packed into a JSON string.
 Predicates that differ only in their values share a statement, so `executemany` does not need a
 statement per row. Size limits keep a broad condition from downloading a large table.
+
+In a shared statement, each query reads its values from an outer VALUES row:
+
+>>> _correlated("SELECT name FROM user WHERE id = ?")
+'SELECT name FROM user WHERE id = ifnull(_pyrqlite_keys.column1,NULL)'
 """
 
 from __future__ import annotations
@@ -154,9 +159,6 @@ def _correlated(query: str) -> str:
     """Replace a query's placeholders with references to an outer VALUES row.
 
     `ifnull` strips the column's affinity and collation, so it compares like a parameter.
-
-    >>> _correlated("SELECT name FROM user WHERE id = ?")
-    'SELECT name FROM user WHERE id = ifnull(_pyrqlite_keys.column1,NULL)'
     """
     edits = [
         Edit(each.start, each.stop, f"ifnull({_KEYS}.column{each.number},NULL)")
