@@ -1,19 +1,23 @@
-"""The planner: all that follows from the syntax tree of a statement and the schema.
+"""The planner: analyzes and rewrites a statement, given its syntax tree and the schema.
 
-Nothing here sends a request or waits for one. Start at `plan.py`, which caches the results of the other modules
-for each statement.
+This package does no network I/O. Start at `plan.py`, which caches the other modules' results for
+each statement.
 
-    plan                 `ReadPlan` and `WritePlan`: what the rest of the driver asks about a statement
-    fallback             the exceptions for "the client cannot run this; the server has to"
-    write_splitting      a write as a query, followed by a write of constants
-    keyset_pagination    a large query as a series of pages
-    provisional_values   columns that triggers fill with a time or a random number at the commit
-    replaced_builtins    functions and collations that an extension of the server has replaced
-    binding/             which tables, columns, views and triggers the names in a statement mean
+    plan                 `ReadPlan` and `WritePlan`, the planner's main interface
+    fallback             exceptions that hand a statement over to the server
+    write_splitting      splits a write into a query and a write with constant rows
+    keyset_pagination    splits a large query into pages
+    row_locks            lock names, and the queries behind SKIP LOCKED and NOWAIT
+    provisional_values   columns that triggers fill with a time or random number at commit
+    replaced_builtins    functions and collations overridden by a server extension
+    binding/             name resolution for tables, columns, views and triggers
     conflicts/           read sets and write sets
-    determinism/         rewrites that give a statement the same result on every node
-    effects/             what a write does beside its own rows: counters, foreign keys, ON CONFLICT, PRAGMAs
-    keys/                the primary keys of new rows
-    packing/             the forms in which values travel, so that they arrive exactly
-    sandboxing/          whether the client's own SQLite (the sandbox) can run a statement, and on which rows
+    determinism/         rewrites that make a statement produce the same result on every node
+    effects/             side effects of writes: counters, foreign keys, ON CONFLICT, PRAGMAs
+    keys/                primary key allocation for new rows
+    packing/             lossless JSON encoding of parameters and results
+    sandboxing/          whether the client's SQLite can run a statement, and which rows it needs
+
+In the doctests, `parse` is `_sql.statement.parse`, and `make_schema` builds a `Schema` from DDL.
+`tests/docs/test_doctests.py` provides both.
 """

@@ -1,17 +1,21 @@
-"""The exceptions which say that the client cannot run a statement, so that the server has to.
+"""Exceptions raised when a statement must run on the server instead of the client.
 
-A transaction runs its statements in the sandbox, a SQLite in the client, wherever that gives the server's
-result. The planner and the sandbox raise these exceptions where it might not. The caller then asks the server,
-or refuses the statement if that is impossible too. Without them, a guess would pass for SQLite's answer.
+A transaction runs its statements in the sandbox, a client-side SQLite database, whenever the result
+is certain to match the server's. Otherwise the planner or the sandbox raises one of these
+exceptions. The caller then sends the statement to the server, or rejects it if that is impossible
+too.
 """
 
 
 class NeedsServer(Exception):
-    """The client might not compute the server's result. The message says why, and may be shown to the user."""
+    """The client's result might differ from the server's.
+
+    The message states the reason, and may be shown to the user.
+    """
 
 
 class SandboxLost(NeedsServer):
-    """The server has to run the statement, and the sandbox no longer holds the state of the transaction."""
+    """The statement must run on the server, and the sandbox has lost the transaction's state."""
 
 
 class SandboxStorageError(SandboxLost):

@@ -1,19 +1,23 @@
-"""Keyset pagination: read a query in pages, each of which begins after the last key of the one before.
+"""Keyset pagination: read a query in pages, each starting after the previous page's last key.
 
-    SELECT name FROM star WHERE mass > ?
-    SELECT star.id, name FROM star WHERE (star.id) > (?2) AND (mass > ?1) ORDER BY star.id LIMIT ?3 OFFSET ?4
+>>> schema = make_schema("CREATE TABLE star(id INTEGER PRIMARY KEY, name, mass)")
+>>> pages = plan_pages(parse("SELECT name FROM star WHERE mass > ?"), [2], schema)
+>>> print(pages.after([500], size=100).statement.text)
+SELECT "star"."id", name FROM star WHERE ("star"."id") > (?2) AND (mass > ?1)
+ORDER BY "star"."id" LIMIT ?3 OFFSET ?4
 
-rqlite has no cursors: it sends a whole result in one response. With pages, `_engine/stream.py` can read a large
-result in bounded memory. Unlike with OFFSET, a late page costs no more than the first.
+rqlite has no server-side cursors and sends each result in a single response. Pagination lets
+`_engine/stream.py` read a large result in bounded memory. Unlike OFFSET pagination, later pages
+cost no more than the first.
 
-    rule                                               without it
-    one result row at most per row of the first table  rows would share a key, and a page could end among them
-    the key is unique, and a prefix of the order       pages would skip or repeat rows
-    NULLs in the key come first, or are impossible     `key > ?` would never find them
-    a page seeks to its key, in the query's own index  rows could change their order, or each page scan them all
+    rule                                          without it
+    joins match at most one row each              a page could end between rows with the same key
+    the key is unique and a prefix of the order   pages would skip or repeat rows
+    NULL keys sort first or cannot occur          `key > ?` would never find them
+    pages seek in the index that the query uses   row order could change, or each page would scan
 
-`plan_pages` checks the first three from the text and the schema. Only the server's query planner knows the last:
-send `PaginationPlan.checks`, and pass the results to `PaginationPlan.is_confirmed`.
+`plan_pages` checks the first three rules against the schema. The last depends on the server's query
+planner: send `PaginationPlan.checks` and pass the results to `PaginationPlan.is_confirmed`.
 """
 
 from __future__ import annotations
@@ -38,7 +42,8 @@ from pyrqlite.types import Value
 
 ALL = -1  # the LIMIT that means no limit
 _JOINS = frozenset({"INNER", "LEFT", "OUTER", "JOIN"})
-# A line of EXPLAIN QUERY PLAN for a plain loop. Each page would repeat any other work, such as a sort.
+# Matches a simple loop in EXPLAIN QUERY PLAN. Other work, such as a sort, would be repeated for
+# every page.
 _LOOP = re.compile(
     r"(?:SCAN|SEARCH) (?P<table>\S+)"
     r"(?: USING (?:(?:COVERING )?INDEX (?P<index>\S+)|(?:INTEGER )?PRIMARY KEY))?"
@@ -53,7 +58,7 @@ class PageQuery(NamedTuple):
     values: Sequence[Value]
 
     def bind(self) -> ParameterizedStatement:
-        """Return the query ready to send. Its parameters are SQLite values already, so no adapter is applied."""
+        """Bind the parameters without adapters, because they are already SQLite values."""
         statement, bound = self.statement, bind_stored(self.values)
         text = apply_templates(statement.text, statement.placeholders, bound.templates)
         return ParameterizedStatement(statement, statement.variant(text), bound.values)
@@ -66,17 +71,17 @@ class PaginationPlan:
     whole: PageQuery
     head: str  # SELECT and FROM
     condition: str
-    later_condition: str  # the WHERE of the pages after the first
-    key: Sequence[str]  # the columns of the key, as SQL
-    places: Sequence[int]  # the indexes of the key's columns in a row of a page
-    hidden: int  # the number of columns that were added for the key, at the start of a row
+    later_condition: str  # the WHERE condition for every page but the first
+    key: Sequence[str]  # the key columns, as SQL
+    places: Sequence[int]  # the positions of the key columns in a result row
+    hidden: int  # the number of key columns prepended to each row
     is_descending: bool
     limit: int
     offset: int
     definitions: Sequence[str]  # the CREATE statements that this plan depends on
 
     def after(self, key: Sequence[Value], size: int) -> PageQuery:
-        """Return the page of `size` rows after a key; after an empty key, the first page."""
+        """Return the query for `size` rows after `key`. An empty key selects the first page."""
         return self._page(key, self.is_descending, size, 0 if key else self.offset)
 
     def last_row(self) -> PageQuery:
@@ -97,24 +102,24 @@ class PaginationPlan:
         return PageQuery(parse(text), values)
 
     def key_of(self, row: Sequence[Value]) -> tuple[Value, ...]:
-        """Return the key in a row of a page."""
+        """Extract the pagination key from a result row."""
         return tuple(row[place] for place in self.places)
 
     def schema_check(self) -> WireStatement:
-        """Return a query that gives 1 if the tables and unique indexes still have the definitions of this plan."""
+        """Return a query that yields 1 if the plan's tables and unique indexes are unchanged."""
         marks, count = ",".join("?" * len(self.definitions)), len(self.definitions)
         text = f"SELECT count(*) = {count} FROM main.sqlite_schema WHERE sql IN ({marks})"
         return wire_statement(text, self.definitions)
 
     def checks(self) -> list[WireStatement]:
-        """Return the statements that ask the server whether paging is safe; see `is_confirmed`."""
+        """Return the statements that check whether pagination is safe. See `is_confirmed`."""
         queries = (self.whole.bind(), self.after([0] * len(self.key), 1000).bind())
         wire_statements = [
             wire_statement(f"EXPLAIN QUERY PLAN {each.statement.text}", each.values)
             for each in queries
         ]
         wire_statements.insert(0, self.schema_check())
-        # An extension may have aggregate functions too.
+        # Extensions may define aggregate functions that the driver does not know.
         if names := sorted(
             {call.function for call in self.whole.statement.tree.walk(tree.FunctionCall)}
         ):
@@ -128,8 +133,9 @@ class PaginationPlan:
     def is_confirmed(self, results: Sequence[WireResult]) -> bool:
         """Return whether the results of `checks` allow paging.
 
-        The schema must be unchanged, and no function an aggregate. Both the query and a page must be plain loops
-        that begin with the same table and index, and the page must seek to its key.
+        The schema must be unchanged, and the query must not call an aggregate. The original query
+        and the page query must both be simple loops that start with the same table and index, and
+        the page query must seek to its key.
         """
         if first_error(results) is not None:
             return False
@@ -144,14 +150,17 @@ class PaginationPlan:
 
 
 class _PagedTable(NamedTuple):
-    """A table of FROM."""
+    """A table in the paginated query's FROM clause."""
 
     alias: str  # folded
     table: Table
-    fixed: set[Column]  # each has to equal a constant, or a column of an earlier table
+    fixed: set[Column]  # columns constrained to equal a constant or an earlier table's column
 
     def column(self, value: tree.AstNode | None) -> Column | None:
-        """Return the column of this table that an expression is. If its name is ambiguous, the query fails."""
+        """Resolve an expression to a column of this table, or return None.
+
+        Ambiguous names need no check here, because SQLite rejects the query.
+        """
         if not isinstance(value, tree.Reference):
             return None
         is_own = value.table is None or value.table.folded == self.alias
@@ -161,7 +170,7 @@ class _PagedTable(NamedTuple):
 def plan_pages(
     statement: Statement, values: Sequence[Value], schema: Schema
 ) -> PaginationPlan | None:
-    """Return the pages of a query with these parameters; None if its form or its keys allow no paging."""
+    """Return a pagination plan, or None if the query cannot be paginated."""
     statement = _with_numbered_placeholders(statement)
     query = statement.tree
     if not isinstance(query, tree.Query) or not (select := query.select) or not select.from_:
@@ -178,7 +187,7 @@ def plan_pages(
 
 
 def _with_numbered_placeholders(statement: Statement) -> Statement:
-    """Write each placeholder as `?N`, so that a page can add some and leave others out."""
+    """Number all placeholders, so that page queries can add and omit parameters."""
     numbers = [
         Edit(each.start, each.stop, f"?{each.number}") for each in statement.placeholders.all
     ]
@@ -186,7 +195,7 @@ def _with_numbered_placeholders(statement: Statement) -> Statement:
 
 
 def _limit_and_offset(query: tree.Query, values: Sequence[Value]) -> tuple[int | None, int | None]:
-    """Return the LIMIT and the OFFSET of a query; None for one that is not a plain integer."""
+    """Return (LIMIT, OFFSET). Either value is None if it is not a plain integer."""
     if not query.limit:
         return ALL, 0
     offset = _integer(query.limit.offset, values) if query.limit.offset else 0
@@ -202,7 +211,7 @@ def _pages(
     limit: int,
     offset: int,
 ) -> PaginationPlan:
-    """Build the pages of a query for a key of its first table. The key is added to the result if that lacks it."""
+    """Build the plan for a key of the first table, adding the key to the result if needed."""
     assert select.from_ is not None
     statement, first = whole.statement, sources[0]
     names = [f"{quote_name(first.alias)}.{quote_name(column.name)}" for column in key]
@@ -242,13 +251,14 @@ def _without_start(
     key: Column,
     is_descending: bool,
 ) -> str:
-    """Return a part of a condition without the bound at which the first page starts.
+    """Return a WHERE term with its starting bound on the key removed.
 
-    Later keys are beyond it anyway. SQLite might seek to it for each page, and scan all earlier rows again.
+    The bound is redundant after the first page. If it stayed, SQLite might seek to it and rescan
+    all earlier rows for every page.
     """
 
     def is_bound(column: tree.Expression, value: tree.Expression) -> bool:
-        # A cast or a collation may compare in another order than the key has.
+        # A cast or collation may compare values in a different order from the key.
         is_plain = not any(map(value.has, (tree.Reference, tree.Cast, tree.Collate)))
         return is_plain and source.column(column) == key
 
@@ -265,12 +275,15 @@ def _without_start(
 
 
 def _is_row_by_row(query: tree.Query, select: tree.Select) -> bool:
-    """Return whether each row of the result follows from one row of FROM, unless an extension aggregates."""
+    """Return whether each result row depends on a single input row.
+
+    Aggregates defined by extensions are not detected here.
+    """
     if select.is_distinct or select.group or select.having or select.windows or sources_of(query):
         return False
     if any(map(is_aggregate, query.walk(tree.FunctionCall))):
         return False
-    # The name of such a column would show the number of its placeholder.
+    # Numbering the placeholder would change the name of an unaliased column.
     if any(each.has(tree.Parameter) and not each.alias for each in select.walk(tree.ResultColumn)):
         return False
     return not (
@@ -279,7 +292,7 @@ def _is_row_by_row(query: tree.Query, select: tree.Select) -> bool:
 
 
 def _sources(query: tree.Query, from_: tree.From, schema: Schema) -> list[_PagedTable]:
-    """Return the tables of FROM if each join finds at most one row; else []."""
+    """Return the tables in FROM, or [] unless every join matches at most one row."""
     if not all(_JOINS.issuperset(each.join) for each in from_.sources):
         return []
     entries, found = own_entries(query, schema), list[_PagedTable]()
@@ -307,7 +320,7 @@ def _fixed_columns(entry: ScopeEntry, table: Table, earlier: Sequence[ScopeEntry
 
 
 def _unique_keys(table: Table) -> Iterator[list[Column]]:
-    """Yield the keys that are unique by the collations of their columns."""
+    """Yield the keys that are unique under their columns' own collations."""
     if table.rowid_column is not None:
         yield [table.rowid_column]
     for index in table.indexes:
@@ -318,10 +331,9 @@ def _unique_keys(table: Table) -> Iterator[list[Column]]:
 
 
 def _key(query: tree.Query, select: tree.Select, source: _PagedTable) -> list[Column]:
-    """Return a unique key in whose order the query gives its rows; [] if there is none.
+    """Return a unique key that matches the query's row order, or [] if there is none.
 
-    Each page asks for the rows after the last key of the page before. That skips or
-    repeats rows unless the key is unique and a prefix of the order.
+    Pages would skip or repeat rows unless the key is unique and a prefix of the sort order.
     """
     table, fixed = source.table, source.fixed
     keys = [[each for each in key if each not in fixed] for key in _unique_keys(table)]
@@ -342,17 +354,17 @@ def _is_read_by_primary_key(source: _PagedTable) -> bool:
 
 
 def _hidden_rowid(table: Table) -> list[Column]:
-    """Return the rowid as a key; [] for a table without an index, whose rows VACUUM may renumber."""
+    """Return the rowid as a key, or [] for an unindexed table, which VACUUM may renumber."""
     if table.indexes and table.rowid_name:
         return [Column(table.rowid_name, "INTEGER", True, None, 0, 0)]
     return []
 
 
 def _row_order(query: tree.Query, select: tree.Select, source: _PagedTable) -> list[Column | None]:
-    """Return the columns that order the rows; [] if one comparison cannot continue that order."""
+    """Return the sort columns, or [] if a row-value comparison cannot express the order."""
     order: Sequence[Column | None] = []
     if not query.order:
-        # SQLite gives the rows in the order in which it stores the key.
+        # Without ORDER BY, SQLite returns rows in primary key storage order.
         if not any(key.is_descending for key in source.table.definition.walk(tree.PrimaryKey)):
             order = source.table.primary_key
     elif _has_one_direction(query):
@@ -370,14 +382,14 @@ def _is_descending(query: tree.Query) -> bool:
 
 
 def _finds_nulls(key: list[Column], table: Table, query: tree.Query) -> bool:
-    """Return whether the key has no NULL, or all its NULLs come first: `key > ?` never matches one."""
+    """Return whether NULL keys are impossible or sort first. `key > ?` never matches NULL."""
     if all(each.not_null or each is table.rowid_column for each in key):
         return True
     return len(key) == 1 and not _is_descending(query)
 
 
 def _ordered_value(term: tree.OrderingTerm, select: tree.Select) -> tree.Expression | None:
-    """Return what a term of ORDER BY means: it may be the number or the alias of a result column."""
+    """Resolve an ORDER BY term, which may be a result column's number or alias."""
     entries = [*_leading_entries(select)]
     match term.value:
         case tree.Literal(int(number)) if 0 < number <= len(entries):
@@ -390,7 +402,7 @@ def _ordered_value(term: tree.OrderingTerm, select: tree.Select) -> tree.Express
 
 
 def _leading_entries(select: tree.Select) -> Iterator[tree.ResultColumn]:
-    """Yield the entries before the first `*`, whose places are known."""
+    """Yield the result columns before the first `*`. Only their positions are known."""
     for entry in select.columns:
         if isinstance(entry, tree.Star):
             return

@@ -1,15 +1,15 @@
-"""The plan of a statement: all that follows from its text and a schema, whatever its parameters are.
+"""Statement plans: the analysis that depends on the SQL text and schema, but not on parameters.
 
-The rest of the driver asks a plan, and the plan asks the other modules of this package. Each answer is computed
-at its first use, and the schema caches the plans of statements that are likely to be repeated. Without that,
-every execution would analyse the syntax tree again, and compile the statement in the client's SQLite.
+A plan is a facade over the other modules in this package. Its properties are computed lazily, and
+the schema caches the plans of statements that are likely to be repeated. This avoids analyzing the
+syntax tree and compiling the statement on every execution.
 
-Connections share plans. So a plan holds no parameter values and no state of a connection, and sends nothing. A
-new schema gets new plans.
+Plans are shared between connections, so they do not depend on connection state and never send
+requests. A schema change produces new plans.
 
-The names of tables are *folded*: in lower case, as SQLite compares them. A *region* is a named part of the
-database, the unit of read sets and write sets. The *sandbox* is the SQLite in the client, in which a transaction
-runs its statements before the commit.
+Table names are *folded*: converted to lowercase, as SQLite does to compare them. A *conflict range*
+is a versioned part of the database; read sets and write sets consist of these ranges. The *sandbox*
+is the client-side SQLite database in which a transaction runs its statements before it commits.
 """
 
 from __future__ import annotations
@@ -82,14 +82,14 @@ from pyrqlite._sql.statement import ParameterizedStatement, Statement, Statement
 from pyrqlite.errors import NotSupportedError
 from pyrqlite.types import Value
 
-# An empty schema, whose cache holds the plans that are made without one.
+# An empty schema that caches the plans built when no schema is available.
 _NO_SCHEMA = Schema(0, False, {}, {}, {})
-_MAX_FORMS = 8  # cached rewrites of one statement; it usually has one
+_MAX_FORMS = 8  # cached rewrites per statement; most statements need only one
 _READ = StatementKind.READ
 
 
 def plan(statement: Statement, schema: Schema | None) -> ReadPlan | WritePlan:
-    """Return the plan of a statement. All but SELECT and VALUES count as writes."""
+    """Return a `ReadPlan` for SELECT and VALUES, and a `WritePlan` for any other statement."""
     kind = ReadPlan if statement.kind is _READ else WritePlan
     if not statement.recurs:
         return kind(statement, schema)
@@ -100,7 +100,7 @@ def plan(statement: Statement, schema: Schema | None) -> ReadPlan | WritePlan:
 def rw_sets_of(
     statement: Statement, rows: Sequence[Sequence[Value]], schema: Schema | None
 ) -> ReadWriteSets:
-    """Return the read set and the write set of a statement that runs once for each row of parameters."""
+    """Return the read and write sets of a statement executed once per parameter row."""
     return plan(statement, schema).rw_sets_for(rows)
 
 
@@ -113,7 +113,10 @@ class Plan:
 
     @classmethod
     def of(cls, statement: Statement, schema: Schema | None) -> Self:
-        """Return the plan of a statement, cached if it recurs. Call it on the class that fits the statement."""
+        """Return a statement's plan, which is cached if the statement is likely to be repeated.
+
+        Call this on the subclass that matches the statement.
+        """
         if not statement.recurs:
             return cls(statement, schema)
         kept: Self = (schema or _NO_SCHEMA).keep(cls, statement, schema)
@@ -125,45 +128,45 @@ class Plan:
 
     @cached_property
     def calls(self) -> VolatileCalls:
-        """The calls of clocks, random functions and change counters in the statement, without its triggers."""
+        """The statement's clock, random and change-counter calls, excluding calls in triggers."""
         return calls_in(self.statement)
 
     @cached_property
     def constants(self) -> StaticRewrite:
-        """The rewrites that give the statement the same result on every node.
+        """The rewrites that make the statement produce the same result on every node.
 
-        Raises NotSupportedError if there are none that do.
+        Raises NotSupportedError if the statement cannot be made deterministic.
         """
         return plan_constants(self.statement, self.schema)
 
     @cached_property
     def is_constant(self) -> bool:
-        """Whether the statement has the same result on every node without a rewrite.
+        """Whether the statement is deterministic without any rewriting.
 
-        Raises NotSupportedError if no rewrite can give it that.
+        Raises NotSupportedError if the statement cannot be made deterministic.
         """
         statement, calls, causes, _ = self.constants
         return statement is self.statement and not (calls.all or causes)
 
     @cached_property
     def with_bound_times(self) -> BoundTimes | None:
-        """The statement with placeholders in place of the clock; None if it needs other rewrites too."""
+        """The statement with clock reads replaced by placeholders, or None if not applicable."""
         return bind_times(self.statement, self.calls, self.schema)
 
     @cached_property
     def completed(self) -> Self | None:
-        """The plan of the statement with the DEFAULTs and guards of `constants`; None if it needs none."""
+        """The plan after applying the rewrites in `constants`, or None if nothing changes."""
         statement = self.constants.statement
         return None if statement is self.statement else self.of(statement, self.schema)
 
     @cached_property
     def rw_sets(self) -> ReadWriteSetsPlan:
-        """The tables that the statement reads and writes, and how its parameters narrow them to regions."""
+        """The tables read and written, and how parameters narrow them to conflict ranges."""
         return plan_rw_sets(self.statement, self.schema)
 
     @cached_property
     def has_complete_read_set(self) -> bool:
-        """Whether the read set has all that the result depends on, so that a commit needs no replay."""
+        """Whether the read set covers all dependencies, so that the commit needs no replay."""
         return has_complete_read_set(self.statement.tree, self.schema, self.rw_sets.wide)
 
     @cached_property
@@ -173,12 +176,12 @@ class Plan:
 
     @cached_property
     def steady_table(self) -> str | None:
-        """The folded target of a write, if it copies from no table and no trigger writes there too; else None."""
+        """The folded target table, unless the write reads tables or triggers also write to it."""
         return steady_table(self.statement.tree, self.schema, self.rw_sets.wide)
 
     @cached_property
     def shows_implicit_rowid(self) -> bool:
-        """Whether it may show a rowid that SQLite chooses only at the commit."""
+        """Whether the statement may expose an implicit rowid, which is only final at commit."""
         return shows_implicit_rowid(self.statement, self.schema, self.rw_sets.wide)
 
     @cached_property
@@ -190,11 +193,11 @@ class Plan:
 
     @cached_property
     def has_unknown_table(self) -> bool:
-        """Whether the statement writes or locks rows, and the schema lacks one of its tables."""
+        """Whether this is a write or locking read that uses a table missing from the schema."""
         if self.schema is None or not (self.statement.is_dml or self.statement.locks):
             return False
         names = self.used_names
-        if self.statement.locks:  # the `used_names` of a query have only known tables
+        if self.statement.locks:  # for a query, `used_names` lists only known tables
             root = self.statement.tree
             tables = (each.name.folded for each in root.walk(tree.TableRef) if not each.arguments)
             names = frozenset(tables) - {each.name.folded for each in root.walk(tree.CTE)}
@@ -202,15 +205,16 @@ class Plan:
 
     @cached_property
     def may_need_newer_schema(self) -> bool:
-        """Whether a transaction has to check that its cached schema is current before it runs the statement."""
+        """Whether a transaction must verify its cached schema before running the statement."""
         return self.statement.kind is StatementKind.DDL or self.has_unknown_table
 
     @cached_property
     def asserted_names(self) -> frozenset[str]:
-        """The names whose definitions must be unchanged on the server when the statement takes effect.
+        """The objects whose definitions must be unchanged when the server applies the statement.
 
-        They are `used_names` and, if foreign keys are enforced, an entry for the children of each table in which
-        it may delete rows or change keys: a new child table would change what the statement does.
+        This includes `used_names`. If foreign keys are enforced, it also has a `CHILDREN_OF` entry
+        for each table in which the statement may delete rows or change keys, because a new child
+        table would change the statement's effect.
         """
         if self.schema is None or not self.schema.enforces_foreign_keys:
             return self.used_names
@@ -223,7 +227,7 @@ class Plan:
 
     @cached_property
     def sandbox(self) -> SandboxPlan | str:
-        """How the statement runs in the sandbox; or, as a text, the reason why it cannot."""
+        """The sandbox plan, or a string explaining why the sandbox cannot run the statement."""
         if self.schema is None or not self.rw_sets.wide.has_known_tables:
             return "the driver cannot tell its tables"
         try:
@@ -249,36 +253,37 @@ class ReadPlan(Plan):
 
     @cached_property
     def columns(self) -> ResultColumns | None:
-        """Its result columns; None if only the server can tell them."""
+        """The result columns, or None if only the server can determine them."""
         return known_columns(self.statement, self.schema or _NO_SCHEMA)
 
     @cached_property
     def packed(self) -> Callable[[Statement, int | None, bool, bool], PackedRead]:
-        """`packed(sent, width, asks, long_reals)` returns the form of the query whose values arrive exactly.
+        """A cached function `packed(sent, width, asks, long_reals)` that builds a `PackedRead`.
 
-        `sent` is the statement as bound to its parameters, which may have changed its text. `width` is the
-        number of columns, if an earlier response has shown it. With a `width`, or with `asks`, the names and
-        types of the columns come from the server and not from the schema. `long_reals` is for a server whose
-        JSON rounds a REAL.
+        `sent` is the statement after parameter binding, which may change its SQL text. `width` is
+        the column count, if known from an earlier response. If `width` or `asks` is set, column
+        names and types come from the server instead of the schema. Set `long_reals` if the server's
+        JSON functions round REAL values.
         """
         return lru_cache(_MAX_FORMS)(partial(_pack, self.statement, self.columns))
 
     @cached_property
     def usual_form(self) -> PackedRead:
-        """The result of `packed` in the common case: the original text, no known width, a recent server."""
+        """The result of `packed` in the common case: unchanged SQL and a recent server."""
         return _pack(self.statement, self.columns, self.statement, None, False, False)
 
     @cached_property
     def repetition(self) -> Callable[[int, bool], str]:
-        """`repetition(width, long_reals)` returns the SQL that runs the query again, to validate its result.
+        """A cached function `repetition(width, long_reals)` that builds the validation query.
 
-        Its packing suits values of any type, since the rows may have changed by then.
+        The validation query reruns this query. It can encode values of any type, because the rows
+        may have changed in the meantime.
         """
         return lru_cache(_MAX_FORMS)(partial(_repeat, self.statement))
 
     @cached_property
     def cached_read(self) -> CachedRead | None:
-        """How the result can fill the row cache, which saves the sandbox a fetch; None if it cannot."""
+        """How to fill the row cache from the query's result, or None if that is impossible."""
         return (
             None
             if isinstance(self.sandbox, str)
@@ -287,45 +292,45 @@ class ReadPlan(Plan):
 
     @cached_property
     def locked(self) -> list[ScopeEntry]:
-        """The entries of FROM that its FOR UPDATE locks. Raises ProgrammingError for a wrong name after OF."""
+        """The FROM items that FOR UPDATE locks. Raises ProgrammingError for an unknown OF name."""
         return locked_entries(self.statement, self.schema)
 
     @cached_property
     def claim(self) -> ClaimPlan:
-        """The queries for SKIP LOCKED or NOWAIT. Raises CannotClaimError if there are none."""
+        """The queries for SKIP LOCKED or NOWAIT. Raises CannotClaimError if unsupported."""
         return ClaimPlan(self.statement, self.locked)
 
     @cached_property
     def has_unknown_calls(self) -> bool:
-        """Whether it may call a function that the driver does not know. Such a function may write."""
+        """Whether the query may call an unknown function, which could write to the database."""
         root = self.statement.tree
         calls = root.walk(tree.FunctionCall)
         return root.has(tree.Unknown) or any(call.function not in FUNCTIONS for call in calls)
 
     @cached_property
     def counts_objects(self) -> bool:
-        """Whether it counts rows of sqlite_schema, and reads nothing else."""
+        """Whether the query calls count() and reads only sqlite_schema."""
         if self.rw_sets.wide.tables not in ({"sqlite_master"}, {"sqlite_schema"}):
             return False
         return any(call.function == "count" for call in self.statement.tree.walk(tree.FunctionCall))
 
     @cached_property
     def is_ordered(self) -> bool:
-        """Whether validation has to compare the order of the rows too."""
+        """Whether validation must also compare row order."""
         return promises_order(self.statement, self.schema) and not self.calls.is_random
 
 
 class WritePlan(Plan):
-    """The plan of an INSERT, REPLACE, UPDATE or DELETE, or of another statement that may change something."""
+    """The plan of an INSERT, REPLACE, UPDATE, DELETE or any other statement that may write."""
 
-    # A cache for `_database/writes/autocommit.py`: the `WriteForm` of the request that carries this write.
+    # The `WriteForm` for this write's request, cached by `_database/writes/autocommit.py`.
     form: Any = None
-    # For the same module: the values of the last run with RETURNING, if that has found no row.
+    # Set by the same module: the last execution's parameters, if its RETURNING produced no rows.
     idle_values: tuple[object, ...] | None = None
 
     @cached_property
     def keys(self) -> UnkeyedInsert | None:
-        """How the driver can pass the keys of the new rows of an INSERT; None if it cannot, or need not."""
+        """The INSERT rewritten to accept driver-assigned keys, or None if not applicable."""
         return unkeyed_insert(self.statement, self.schema) if self.schema else None
 
     @cached_property
@@ -335,25 +340,26 @@ class WritePlan(Plan):
 
     @cached_property
     def with_key(self) -> Callable[[int, str], WritePlan]:
-        """`with_key(place, sql)` returns the plan of the INSERT with `sql` as the key of its first row.
+        """A cached function `with_key(place, sql)` that plans the INSERT with a computed key.
 
-        `place` is the index of the key in a row.
+        The expression `sql` becomes the first row's key. `place` is the key's index in the row.
         """
         return lru_cache(_MAX_FORMS)(partial(_with_key, self.statement, self.schema))
 
     @cached_property
     def returning(self) -> PackedReturning:
-        """How the rows of RETURNING are packed, so that their values arrive exactly.
+        """The RETURNING clause, rewritten to encode its values losslessly.
 
-        If the target is a view, the caller first has to put it into `schema.described`.
+        If the target is a view, the caller must first add the view to `schema.described`.
         """
         return pack_returning(self.statement, self.schema)
 
     @cached_property
     def without_returning(self) -> WritePlan | None:
-        """The plan without RETURNING, if that clause shows only the rowid of one new row; else None.
+        """The plan with a redundant RETURNING clause removed, or None if the clause is needed.
 
-        Every response has the last rowid anyway.
+        The clause is redundant if it returns only the rowid of a single new row, because the
+        response already includes the last rowid.
         """
         counts, statement = self.counts, self.statement
         if (
@@ -366,12 +372,12 @@ class WritePlan(Plan):
 
     @cached_property
     def capture(self) -> Capture | None:
-        """How triggers can collect the rows that RETURNING shows; None if they cannot."""
+        """The triggers that capture the RETURNING rows, or None if they cannot be captured."""
         return plan_capture(self.statement, self.schema)
 
     @cached_property
     def probe(self) -> SplitWrite | None:
-        """A split whose query finds the rows that an UPDATE or DELETE would change; None if there is none."""
+        """A split write whose query finds the rows that an UPDATE or DELETE affects, or None."""
         if self.schema is None or isinstance(self.statement.tree, tree.Insert):
             return None
         try:
@@ -381,40 +387,40 @@ class WritePlan(Plan):
 
     @cached_property
     def is_packable(self) -> bool:
-        """Whether many rows of values can travel as one JSON text."""
+        """Whether many parameter rows can be sent as one JSON string."""
         return is_packable(self.statement) and has_independent_rows(self.statement, self.schema)
 
     @cached_property
     def makes_rowid(self) -> bool:
-        """Whether the last rowid in the server's response is that of a row which this statement has inserted."""
+        """Whether the last rowid in the response belongs to a row inserted by this statement."""
         return makes_rowid(self.statement, self.schema)
 
     @cached_property
     def counts(self) -> CounterEffects:
-        """What the row count of the write implies for `last_insert_rowid()`, `changes()` and `total_changes()`."""
+        """The write's effect on `last_insert_rowid()`, `changes()` and `total_changes()`."""
         return plan_counts(self.statement, self.schema)
 
     @cached_property
     def appended_table(self) -> str | None:
-        """The folded name of the table, if each inserted row gets the next implicit rowid; else None."""
+        """The folded table name if every inserted row gets the next implicit rowid, or None."""
         return appended_table(self.statement, self.schema)
 
     @cached_property
     def resolution(self) -> str:
-        """The word after INSERT OR, or UPDATE OR; empty if there is none."""
+        """The statement's conflict resolution, such as "IGNORE", or an empty string."""
         return resolution(self.statement)
 
     def changed_columns(self) -> dict[str, frozenset[str] | None]:
-        """Return the tables whose rows it may change, with the columns that it may set; None for all."""
+        """Map each written table to the columns that may be set. None means all columns."""
         if self.schema is None or self.statement.kind is not StatementKind.WRITE:
             return {}
         return changed_columns(self.statement.tree, self.schema, self.rw_sets.wide.written)
 
     def is_certain(self, *, has_own_keys: bool) -> bool:
-        """Return whether every successful run has the same result, so that the result needs no validation.
+        """Return whether every successful execution has the same result, needing no validation.
 
-        `has_own_keys` says that SQLite chooses no key that the program sees, as when the driver has passed the
-        keys.
+        Set `has_own_keys` if the application sees no SQLite-generated keys, for example because the
+        driver supplied them.
         """
         insert = self.statement.tree
         if self.schema is None or not isinstance(insert, tree.Insert):
@@ -424,11 +430,11 @@ class WritePlan(Plan):
 
     @cached_property
     def split(self) -> SplitWrite | None:
-        """The write as a query and a write of constants; None if that is impossible or gains nothing.
+        """The write split into a query and a constant write, or None if that does not help.
 
-        There are two reasons to split. Each row needs a random value of its own, which all nodes must agree on.
-        Or the sandbox refuses the write only because the order of rows matters, so that a split may save dry
-        runs.
+        Splitting helps in two cases. It lets each row have its own random value, which is the same
+        on all nodes. It also avoids a dry run when the sandbox rejects a write only because row
+        order matters.
         """
         node, schema = self.statement.tree, self.schema
         if schema is None or not isinstance(node, tree.Write) or _has_given_rows(node, schema):
@@ -437,7 +443,7 @@ class WritePlan(Plan):
         if not (is_random or self.sandbox == ORDER_OF_ROWS):
             return None
         try:
-            # The query has to choose the same rows, and compute the same times, as the write would.
+            # The query must select the same rows and compute the same times as the write.
             same = guard_computed_times(break_ties(self.statement, schema, by_rowid=False), schema)
             split = SplitWrite(same, schema, draws=True)
         except (NeedsServer, NotSupportedError):
@@ -447,22 +453,22 @@ class WritePlan(Plan):
         )
 
     def _may_be_random_for_rows(self) -> bool:
-        """Return whether the write may need another random value for each row."""
+        """Return whether the write may need a different random value for each row."""
         try:
             return self.constants.counts_rows
         except NotSupportedError:
-            # If a split does not help, planning the write of constants raises this again.
+            # If splitting does not help, planning the constant write raises this error again.
             return True
 
     @cached_property
     def copies_rows(self) -> bool:
-        """Whether it inserts the rows of a query."""
+        """Whether the statement is an INSERT ... SELECT."""
         node = self.statement.tree
         return isinstance(node, tree.Insert) and node.query is not None
 
 
 def _has_given_rows(write: tree.Write, schema: Schema) -> bool:
-    """Return whether a write lists its rows, or gives the key of its only row. A split gains nothing then."""
+    """Return whether a write lists its rows or targets one row by key, so needs no split."""
     if isinstance(write, tree.Insert):
         return write.query is None or constant_rows(write) is not None
     if write.has(tree.From):

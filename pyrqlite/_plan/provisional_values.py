@@ -1,14 +1,15 @@
-"""Find the columns that get their final values only at the commit, and keep programs from relying on them.
+"""Track columns whose values are not final until commit, and guard against their use.
 
-The commit runs all writes of a transaction again, with their triggers. If a trigger stores the time or a random
-number, the value that the transaction has seen until then is *provisional*: the commit stores another one.
+The commit reruns the transaction's writes, including their triggers. If a trigger stores the
+current time or a random number, the value visible inside the transaction is *provisional*: the
+commit stores a different value.
 
-    rule                                       without it
-    a query or RETURNING that shows it warns   the program would silently hold a value that is never stored
-    any other use is refused                   a write could do something else at the commit than it reported
+    rule                                    without it
+    warn if a query or RETURNING reads it   the application would hold a value that is never stored
+    reject any other use                    a write's committed effect could differ from its result
 
-Provisional values are tracked by column, not by row. So a statement that reads only older rows is treated in the
-same way.
+Provisional values are tracked per column, so these rules also apply to statements that read only
+unmodified rows.
 """
 
 from __future__ import annotations
@@ -27,12 +28,12 @@ from pyrqlite._sql.statement import Statement
 from pyrqlite._sql.volatile_functions import Volatility, sources_of
 from pyrqlite.errors import NotSupportedError, ProvisionalValueWarning, warn
 
-# A table and its column, both folded.
+# (table name, column name), both folded.
 ColumnName = tuple[str, str]
 
 
 def provisional_columns(plan: Plan, earlier: frozenset[ColumnName]) -> frozenset[ColumnName]:
-    """Return the columns that are provisional after a write: the `earlier` ones, and those its triggers add."""
+    """Return `earlier` plus the columns that this write's triggers make provisional."""
     write, schema = plan.statement, plan.schema
     if schema is None or not isinstance(write.tree, tree.Write):
         return earlier
@@ -43,12 +44,12 @@ def provisional_columns(plan: Plan, earlier: frozenset[ColumnName]) -> frozenset
 def _after_triggers(
     write: Statement, schema: Schema, earlier: frozenset[ColumnName]
 ) -> frozenset[ColumnName]:
-    """Add the columns that the triggers of a write fill from a clock, a random source or a provisional column."""
+    """Add the columns that triggers fill from a clock, random source or provisional column."""
     names, found = {column for _, column in earlier}, {*earlier}
     for step in (step for each in reach(write, schema).triggers for step in writes_of(each)):
         if (table := schema.table(step.target.name.folded)) is None:
             continue
-        # A subquery or a view may pass a provisional value on under any name.
+        # A subquery or view may expose a provisional value under a different name.
         sources: list[tree.AstNode] = [*step.walk(tree.Query)]
         sources += [view.definition for view in views_in(sources, schema)]
         copies = any(names & names_in(each) for each in sources)
@@ -67,7 +68,7 @@ def _after_triggers(
 
 
 def check_use(plan: Plan, provisional: frozenset[ColumnName]) -> None:
-    """Warn if a statement shows a provisional column. Raise NotSupportedError for any other use."""
+    """Warn if a statement returns a provisional column; raise NotSupportedError on other uses."""
     node = plan.statement.tree
     if not (provisional and plan.schema):
         return
@@ -91,7 +92,7 @@ def check_use(plan: Plan, provisional: frozenset[ColumnName]) -> None:
 
 
 def _values(step: tree.Write, table: Table) -> Iterator[tuple[str, tree.AstNode | None]]:
-    """Yield each column that a write sets, with its expression, or with None if `SELECT *` hides that."""
+    """Yield (column, expression) for each column set. The expression is None for `SELECT *`."""
     for assignment in step.walk(tree.Assignment):
         yield from ((name.folded, assignment.value) for name in assignment.columns)
     for column in table.definition.walk(tree.ColumnDefinition):

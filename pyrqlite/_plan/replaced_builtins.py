@@ -1,7 +1,7 @@
-"""Find the statements that use a built-in function or collation which an extension of the server has replaced.
+"""Detect uses of built-in functions and collations that a server extension overrides.
 
-An extension may redefine `lower()`, LIKE or NOCASE, for example. The client's SQLite still has the originals. So
-it would run such a statement without an error, and might return something else than the server.
+An extension may redefine `lower()`, LIKE or NOCASE, for example. The client's SQLite still has the
+originals, so it could silently return a different result from the server.
 """
 
 from __future__ import annotations
@@ -12,9 +12,10 @@ from pyrqlite._sql.schema import Schema
 
 
 def used_override(plan: Plan, overridden: frozenset[str]) -> str | None:
-    """Return one of the `overridden` names that a statement may use; None if it uses none.
+    """Return a name from `overridden` that the statement may use, or None.
 
-    Uses in the definitions of its tables, indexes, views and triggers count too. The names are in lower case.
+    This also searches the definitions of the statement's tables, indexes, views and triggers. Names
+    are lowercase.
     """
     if not overridden or plan.schema is None:
         return None
@@ -34,7 +35,7 @@ def _operations_of(schema: Schema, name: str) -> set[str]:
 
 
 def operations_in(root: tree.AstNode) -> set[str]:
-    """Return the functions, operators and collations in a node, folded."""
+    """Return the folded names of the functions, operators and collations in a syntax tree."""
     found = set()
     for node in root.walk(tree.AstNode):
         match node:

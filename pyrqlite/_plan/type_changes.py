@@ -1,8 +1,8 @@
 """SQL that converts a column's values when a migration changes its type.
 
-SQLite's CAST never fails: `CAST('2024-05-06' AS DATETIME)` is 2024, and `CAST('n/a' AS INTEGER)` is 0
-(https://www.sqlite.org/lang_expr.html#castexpr). Each template here converts the value `{0}`, or yields NULL if
-the new type cannot represent it.
+SQLite's CAST never fails: `CAST('2024-05-06' AS DATETIME)` is 2024, and `CAST('n/a' AS INTEGER)` is
+0 (https://www.sqlite.org/lang_expr.html#castexpr). Each template here converts the value `{0}`, or
+yields NULL if the new type cannot represent it.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ _BOOLEAN_WORD = (
 
 
 def _with_microseconds(function: str, dot: int) -> str:
-    """Return a template for `time` or `datetime` that keeps the fraction at position `dot`, as six digits."""
+    """Return a `time` or `datetime` template that keeps six fractional digits after `dot`."""
     zone = f"ltrim(substr({{0}}, {dot + 1}), '0123456789')"
     digits = f"substr({{0}}, {dot + 1}, length({{0}}) - length({zone}) - {dot})"
     return (
@@ -83,17 +83,17 @@ def conversion_sql(
     condition: str | None = None,
     zero_fraction: bool = True,
 ) -> str:
-    """Return an expression that converts a column, and fails its statement for an inconvertible value.
+    """Return SQL that converts a column, and aborts the statement on an inconvertible value.
 
     Args:
         column: The quoted column name.
         source: The old type family, or None if it is unknown.
-        target: The new type family: text, binary, integer, number, boolean, date, datetime, time, duration (in
-            microseconds), uuid or json.
+        target: The new type family: text, binary, integer, number, boolean, date, datetime, time,
+            duration (in microseconds), uuid or json.
         label: The column's name in the error message.
         condition: SQL that must also be true for each value other than NULL.
-        zero_fraction: Whether whole seconds end in `.000000`. Times are compared as strings, so this must match
-            the framework's format.
+        zero_fraction: Whether whole seconds end in `.000000`. Times are compared as strings, so
+            this must match the framework's format.
     """
     value = _BY_PAIR.get((source or "", target), _BY_TARGET[target]).format(column)
     if target in ("datetime", "time") and not zero_fraction:

@@ -1,21 +1,22 @@
-"""Split a write into a query that finds its rows, and a *write of constants* that lists them.
+"""Split a write into a query that computes its rows and a *constant write* that lists them.
 
-    UPDATE t SET a = f(b) WHERE w       SELECT t.id, f(b) FROM t WHERE w
-                                        UPDATE t SET a = r.column2 FROM (VALUES ...) AS r WHERE t.id = r.column1
-    DELETE FROM t WHERE w               SELECT t.id FROM t WHERE w
-                                        DELETE FROM t WHERE t.id IN (...)
-    INSERT INTO t q                     q
-                                        INSERT INTO t VALUES ...
+>>> schema = make_schema("CREATE TABLE t(id INTEGER PRIMARY KEY, a, b)")
+>>> split = SplitWrite(parse("UPDATE t SET a = f(b) WHERE b > 0"), schema)
+>>> print(split.query.text)
+SELECT t."id", f(b) FROM t WHERE b > 0
+>>> write, values = split.write([], found=[(7, "x")], width=2)
+>>> print(write.text, values)
+UPDATE t SET "a" = ? WHERE t."id" = ? ['x', 7]
 
-Every node runs each write by itself. So without a split, a write could not give each row a random value of its
-own, nor use a TEMP table or a Python function, which only the client has. The query keeps the program's text,
-and may use tables and functions that the schema lacks. The callers run both halves; this module builds them.
+Each node executes writes independently, so an unsplit write cannot use per-row random values or
+client-side objects (TEMP tables, Python functions). The query keeps the application's SQL, and may
+use objects missing from the schema. This module builds both statements; the caller runs them.
 
-    rule                                            without it
-    one write for all rows                          foreign keys, checked after each statement, could fail halfway
-    rows are found by a declared key, if possible   nodes with different implicit rowids would change other rows
-    SET must not read the write's own changes       the query would compute it from the rows as they were before
-    JSON must not reach a function that nests it    the constant, now a plain text, would be quoted instead
+    rule                                       without it
+    write all rows in one statement            foreign key checks could fail halfway
+    prefer a declared key to the rowid         nodes with different rowids would change other rows
+    SET must not read the write's changes      the query would compute values from the old rows
+    JSON must not reach a nesting function     the value, now a plain string, would be quoted
 """
 
 from __future__ import annotations
@@ -46,28 +47,28 @@ from pyrqlite._sql.volatile_functions import Volatility, sources_of
 from pyrqlite.types import Value
 
 _MAX_VALUES = 32_766  # SQLite's limit on the parameters of one statement
-# More rows travel as one JSON text: to parse their placeholders would take longer than the write.
+# Larger row sets are sent as JSON: parsing their placeholders would take longer than the write.
 _MAX_LISTED_ROWS = 2000
-_MAX_RECURRING_ROWS = 8  # a write of more rows is not worth a place in the statement cache
+_MAX_RECURRING_ROWS = 8  # larger writes are not worth keeping in the statement cache
 _DRAWN_FUNCTIONS = FUNCTIONS | {"random", "randomblob"}
-# These functions nest an argument that is marked as JSON, and quote any other text.
+# These functions nest arguments that have the JSON subtype, and quote other strings.
 _NESTING = words(
     "json_array json_group_array json_group_object json_insert json_object json_quote json_replace json_set"
 )
 
 
 class NullInKey(NeedsServer):
-    """A row has NULL in its key, so no comparison finds it. The caller can try again with `SplitWrite.by_rowid`."""
+    """A row's key contains NULL, so `=` cannot match it. Retry with `SplitWrite.by_rowid`."""
 
 
 class SqlFragment(NamedTuple):
-    """A piece of SQL in which each placeholder is a plain `?`, so that pieces can be joined in any order."""
+    """An SQL fragment with only `?` placeholders, so that fragments can be joined in any order."""
 
     text: str = ""
-    numbers: tuple[int, ...] = ()  # the number of each placeholder in the program's statement
+    numbers: tuple[int, ...] = ()  # each placeholder's number in the original statement
 
     def pick(self, values: Row) -> list[Value]:
-        """Return the parameters of this piece, given those of the program's statement."""
+        """Select this fragment's parameters from the original statement's parameters."""
         return [values[number - 1] for number in self.numbers]
 
 
@@ -80,11 +81,11 @@ def _join(parts: Iterable[SqlFragment | str], separator: str = " ") -> SqlFragme
 
 
 class SplitWrite:
-    """A write as two statements: `query`, and the result of `write` for the rows of that query.
+    """A write in two steps: run `query`, then pass its rows to `write` to build the write.
 
-    The constructor raises NeedsServer if the write cannot be split. `views` are the connection's TEMP views.
-    With `draws`, the client computes the random values that depend on no row, which keeps the query repeatable
-    for validation. With `by_rowid`, rows are found by their rowids even if the table has a key.
+    The constructor raises NeedsServer if the write cannot be split. `views` are the connection's
+    TEMP views. With `draws`, the client generates row-independent random values, which keeps the
+    query repeatable for validation. `by_rowid` identifies rows by rowid even if there is a key.
     """
 
     def __init__(
@@ -101,16 +102,16 @@ class SplitWrite:
             raise NeedsServer("the driver cannot read its syntax")
         self.statement, self.schema, self._write, self._draws = statement, schema, write, draws
         self._views = views
-        # The columns that identify a row of an UPDATE or DELETE. They are the first columns of the query.
+        # The columns that identify an updated or deleted row. The query returns them first.
         self.key: Sequence[str] = ()
-        # If true, SET may read what the write has changed in earlier rows, so a split is right for one row only.
+        # True if SET may read changes to earlier rows, so the split is valid for only one row.
         self.allows_one_row = False
-        # The entries of SET: a column, and its value unless that is in the query.
+        # The SET assignments as (column, value). The value is None if the query computes it.
         self._assigned: list[tuple[str, SqlFragment | None]] = []
         self._sets_unique = False
-        # The expressions that the client computes, by their places in a row. The query has NULL there.
+        # Expressions computed by the client, by column position. The query returns NULL for them.
         self._drawn: dict[int, SqlFragment] = {}
-        # The random DEFAULTs that an INSERT leaves out, by their columns. The client computes them too.
+        # Random DEFAULTs of omitted columns, by column name. The client computes these too.
         self._defaults: dict[str, SqlFragment] = {}
         if isinstance(write, tree.Insert):
             self._query = self._query_of_insert(write)
@@ -126,27 +127,27 @@ class SplitWrite:
 
     @property
     def is_random(self) -> bool:
-        """Whether its rows depend on a random source."""
+        """Whether the written rows depend on a random source."""
         return bool(
             self._drawn or self._defaults or sources_of(self.query.tree) & Volatility.RANDOM
         )
 
     @cached_property
     def is_of_values(self) -> bool:
-        """Whether it inserts VALUES that read no table. Its write of constants then always has the same text."""
+        """Whether this inserts VALUES without reading a table, so the write's SQL never varies."""
         rows = self._write.rows if isinstance(self._write, tree.Insert) else ()
         size = len(rows) * len(rows[0].items) if rows else 0
         return 0 < size <= _MAX_LISTED_ROWS and not self.query.tree.has(tree.TableRef)
 
     @property
     def uses_rowid(self) -> bool:
-        """Whether it finds its rows by an implicit rowid, which may differ between nodes."""
+        """Whether rows are identified by an implicit rowid, which may differ between nodes."""
         table = self.schema.table(self._write.target.name.folded)
         return table is not None and any(map(table.is_rowid, self.key))
 
     @cached_property
     def by_rowid(self) -> SplitWrite:
-        """A split of the same write that finds its rows by their rowids."""
+        """The same split, but identifying rows by rowid."""
         return SplitWrite(
             self.statement, self.schema, self._views, draws=self._draws, by_rowid=True
         )
@@ -154,11 +155,11 @@ class SplitWrite:
     # The query
 
     def query_values(self, values: Row) -> list[Value]:
-        """Return the values of `query`, given those of the statement."""
+        """Select the parameters for `query` from the original statement's parameters."""
         return self._query.pick(values)
 
     def _span(self, start: int, stop: int, edits: Sequence[Edit] = ()) -> SqlFragment:
-        """Return `text[start:stop]` of the statement with `edits` applied, less the placeholders they replace."""
+        """Return `text[start:stop]` with `edits` applied, dropping any replaced placeholders."""
         inside = [
             each
             for each in self.statement.placeholders.all
@@ -200,7 +201,7 @@ class SplitWrite:
         columns: list[SqlFragment | str] = [*self._key_columns]
         tables: list[SqlFragment | str] = [self._part(write.target)]
         if write.target.name.schema is None and write.target.name.folded in _cte_names(write):
-            tables = [_join(["main.", *tables], "")]  # in a query, the common table would hide it
+            tables = [_join(["main.", *tables], "")]  # in a query, the CTE would shadow the table
         if isinstance(write, tree.Update):
             self._add_assignments(write, columns)
             self._sets_unique = next(changes_of(write)).may_set(table.unique_columns)
@@ -228,7 +229,7 @@ class SplitWrite:
         return [f"{owner}.{quote_name(name)}" for name in self.key]
 
     def _sources(self, clause: tree.From) -> SqlFragment:
-        """Return the FROM of an UPDATE, in parentheses if a join would otherwise include the target table."""
+        """Return the UPDATE's FROM items, parenthesized if a join would include the target."""
         sources = self._span(clause.sources[0].start, clause.stop)
         if any(
             each.using or {"RIGHT", "FULL", "NATURAL"} & {*each.join} for each in clause.sources
@@ -252,7 +253,7 @@ class SplitWrite:
                 self._assigned.append((column, None))
 
     def _values_of(self, assignment: tree.Assignment) -> Sequence[tree.Expression | SqlFragment]:
-        """Return a value for each column of an entry of SET."""
+        """Return one value for each column in a SET assignment."""
         width = len(assignment.columns)
         match tree.unwrap(assignment.value):
             case _ if width == 1:
@@ -260,7 +261,7 @@ class SplitWrite:
             case tree.Parentheses(items) if len(items) == width:
                 return items
             case tree.Subquery() as row if not sources_of(row) & Volatility.RANDOM:
-                # Each column runs it again. It is materialized, so that each has the same plan and the same row.
+                # The subquery runs once per column. MATERIALIZED makes each run pick the same row.
                 names = [f"column{number}" for number in range(1, width + 1)]
                 head = f"(WITH _pyrqlite_row({', '.join(names)}) AS MATERIALIZED"
                 tails = (f"SELECT {name} FROM _pyrqlite_row)" for name in names)
@@ -270,13 +271,13 @@ class SplitWrite:
     # Random values
 
     def _draw(self, place: int, value: tree.Expression) -> bool:
-        """Leave an expression to the client if it is random and needs no row, and return whether it was left."""
+        """Mark a random, row-independent expression for the client. Return True if marked."""
         if self._draws and sources_of(value) == Volatility.RANDOM and _needs_no_row(value):
             self._drawn[place] = self._part(value)
         return place in self._drawn
 
     def _with_drawn(self, values: Row, found: Sequence[Row], width: int) -> Sequence[Row]:
-        """Return the rows of the query with their random values filled in, and random DEFAULTs appended."""
+        """Fill in the random values in the query's rows, and append random DEFAULTs."""
         parts = self._drawn | dict(enumerate(self._defaults.values(), width))
         sqlite = empty_copy("UTF-8").connection
         import apsw
@@ -293,7 +294,7 @@ class SplitWrite:
         return rows
 
     def size_query(self, width: int, max_rows: int) -> str:
-        """Return a query for the number of rows of `query` and their bytes. It stops after `max_rows + 1` rows."""
+        """Return SQL for the row count and byte size of `query`, up to `max_rows + 1` rows."""
         names = [f"column{number}" for number in range(1, width + 1)]
         size = join_terms("+", (f"total(octet_length({name}))" for name in names))
         return (
@@ -303,25 +304,24 @@ class SplitWrite:
 
     @property
     def width(self) -> int:
-        """The number of columns of `query`. The statement must be valid, and the schema must have its table."""
+        """The column count of `query`. Requires a valid statement on a known table."""
         if isinstance(self._write, tree.Insert):
             return len(
                 inserted_columns(self._write, self.schema.tables[self._write.target.name.folded])
             )
         return len(self.key) + sum(value is None for _, value in self._assigned)
 
-    # The write of constants
+    # The constant write
 
     def write(
         self, values: Row, found: Sequence[Row], width: int, *, packs_reals: bool = True
     ) -> tuple[Statement, list[Value]]:
-        """Return the write of constants and its parameters, for the rows that the query has `found`.
+        """Return the constant write and its parameters, given the query's rows in `found`.
 
-        `values` are the parameters of the program's statement, and `width` is the number of columns of the
-        query. `packs_reals` says whether the server reads a REAL in JSON exactly.
+        `values` are the original statement's parameters, and `width` is the query's column count.
+        `packs_reals` indicates whether the server parses REAL values in JSON exactly.
 
-        Raises NeedsServer if no write of constants is equivalent for these rows, and NullInKey if a key has a
-        NULL.
+        Raises NeedsServer if no constant write is equivalent, or NullInKey if a key contains NULL.
         """
         if size := len(self.key):
             if any(None in row[:size] for row in found):
@@ -379,7 +379,7 @@ class SplitWrite:
         bound, entries = head.pick(values), []
         cells = [f"{CONSTANT_ROWS}.column{number}" for number in range(1, width + 1)]
         is_single = rows.length <= 1 and not rows.is_packed
-        given = rows.values or [None] * width  # no row has NULL for its key
+        given = rows.values or [None] * width  # a NULL key matches no row
         place = len(keys)
         for column, constant in self._assigned:
             if constant is not None:
@@ -392,7 +392,7 @@ class SplitWrite:
         if is_single:
             clauses = "WHERE " + join_terms(" AND ", (f"{key} = ?" for key in keys))
         elif width > len(keys) or self._sets_unique:
-            # This form changes rows in the order of the table.
+            # This form updates rows in table order.
             terms = (f"{key} = {cell}" for key, cell in zip(keys, cells, strict=False))
             clauses = f"FROM {rows.source} WHERE {join_terms(' AND ', terms)}"
         elif width == 1 and not rows.is_packed:
@@ -405,13 +405,13 @@ class SplitWrite:
 
     @cached_property
     def _ends(self) -> tuple[SqlFragment, SqlFragment]:
-        """The SQL that the write of constants keeps from the original: before its rows, and after them."""
+        """The original SQL that precedes and follows the rows in the constant write."""
         write, target = self._write, self._write.target
         kept: list[tree.AstNode] = [*write.upserts] if isinstance(write, tree.Insert) else []
         tail = [*map(self._part, kept)]
         if (returning := write.returning) is not None:
             kept.append(returning)
-            # SQLite names a result after its text, in which the placeholders change.
+            # Keep column names stable: SQLite derives them from the SQL, including placeholders.
             aliases = [
                 Edit(each.stop, each.stop, f" AS {quote_name(each.label)}")
                 for each in returning.columns
@@ -429,7 +429,7 @@ class SplitWrite:
 
 
 class _ConstantRows(NamedTuple):
-    """The rows of a write of constants."""
+    """The rows of a constant write, as a subquery and its parameters."""
 
     query: str  # with the columns column1, column2 and so on
     values: list[Value]
@@ -442,7 +442,7 @@ class _ConstantRows(NamedTuple):
 
 
 def _key_of(table: Table, schema: Schema, *, by_rowid: bool) -> Sequence[str]:
-    """Return the columns that identify a row. Implicit rowids may differ between nodes, so they come last."""
+    """Return the columns that identify a row. An implicit rowid is the last resort."""
     required = {
         fold(each.name) for each in table.columns if each.not_null or each is table.rowid_column
     }
@@ -454,7 +454,6 @@ def _key_of(table: Table, schema: Schema, *, by_rowid: bool) -> Sequence[str]:
 
 
 def _cte_names(write: tree.Write) -> set[str]:
-    """Return the folded names of the common table expressions of a write."""
     return {each.name.folded for each in write.with_.tables} if write.with_ else set()
 
 
@@ -476,7 +475,7 @@ def _is_constant(value: tree.Expression) -> bool:
 
 
 def _free_columns(query: tree.Query) -> list[tuple[int, tree.ResultColumn]]:
-    """Return the result columns that affect neither which rows a query has nor their order, with their indexes."""
+    """Return (index, column) for result columns that affect neither row selection nor order."""
     select = query.select
     if select is None or select.is_distinct or select.group:
         return []
@@ -492,7 +491,7 @@ def _free_columns(query: tree.Query) -> list[tuple[int, tree.ResultColumn]]:
 
 
 def _passes_json(write: tree.Write, schema: Schema) -> bool:
-    """Return whether a new value may be JSON, and reach a function that treats JSON differently from a text.
+    """Return whether a written JSON value may reach a function that nests JSON arguments.
 
     SQLite marks the results of JSON functions with a subtype, which a constant lacks.
     """
@@ -517,7 +516,7 @@ def _passes_json(write: tree.Write, schema: Schema) -> bool:
 def _sees_own_changes(
     update: tree.Update, table: Table, schema: Schema, views: Sequence[View]
 ) -> bool:
-    """Return whether a value of SET may depend on what the statement has done for an earlier row."""
+    """Return whether a SET value may depend on the statement's changes to earlier rows."""
     values: list[tree.AstNode] = [e.value for e in update.assignments if not _is_constant(e.value)]
     [own] = changes_of(update)
     others = side_effects(schema, own)
@@ -537,7 +536,7 @@ def _sees_own_changes(
 def _subqueries_of(
     values: Sequence[tree.AstNode], update: tree.Update, schema: Schema
 ) -> list[tree.AstNode]:
-    """Return the values of SET that have a subquery, with the WITH clause and the views that they use."""
+    """Return the SET values that contain subqueries, plus the CTEs and views they use."""
     queries: list[tree.AstNode] = [each for each in values if has_subquery(each)]
     if update.with_ and any(relations_in(each) & _cte_names(update) for each in queries):
         queries.append(update.with_)
@@ -547,9 +546,9 @@ def _subqueries_of(
 def _queries_see_changes(
     queries: Sequence[tree.AstNode], own: TableChange, others: Sequence[TableChange], schema: Schema
 ) -> bool:
-    """Return whether a subquery may read a column that the UPDATE (`own`) or its side effects change."""
+    """Return whether a subquery may read changes made by the UPDATE or its side effects."""
     read = set[str]().union(*map(relations_in, queries))
-    # A virtual table may show the rows of any other.
+    # A virtual table may expose rows from any other table.
     if any(each and each.kind == "virtual" for each in map(schema.table, read)):
         read |= {own.table}
     return any(
@@ -565,7 +564,7 @@ def _row_may_have_changed(
     others: Sequence[TableChange],
     schema: Schema,
 ) -> bool:
-    """Return whether SET reads a row that may have been changed or replaced before the UPDATE reaches it."""
+    """Return whether SET reads a row that may change before the UPDATE reaches it."""
     of_row = [each for each in values if each.has(tree.Reference)]
     if not of_row:
         return False
@@ -580,7 +579,7 @@ def _row_may_have_changed(
 def _may_read(
     nodes: Sequence[tree.AstNode], table: Table | None, columns: frozenset[str] | None
 ) -> bool:
-    """Return whether SQL may read one of these columns of a table. None stands for inserted or deleted rows."""
+    """Return whether `nodes` may read any of `columns`. None means that whole rows changed."""
     if table is None or columns is None:
         return True
     for node in (each for root in nodes for each in root.walk(tree.AstNode)):

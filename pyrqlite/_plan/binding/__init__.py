@@ -1,12 +1,12 @@
 """Name resolution: which tables, columns, views and triggers a statement refers to.
 
-used_tables          the tables that it reads and writes, as SQLite reports them when it compiles it
-cascades             the further writes of triggers, foreign keys and REPLACE, derived from syntax trees
-where_terms          the equalities in WHERE and ON that limit the rows of each table
-column_values        the values that an INSERT or UPDATE gives to columns
-result_columns       the names and types of the columns of a query, and the SQL that packs their values
-statement_shape      small questions that need no schema
+used_tables          the tables read and written, as reported by SQLite's authorizer
+cascades             indirect writes by triggers, foreign keys and REPLACE, from syntax trees
+where_terms          the equality conditions in WHERE and ON that restrict each table
+column_values        the values that an INSERT or UPDATE assigns to columns
+result_columns       result column names and types, and the SQL that encodes their values
+statement_shape      syntactic checks that need no schema
 schema_copy          an empty copy of the server's schema in the client's SQLite
-lazy_schema_copy     the filling of such a copy on demand
+lazy_schema_copy     creates objects in that copy on demand
 system_table_names   the names and definitions of the driver's own tables
 """

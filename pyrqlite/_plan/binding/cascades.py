@@ -1,11 +1,10 @@
-"""Find all that a write may lead to: the writes of triggers and foreign keys, and the deletions of REPLACE.
+"""Find a write's indirect changes: trigger writes, foreign key actions and REPLACE deletions.
 
-A statement names one table, but may change many. An analysis that looked at its text alone would miss their
-constraints and triggers.
+A statement targets one table but may change many, each with its own constraints and triggers.
 
-This module follows the syntax trees in the schema. Unlike `used_tables`, it needs no statement that SQLite can
-compile, and it knows the conflict resolution of each change. It does not evaluate conditions, so it may report
-changes that never happen.
+This module walks the schema's syntax trees. Unlike `used_tables`, it does not require SQLite to
+compile the statement, and it tracks each change's conflict resolution. It does not evaluate
+conditions, so it may report changes that never happen.
 """
 
 from __future__ import annotations
@@ -22,25 +21,28 @@ from pyrqlite._sql.statement import Statement
 
 
 class TableChange(NamedTuple):
-    """What a write, or the action of a foreign key, does to a table. Names are folded."""
+    """A change to one table by a write or a foreign key action. Names are folded."""
 
     table: str
     event: str  # INSERT, UPDATE, DELETE
     resolution: str = (
-        ""  # such as REPLACE; overrides those of constraints and of its triggers' writes
+        ""  # such as REPLACE; overrides the resolutions declared in constraints and triggers
     )
-    columns: frozenset[str] | None = None  # that an UPDATE sets; None for any
-    fires_triggers: bool = True  # the deletions of REPLACE do so only with recursive triggers
+    columns: frozenset[str] | None = None  # the columns an UPDATE sets; None means any
+    fires_triggers: bool = True  # REPLACE deletions fire triggers only with recursive_triggers
 
     def may_set(self, columns: Iterable[str]) -> bool:
-        """Return whether it may give a value to one of these columns."""
+        """Return whether this change may assign any of `columns`."""
         return self.event != "DELETE" and (
             self.columns is None or not self.columns.isdisjoint(columns)
         )
 
 
 def changes_of(write: tree.Write, outer_resolution: str = "") -> Iterator[TableChange]:
-    """Yield what a write does itself. In a trigger, `outer_resolution` is that of the change which has fired it."""
+    """Yield a write's direct changes.
+
+    For a write inside a trigger, `outer_resolution` is the firing statement's conflict resolution.
+    """
     table, chosen = write.target.name.folded, outer_resolution or write.resolution
     columns = frozenset(
         name.folded for each in write.walk(tree.Assignment) for name in each.columns
@@ -59,8 +61,8 @@ def changes_of(write: tree.Write, outer_resolution: str = "") -> Iterator[TableC
 def own_changes(statement: Statement, schema: Schema) -> list[TableChange]:
     """Return the changes that a statement makes directly.
 
-    If it is not a write that the grammar knows, assume every kind of change to every table and view that it
-    names.
+    If the statement was not parsed as a write, assume that it inserts, updates and deletes in every
+    table and view it mentions.
     """
     if isinstance(statement.tree, tree.Write):
         return [*changes_of(statement.tree)]
@@ -73,12 +75,12 @@ def own_changes(statement: Statement, schema: Schema) -> list[TableChange]:
 
 
 def consequences(schema: Schema, changes: Iterable[TableChange]) -> list[TableChange]:
-    """Return these changes, and all that they may lead to."""
+    """Return `changes` plus all the changes they may cause, transitively."""
     return reachable(changes, partial(_caused_by, schema))
 
 
 def side_effects(schema: Schema, change: TableChange) -> list[TableChange]:
-    """Return all that a change may lead to. That includes the change itself only if something causes it again."""
+    """Return the changes that `change` may cause. It is included itself only if it recurs."""
     return consequences(schema, _caused_by(schema, change))
 
 
@@ -97,7 +99,7 @@ def _caused_by(schema: Schema, change: TableChange) -> Iterator[TableChange]:
 
 
 def actions_after(schema: Schema, change: TableChange) -> Iterator[tuple[str, ForeignKey, str]]:
-    """Yield the enforced foreign keys whose parents a change may remove, each with its table and its action."""
+    """Yield (child table, key, action) for enforced foreign keys that may lose a parent row."""
     references = schema.references.get(change.table, ()) if schema.enforces_foreign_keys else ()
     for child in {name for name, _ in references}:
         for key in schema.tables[child].foreign_keys:
@@ -115,13 +117,13 @@ def fired_by(schema: Schema, change: TableChange) -> Iterator[Trigger]:
 
 
 def writes_of(trigger: Trigger) -> list[tree.Write]:
-    """Return the writes of a trigger in their order; none if the grammar does not know it."""
+    """Return a trigger's writes in order, or [] if the trigger could not be parsed."""
     body = trigger.definition.body if isinstance(trigger.definition, tree.CreateTrigger) else []
     return [each for each in body if isinstance(each, tree.Write)]
 
 
 def may_replace(schema: Schema, change: TableChange) -> bool:
-    """Return whether a change may delete the rows that it conflicts with, by REPLACE."""
+    """Return whether a change may delete conflicting rows through REPLACE."""
     table = schema.tables.get(change.table)
     if table is None or change.event == "DELETE":
         return False
@@ -137,14 +139,14 @@ def may_replace(schema: Schema, change: TableChange) -> bool:
 
 
 def action_of(schema: Schema, key: ForeignKey, change: TableChange) -> str:
-    """Return the ON DELETE or ON UPDATE action that a change sets off in a foreign key; empty if there is none."""
+    """Return the ON DELETE or ON UPDATE action that a change invokes, or an empty string."""
     if not may_remove_parent(schema, key, change):
         return ""
     return key.on_delete if change.event == "DELETE" else key.on_update
 
 
 def may_remove_parent(schema: Schema, key: ForeignKey, change: TableChange) -> bool:
-    """Return whether a change may delete a row that a foreign key refers to, or give it another key."""
+    """Return whether a change may delete a foreign key's parent row or modify its key."""
     parent = schema.tables.get(key.parent)
     if parent is None or key.parent != change.table:
         return False
@@ -154,7 +156,7 @@ def may_remove_parent(schema: Schema, key: ForeignKey, change: TableChange) -> b
 
 
 def may_remove(table: Table, columns: Sequence[str], change: TableChange) -> bool:
-    """Return whether a change to this table may delete a row, or change its values in these columns."""
+    """Return whether a change may delete a row from `table` or modify any of `columns`."""
     if change.event != "UPDATE":
         return change.event == "DELETE"
     is_generated = any(each.generated and fold(each.name) in columns for each in table.columns)

@@ -1,8 +1,8 @@
-"""Find the values that a statement gives to columns, and the names that it uses.
+"""Find the values that a statement assigns to columns, and the names it uses.
 
-A placeholder or a simple literal is an `Operand`: the driver knows its value without running the statement. From
-operands the planner can tell which keys a write touches. Without them, it would have to assume the whole table.
-Any other expression is reported as unknown, and never evaluated here.
+An `Operand` is a placeholder or simple literal, whose value is known without running the statement.
+Operands let the planner determine which keys a write touches, instead of assuming the whole table.
+Other expressions are reported as unknown and never evaluated here.
 """
 
 from __future__ import annotations
@@ -19,24 +19,24 @@ from pyrqlite.types import Value
 class Operand(NamedTuple):
     """A value that the driver knows before the statement runs."""
 
-    number: int | None  # of a placeholder; None for a literal
+    number: int | None  # the placeholder number; None for a literal
     literal: Value = None
 
     def value(self, values: Sequence[Value]) -> Value:
-        """Return its value, given the values of the statement."""
+        """Return the operand's value, given the statement's parameters."""
         return self.literal if self.number is None else values[self.number - 1]
 
 
 NULL = Operand(None)
-# The alias of the list of rows in a split write (`_plan/write_splitting.py`). In an UPDATE or DELETE, each
-# row begins with a key, and no two have the same.
+# Alias for the row list in a split write (`_plan/write_splitting.py`). In an UPDATE or DELETE, each
+# row starts with a distinct key.
 CONSTANT_ROWS = "_pyrqlite_rows"
-# New values by folded names of columns; None for one that SQLite has to compute.
+# Maps folded column names to new values. None means that SQLite must compute the value.
 Cells = Mapping[str, Operand | None]
 
 
 def operand_of(expression: tree.AstNode) -> Operand | None:
-    """Return a placeholder, an integer, a text or NULL as an operand; None for any other expression."""
+    """Convert a placeholder, integer, string or NULL to an operand. Otherwise return None."""
     match expression:
         case tree.Parameter(number):
             return Operand(number)
@@ -48,7 +48,7 @@ def operand_of(expression: tree.AstNode) -> Operand | None:
 
 
 def column_of(expression: tree.Expression, table: Table, alias: str) -> Column | None:
-    """Return the column of the table that an expression is, or None. `alias` is the table's folded name there."""
+    """Resolve an expression to a column of `table` (folded alias: `alias`), or return None."""
     match tree.unwrap(expression):
         case tree.Reference(None, owner, name) if owner is None or owner.folded == alias:
             return table.rowid_column if table.is_rowid(name.text) else table.column(name.text)
@@ -56,7 +56,7 @@ def column_of(expression: tree.Expression, table: Table, alias: str) -> Column |
 
 
 def inserted_rows(insert: tree.Insert, table: Table) -> Sequence[Cells] | None:
-    """Return the rows of an INSERT, with the DEFAULT of each missing column.
+    """Return an INSERT's rows, with DEFAULTs filled in for omitted columns.
 
     Return None unless the statement either inserts exactly these rows or fails.
     """
@@ -64,7 +64,7 @@ def inserted_rows(insert: tree.Insert, table: Table) -> Sequence[Cells] | None:
         return None
     defaults = {fold(column.name): _default(column, table) for column in table.insertable}
     columns = tuple(defaults) if insert.columns is None else insert.columns.folded
-    # If a column is listed twice, also as the rowid, SQLite ignores one of the values.
+    # If a column is listed twice, possibly under a rowid alias, SQLite ignores one value.
     if len({*columns}) < len(columns) or any(map(table.is_rowid, columns)):
         return None
     if any(len(row.items) != len(columns) for row in insert.rows):
@@ -81,7 +81,7 @@ def _default(column: Column, table: Table) -> Operand | None:
 
 
 def assigned_cells(update: tree.Update, table: Table) -> Cells | None:
-    """Return the values that an UPDATE sets; None if it has OR, or sets a row value or the rowid."""
+    """Return an UPDATE's assignments, or None if it uses UPDATE OR, row values or sets rowid."""
     if update.resolution:
         return None
     cells = {}
@@ -95,9 +95,9 @@ def assigned_cells(update: tree.Update, table: Table) -> Cells | None:
 
 
 def constant_rows(write: tree.AstNode) -> tree.Query | None:
-    """Return the subquery that lists the rows of a write of constants; None if the write has none.
+    """Return the subquery that lists a split write's rows, or None for any other write.
 
-    `_plan/write_splitting.py` makes such writes, and marks that entry of FROM with the alias `CONSTANT_ROWS`.
+    `_plan/write_splitting.py` marks this subquery with the alias `CONSTANT_ROWS`.
     """
     for source in write.walk(tree.Source):
         match source:
@@ -108,7 +108,7 @@ def constant_rows(write: tree.AstNode) -> tree.Query | None:
 
 
 def has_subquery(node: tree.AstNode) -> bool:
-    """Return whether a node contains a query. WITH has one, and `IN t` is one too."""
+    """Return whether a node contains a subquery, including CTEs and `IN table`."""
     return any(
         isinstance(each, tree.Subquery)
         or (isinstance(each, tree.In) and isinstance(each.among, tree.TableRef))
@@ -122,7 +122,7 @@ def names_in(node: tree.AstNode) -> set[str]:
 
 
 def uses_implicit_rowid(node: tree.AstNode | None, table: Table) -> bool:
-    """Return whether a node may use a rowid for which the table declares no column.
+    """Return whether a node may use the rowid of a table without an INTEGER PRIMARY KEY.
 
     The implicit rowid of a new row depends on all other rows of its table.
     """

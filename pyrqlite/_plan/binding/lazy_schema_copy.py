@@ -1,13 +1,13 @@
-"""Create the objects of the server's schema in the client's SQLite only when a statement needs them.
+"""Copy the server's schema objects into the client's SQLite on demand.
 
-A full copy of 300 tables takes 70 ms, while a statement usually needs a few.
+Copying 300 tables takes 70 ms, and most statements need only a few tables.
 
-    rule                                           without it
-    call `allow_writes` before a write             SQLite would silently skip the foreign keys of missing children
-    tables keep the server's order                 the actions of foreign keys would run in another order
-    call `recreate` after a rollback             objects created since the savepoint would be missing
+    rule                                 without it
+    call `allow_writes` before a write   SQLite would skip foreign keys in missing child tables
+    keep the server's table order        foreign key actions would run in a different order
+    call `recreate` after a rollback     objects created since the savepoint would be missing
 
-A missing table or parent is less dangerous than a missing child: SQLite reports it as an error.
+Missing child tables are the main risk, because SQLite raises an error for other missing tables.
 """
 
 from __future__ import annotations
@@ -22,7 +22,8 @@ from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.planner_statistics import Statistics
 from pyrqlite._sql.schema import INTERNAL_PREFIX, Schema, SchemaObject, reachable
 
-# A view that takes the rowid 1 in sqlite_schema. So SQLite gives no object a rowid that `_put_in_order` may need.
+# A view that occupies rowid 1 in sqlite_schema, so that SQLite never assigns the negative rowids
+# used by `_put_in_order`.
 PLACEHOLDER = f"{INTERNAL_PREFIX}placeholder"
 _SEQUENCES = "sqlite_sequence"
 # Creates the statistics tables if necessary, and makes the query planner read them.
@@ -32,15 +33,16 @@ _LOAD_STATISTICS = "ANALYZE sqlite_schema"
 class LazySchemaCopy:
     """Fills an empty `SchemaCopy` on demand.
 
-    Its methods take folded names. They ignore a name that is no table or view, so a caller may pass all names in
-    a statement.
+    Methods take folded names and ignore any that are not tables or views, so callers can pass every
+    name in a statement.
     """
 
     def __init__(
         self, schema: Schema, copy: SchemaCopy, statistics: Statistics | None = None
     ) -> None:
         self._schema, self._copy, self._statistics = schema, copy, statistics
-        # The tables and views, in order. Each was made with its indexes and triggers. DDL may have dropped some.
+        # The tables and views created so far (with their indexes and triggers), in order. DDL may
+        # have dropped some since.
         self.made: dict[str, None] = {}
         self.readable: set[str] = set()
         self.writable: set[str] = set()
@@ -50,7 +52,7 @@ class LazySchemaCopy:
             copy.connection.execute(_LOAD_STATISTICS)
 
     def allow_reads(self, names: Iterable[str]) -> None:
-        """Create what is needed to query these tables and views, and to load rows into them."""
+        """Create the objects needed to query these tables and views and to load their rows."""
         schema = self._schema
         known = (name for name in names if name in schema.objects and name not in self.readable)
         found = reachable(known, self._sources)
@@ -59,9 +61,9 @@ class LazySchemaCopy:
         self.readable.update(found)
 
     def allow_writes(self, names: Iterable[str]) -> None:
-        """Create what is needed to write to these tables and views, such as their child tables.
+        """Create the objects needed to write to these tables and views, such as child tables.
 
-        The tables that their triggers and foreign keys write in turn only become readable.
+        Tables written indirectly, by triggers or foreign keys, are only made readable.
         """
         for name in names:
             if name not in self.writable:
@@ -71,14 +73,14 @@ class LazySchemaCopy:
                 self.writable.add(name)
 
     def allow_ddl(self, ddl: tree.AstNode) -> None:
-        """Create all that a DDL statement may use or change. Objects created later are then unaffected by it."""
+        """Create every object that a DDL statement may use or change, before it runs."""
         schema, names = self._schema, names_in(ddl)
         names |= {schema.owners[name] for name in names & schema.owners.keys()}
         match ddl:
-            case tree.Drop("table"):  # it deletes the rows first
+            case tree.Drop("table"):  # DROP TABLE deletes the rows first
                 self.allow_writes(reachable([ddl.name.folded], self._written_with))
             case tree.AlterTable() if ddl.action != "ADD COLUMN":
-                # SQLite checks all views and triggers, and changes a name wherever it is.
+                # SQLite checks all views and triggers, and updates references to a renamed object.
                 self.allow_writes([ddl.name.folded, *schema.triggers])
                 names.update(schema.views)
             case tree.Unknown():
@@ -86,15 +88,15 @@ class LazySchemaCopy:
         self.allow_reads(sorted(names))
 
     def recreate(self, count: int) -> None:
-        """Create again what a rollback has removed: all but the first `count` entries of `made`."""
+        """Recreate the objects in `made` from index `count` on, after a rollback removed them."""
         if count < len(self.made):
             self._create([*self.made][count:])
 
     def _sources(self, name: str) -> Iterable[str]:
-        """Return the other tables and views without which a name cannot be read."""
+        """Return the other tables and views required to read `name`."""
         schema = self._schema
         table = schema.tables.get(name)
-        if name == _SEQUENCES:  # SQLite makes it with the first such table
+        if name == _SEQUENCES:  # SQLite creates it with the first AUTOINCREMENT table
             owners = (other for other, each in schema.tables.items() if each.autoincrement)
             return [next(owners, name)]
         if table is not None and table.kind == "shadow":
@@ -114,7 +116,7 @@ class LazySchemaCopy:
         schema = self._schema
         new = [name for name in names if name in schema.objects and name not in self.made]
         if any(table.kind != "table" for table in filter(None, map(schema.tables.get, new))):
-            # A virtual table makes its shadow tables.
+            # Creating a virtual table also creates its shadow tables.
             new += (
                 name
                 for name, table in schema.tables.items()
@@ -147,16 +149,16 @@ class LazySchemaCopy:
 
     @cached_property
     def _rowids(self) -> dict[str, int]:
-        """A distinct negative rowid in sqlite_schema for each table and view, in the server's order.
+        """A distinct negative sqlite_schema rowid for each table and view, in server order.
 
-        Their `place` will not do: after DDL in a sandbox, two tables may have the same.
+        `SchemaObject.place` is unsuitable because it may not be unique after DDL in a sandbox.
         """
         objects = self._schema.objects
         names = sorted(objects, key=lambda name: objects[name][0].place)
         return {name: rowid for rowid, name in enumerate(names, -len(names))}
 
     def _put_in_order(self, tables: Iterable[SchemaObject]) -> None:
-        """Give tables the order that they have on the server. The actions of their foreign keys run in it."""
+        """Reorder tables to match the server, because foreign key actions run in table order."""
         sqlite = self._copy.connection
         sqlite.pragma("writable_schema", True)
         sqlite.executemany(
@@ -164,6 +166,7 @@ class LazySchemaCopy:
             [(self._rowids[fold(each.name)], each.name) for each in tables],
             can_cache=False,
         )
-        sqlite.pragma("writable_schema", "RESET")  # SQLite reads the definitions again
-        # The reset also makes SQLite forget that a rollback has to undo DDL. Some new DDL reminds it.
+        sqlite.pragma("writable_schema", "RESET")  # makes SQLite reload the schema
+        # The reset also clears SQLite's record that a rollback must undo DDL. Run dummy DDL to
+        # restore it.
         sqlite.execute(f"CREATE VIEW {PLACEHOLDER}2 AS SELECT 1; DROP VIEW {PLACEHOLDER}2")

@@ -1,14 +1,22 @@
-"""Derive the result columns of a query from its text and the schema: names, declared types and packings.
+"""Derive a query's result column names, declared types and encodings from the schema.
 
-rqlite's JSON does not carry every SQLite value exactly. So the driver wraps each column in a *packing*, SQL that
-encodes its value without loss. The response then describes the wrapped columns, and not the program's. Without
-this module, the server would have to describe the original query too, each time.
+rqlite's JSON cannot represent every SQLite value exactly, so the driver wraps each column in a
+*packing*: an SQL expression that encodes the value losslessly. The response then describes the
+wrapped columns instead of the originals. Deriving the original names and types here saves asking
+the server on every execution.
 
-Where a name or a type is not certain, the functions return None and the server is asked. The rewritten query
-returns the schema version, which shows whether the names came from an outdated schema.
+If a name or type is uncertain, these functions return None and the driver asks the server. The
+rewritten query also returns the schema version, to detect a stale schema cache.
 
-The module also builds the faster forms for a lookup by key, `ByKey` and `ManyKeys`. `_plan/packing` has the
-general form, and decodes the responses.
+`_plan/packing` builds the general form of the query and decodes responses. This module builds two
+faster forms for key lookups, `ByKey` and `ManyKeys`:
+
+>>> schema = make_schema("CREATE TABLE t(id INTEGER PRIMARY KEY, a)")
+>>> query = parse("SELECT a FROM t WHERE id = ?")
+>>> print(known_columns(query, schema).by_key.query(query.text))
+SELECT schema_version FROM pragma_schema_version UNION ALL
+SELECT json_array(CASE typeof("a") WHEN 'blob' THEN json_array(hex("a")) ELSE "a" END) FROM t
+WHERE id = ?
 """
 
 from __future__ import annotations
@@ -25,7 +33,7 @@ from pyrqlite._sql.text_edits import Edit, splice
 
 
 def _by_type(cases: str) -> str:
-    """Return the packing with these WHEN clauses. Values of other types travel as they are."""
+    """Build a packing from WHEN clauses on the value's type. Other types pass through."""
     return f"CASE typeof({{0}}) {cases} ELSE {{0}} END"
 
 
@@ -37,16 +45,17 @@ _HEX_CASES = "WHEN 'text' THEN json_array(hex({0}),hex('a')) " + _STORED_CASES
 #
 # An integer or NULL.
 PLAIN = "{0}"
-# A stored value: no function has made it, so SQLite does not take a text for JSON. A list of one marks a blob.
+# A stored value, which never has the JSON subtype. A blob is encoded as a one-element list.
 STORED = _by_type(_STORED_CASES)
-# Any value: `||''` removes the mark by which SQLite takes a text for JSON.
+# Any value. `||''` removes the JSON subtype from a string.
 EXACT = _by_type(_EXACT_CASES)
-# Any value, for texts that may be invalid UTF-8: they travel as hex too, with a letter that shows the encoding.
+# Any value, including invalid UTF-8. Strings are sent as hex, along with hex('a') to identify the
+# database encoding.
 HEX = _by_type(_HEX_CASES)
 
-# A REAL, for a SQLite that writes only 15 digits into JSON. printf() writes enough of them, but beyond about 1e100
-# and 1e-80 the last ones are wrong. Such a number is scaled by a power of two, which loses nothing, and travels
-# as a list of its digits and the exponent.
+# A REAL, for SQLite versions that write only 15 digits to JSON. printf() writes enough digits, but
+# the last few are wrong above about 1e100 and below 1e-80. Such numbers are scaled losslessly by a
+# power of two and sent as [digits, exponent].
 _LONG_REAL = (
     "json(CASE"
     """ WHEN abs({0})>1e230 THEN printf('["%!0.20g",1024]',{0}/{k}/{k}/{k}/{k})"""
@@ -62,7 +71,7 @@ _WITH_LONG_REALS = {PLAIN: PLAIN} | {
 
 _VERSION_QUERY = "SELECT schema_version FROM pragma_schema_version"
 SCHEMA_VERSION = f"({_VERSION_QUERY})"
-# SQLite's limits on the columns of a result and the arguments of a function. The schema version takes a column.
+# SQLite's limits on result columns and function arguments. The schema version uses one column.
 _MAX_COLUMNS, MAX_ARGUMENTS = 2000, 100
 
 
@@ -72,24 +81,25 @@ def with_long_reals(packing: str) -> str:
 
 
 class ResultColumns(NamedTuple):
-    """What the driver knows of a result before it sends the query."""
+    """Result metadata that is known before the query is sent."""
 
     described: list[tuple[str, str]]  # names and declared types
     packings: tuple[str, ...]  # for each column, the SQL that packs a value
-    schema_version: int | None  # of the schema that this was derived from; None if it needed none
+    schema_version: int | None  # the version this was derived from; None if no schema was needed
     by_key: ByKey | None  # the faster form, if the query finds a row by its key
 
 
 class ByKey(NamedTuple):
-    """The form of a lookup by key: it returns the schema version, then a JSON array for each row.
+    """A rewritten key lookup that returns the schema version, then one JSON array per row.
 
-    For a few rows, the server runs this faster than the general form, which has one array for each column.
+    For a few rows, the server runs this faster than the general form, which has one array for each
+    column.
     """
 
     head: str  # replaces the text before `start`
     start: int  # where the FROM clause begins
     tail: str = ""  # follows the text
-    many: ManyKeys | None = None  # set if concurrent runs can be merged into one query
+    many: ManyKeys | None = None  # set if concurrent executions can be merged into one query
 
     def query(self, text: str) -> str:
         """Return the SQL to send, given the text of the original query."""
@@ -97,31 +107,32 @@ class ByKey(NamedTuple):
 
 
 class ManyKeys(NamedTuple):
-    """The form that merges several runs of one lookup by key into a single query.
+    """A query template that merges several executions of the same key lookup.
 
-    It returns the schema version, then for each run the JSON array of its row, or NULL if it has found none.
+    The query returns the schema version, then one value per execution: the row as a JSON array, or
+    NULL if no row matched.
     """
 
     head: str
-    row: str  # the placeholders of one run
+    row: str  # the placeholders for one execution
     tail: str
 
     def query(self, runs: int) -> str:
-        """Return the SQL for this number of runs. Its parameters are those of all runs, concatenated."""
+        """Return the SQL for `runs` executions. Bind their parameters in sequence."""
         return f"{self.head}{','.join([self.row] * runs)}{self.tail}"
 
 
 class _Output(NamedTuple):
-    """A column of a result."""
+    """A result column."""
 
-    name: str  # unless it has an alias
+    name: str  # used if the column has no alias
     declared_type: str  # in lower case; empty for an expression
     packing: str  # the SQL that packs a value
-    column: str | None = None  # the column of a table that it shows
+    column: str | None = None  # the underlying table column, if any
 
 
 def count_columns(statement: Statement) -> int | None:
-    """Return the number of columns of a query, or None if only the server can tell it."""
+    """Return a query's column count, or None if only the server can determine it."""
     match statement.tree:
         case tree.Query(cores=[tree.Values(rows), *_]):
             return len(rows[0].items)
@@ -131,14 +142,15 @@ def count_columns(statement: Statement) -> int | None:
 
 
 def shows_columns(statement: Statement) -> bool:
-    """Return whether `known_columns` needs the schema: an entry of the select list is a column."""
+    """Return whether the query selects a plain column, so `known_columns` needs the schema."""
     return any(isinstance(entry.value, tree.Reference) for entry in _select_list(statement.tree))
 
 
 def known_columns(statement: Statement, schema: Schema) -> ResultColumns | None:
-    """Return the columns of a SELECT, or None if only the server can tell them.
+    """Return a SELECT's result columns, or None if only the server can determine them.
 
-    That is so for `*`, compound queries, and columns of anything but tables.
+    The server is needed for `*`, compound queries, and columns that do not come from ordinary
+    tables.
     """
     entries = _select_list(statement.tree)
     tables = _tables_read(statement.tree, schema) if shows_columns(statement) else []
@@ -151,7 +163,7 @@ def known_columns(statement: Statement, schema: Schema) -> ResultColumns | None:
             return None
         outputs.append(output)
         described.append((entry.alias.text if entry.alias else output.name, output.declared_type))
-    # If the query finds many rows in spite of the key, that form only takes longer.
+    # If the query matches many rows after all, the `ByKey` form is slower but still correct.
     is_by_key = bool(tables) and is_found_by_key(statement.tree, schema)
     return ResultColumns(
         described,
@@ -162,7 +174,7 @@ def known_columns(statement: Statement, schema: Schema) -> ResultColumns | None:
 
 
 def _select_list(query: tree.AstNode) -> list[tree.ResultColumn]:
-    """Return the entries of a single SELECT without a `*`; [] for any other query."""
+    """Return the result columns of a simple SELECT without `*`, or [] for any other query."""
     if not isinstance(query, tree.Query) or query.select is None:
         return []
     entries = [each for each in query.select.columns if isinstance(each, tree.ResultColumn)]
@@ -170,8 +182,8 @@ def _select_list(query: tree.AstNode) -> list[tree.ResultColumn]:
 
 
 def _tables_read(query: tree.AstNode, schema: Schema) -> list[tuple[str, Table]] | None:
-    """Return the tables of FROM with their folded aliases; None if it has anything but ordinary tables."""
-    # A common table may hide a table of the same name.
+    """Return (folded alias, table) for each FROM item, or None unless all are ordinary tables."""
+    # A CTE may shadow a table with the same name.
     if not isinstance(query, tree.Query) or query.select is None or query.with_:
         return None
     found = []
@@ -187,7 +199,7 @@ def _tables_read(query: tree.AstNode, schema: Schema) -> list[tuple[str, Table]]
 
 
 def _output(entry: tree.ResultColumn, tables: Sequence[tuple[str, Table]]) -> _Output | None:
-    """Return what an entry of the select list shows, or None if only the server can tell it."""
+    """Describe a result column, or return None if only the server can describe it."""
     match entry.value:
         case tree.Reference() as reference:
             return _resolve(reference, tables)
@@ -201,7 +213,7 @@ def _output(entry: tree.ResultColumn, tables: Sequence[tuple[str, Table]]) -> _O
 
 
 def _resolve(reference: tree.Reference, tables: Sequence[tuple[str, Table]]) -> _Output | None:
-    """Return the column that a name means; None unless there is exactly one."""
+    """Resolve a column reference. Return None if it is unknown or ambiguous."""
     candidates = [
         (table, column)
         for alias, table in tables
@@ -210,7 +222,7 @@ def _resolve(reference: tree.Reference, tables: Sequence[tuple[str, Table]]) -> 
     ]
     match candidates, reference:
         case [(table, column)], tree.Reference(schema=None | tree.Name(folded="main")):
-            # A column of any type can hold blobs, and SQLite takes some of them for JSON: x'00' for null.
+            # Any column can hold blobs, and SQLite reads some blobs as JSONB (x'00' is null).
             packing = EXACT if column.generated else STORED
             if column is table.rowid_column:
                 packing = PLAIN
@@ -221,7 +233,7 @@ def _resolve(reference: tree.Reference, tables: Sequence[tuple[str, Table]]) -> 
 
 
 def _by_key(statement: Statement, outputs: Sequence[_Output], schema: Schema) -> ByKey | None:
-    """Return the `ByKey` form of `SELECT columns FROM table WHERE condition [LIMIT n]`; None for other queries."""
+    """Rewrite `SELECT columns FROM table WHERE ... [LIMIT n]`. Return None for other queries."""
     query = statement.tree
     if not isinstance(query, tree.Query) or (select := query.select) is None:
         return None
@@ -232,7 +244,7 @@ def _by_key(statement: Statement, outputs: Sequence[_Output], schema: Schema) ->
     values = [each.packing.format(quote_name(each.column)) for each in outputs if each.column]
     if len(values) < len(outputs) or len(values) >= MAX_ARGUMENTS:
         return None
-    # Return the version even if no row matches: the names of the columns may be outdated then, too.
+    # Return the version even if no row matches, because the column names may be stale.
     version = f"{_VERSION_QUERY} UNION ALL "
     rows = f"SELECT json_array({','.join(values)}) "
     start = select.from_.start
@@ -246,7 +258,7 @@ def _by_key(statement: Statement, outputs: Sequence[_Output], schema: Schema) ->
 def _may_refer_to_select_list(
     query: tree.Query, select: tree.Select, where: tree.Expression
 ) -> bool:
-    """Return whether another clause of a SELECT may depend on its result columns or their aliases."""
+    """Return whether another clause may depend on the SELECT's result columns or aliases."""
     if select.is_distinct or select.group or select.having or select.windows or query.order:
         return True
     aliases = {entry.alias.folded for entry in _select_list(query) if entry.alias}
@@ -257,7 +269,7 @@ def _may_refer_to_select_list(
 
 
 def _is_quick(query: tree.Query, schema: Schema) -> bool:
-    """Return whether a query by key surely looks at one row at most, and runs no function and no other query."""
+    """Return whether a key lookup reads at most one row, without functions or subqueries."""
     for node in query.walk(tree.AstNode):
         match node:
             case tree.FunctionCall() | tree.Like() | tree.Subquery() | tree.IndexHint():
@@ -271,11 +283,11 @@ def _is_quick(query: tree.Query, schema: Schema) -> bool:
 
 
 def _many_keys(statement: Statement, select_list: str, start: int) -> ManyKeys | None:
-    """Return the form for many runs of a query whose FROM begins at `start`; None if it has no values."""
+    """Build the merged form, or return None without parameters. FROM begins at offset `start`."""
     placeholders = statement.placeholders
     if not placeholders.count:
         return None
-    # Like a parameter, and unlike a column, the result of a function has no affinity and no collation.
+    # Wrap each column in ifnull() so that, like a parameter, it has no affinity or collation.
     edits = [
         Edit(each.start - start, each.stop - start, f"ifnull(_pyrqlite_{each.number},NULL)")
         for each in placeholders.all

@@ -1,14 +1,14 @@
 """An empty copy of the server's schema in the client's own SQLite.
 
-With it the client can compile statements to learn their tables, and run them on rows that it has fetched.
-Without it, each of these would be a question for the server.
+The client uses the copy to compile statements, which reveals the tables they use, and to run them
+on fetched rows. Both would otherwise need a request to the server.
 
-The server may have functions, collations or virtual tables that the client lacks. A function or collation gets a
-stand-in, which compiles but fails when it is called. An object that still cannot be created is listed in
-`missing`, and callers must not trust a result that may depend on it.
+The server may have functions, collations or virtual tables that the client lacks. Missing functions
+and collations get stand-ins that compile but fail when called. Objects that still cannot be created
+are listed in `missing`, and callers must not trust results that may depend on them.
 
-The SQLite is that of apsw, since the standard library's is as old as the system. apsw is large, so it is
-imported at its first use.
+The copy uses apsw, because the standard library's SQLite may be old. apsw is large, so it is
+imported lazily.
 """
 
 from __future__ import annotations
@@ -28,34 +28,34 @@ _MISSING = re.compile(r"no such (function|collation sequence): (.+)")
 
 
 class SchemaCopy:
-    """A private SQLite database, with a record of what it could not copy. `empty_copy` creates one."""
+    """A private SQLite database that records which objects it could not copy. See `empty_copy`."""
 
     def __init__(self, connection: apsw.Connection) -> None:
         self.connection = connection
-        self.missing: list[SchemaObject] = []  # what this SQLite does not understand
-        self._stand_ins: set[tuple[str, str]] = set()  # the kind and name of each
+        self.missing: list[SchemaObject] = []  # objects that the client's SQLite could not create
+        self._stand_ins: set[tuple[str, str]] = set()  # (kind, name)
 
     @property
     def is_complete(self) -> bool:
-        """Whether it has all objects that were added, and all functions and collations that they use."""
+        """Whether every object was copied, with no stand-in functions or collations."""
         return not self.missing and not self._stand_ins
 
     def add(self, objects: Iterable[SchemaObject], schema: Schema) -> None:
-        """Create these objects, except for the driver's triggers and the tables that SQLite creates itself."""
+        """Create `objects`, skipping the driver's triggers and SQLite's internal tables."""
         for each in objects:
             if each.sql is None or not _is_defined_by_user(each, schema):
                 continue
             try:
                 is_made = self.accepts(each.sql)
-            except NeedsServer:  # it has called a function that a sandbox refuses
+            except NeedsServer:  # the DDL called a function that the sandbox rejects
                 is_made = False
             if not is_made and each not in self.missing:
                 self.missing.append(each)
 
     def accepts(self, sql: str) -> bool:
-        """Run DDL or EXPLAIN, and return whether this SQLite understands it.
+        """Run a DDL or EXPLAIN statement, and return whether the client's SQLite accepted it.
 
-        The server may have more functions and collations. They get stand-ins, which compile but do not run.
+        Missing functions and collations get stand-ins, which compile but fail when called.
         """
         import apsw
 
@@ -71,7 +71,7 @@ class SchemaCopy:
                 return True
 
     def _add_stand_in(self, error: str) -> bool:
-        """Define the function or collation that an error reports as missing. Return False if that cannot help."""
+        """Define the missing function or collation named in `error`. Return True on success."""
         import apsw
 
         missing = _MISSING.match(error)
@@ -88,7 +88,7 @@ class SchemaCopy:
                 self.connection.create_scalar_function(name, stand_in, deterministic=True)
             else:
                 self.connection.create_collation(name, stand_in)
-        except apsw.MisuseError:  # no function can have so long a name
+        except apsw.MisuseError:  # the name is too long
             return False
         return True
 
@@ -101,17 +101,17 @@ class SchemaCopy:
 def empty_copy(
     encoding: str, cached_statements: int = 0, *, is_in_file: bool = False, reads_uris: bool = False
 ) -> SchemaCopy:
-    """Return a database without objects, which reads SQL as the server does. Its file, if any, is temporary."""
+    """Return an empty database that parses SQL as the server does. Any file is temporary."""
     import apsw
 
-    # An authorizer is only asked when a statement is compiled, so by default none comes from a cache.
+    # The authorizer runs only during compilation, so the statement cache is off by default.
     flags = apsw.SQLITE_OPEN_READWRITE | apsw.SQLITE_OPEN_CREATE | apsw.SQLITE_OPEN_URI * reads_uris
     connection = apsw.Connection(
         "" if is_in_file else ":memory:", flags, statementcachesize=cached_statements
     )
     # The SQL comes from the server. It must not reach the client's files.
     connection.limit(apsw.SQLITE_LIMIT_ATTACHED, 0)
-    # As on the server, "x" is a text if there is no such column.
+    # As on the server, "x" is a string literal if no such column exists.
     connection.config(apsw.SQLITE_DBCONFIG_DQS_DDL, 1)
     connection.config(apsw.SQLITE_DBCONFIG_DQS_DML, 1)
     connection.execute(f"PRAGMA encoding = {quote_string(encoding)}")
@@ -119,7 +119,7 @@ def empty_copy(
 
 
 def _is_defined_by_user(found: SchemaObject, schema: Schema) -> bool:
-    """Return False for the driver's triggers, and for tables that SQLite or a virtual table makes itself."""
+    """Return False for the driver's triggers, SQLite's internal tables and shadow tables."""
     if found.kind == "trigger":
         return not found.name.startswith(INTERNAL_PREFIX)
     table = schema.tables.get(fold(found.name))

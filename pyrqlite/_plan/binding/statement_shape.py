@@ -1,7 +1,7 @@
-"""Small questions about a statement that its syntax alone answers.
+"""Syntactic checks on statements.
 
-They need no schema, so a caller can ask them before it loads one, or to decide whether it has to. A statement
-that the grammar does not know is a `tree.Unknown`, of which only the names are known.
+These checks need no schema, so callers can use them to decide whether to load it. A statement that
+the driver cannot parse is a `tree.Unknown`, which exposes little more than the names it contains.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from pyrqlite._sql.statement import Statement, StatementKind
 
 
 def may_insert_into(statement: Statement, tables: Collection[str]) -> bool:
-    """Return whether the statement may insert into a table of these folded names."""
+    """Return whether the statement may insert into any of `tables` (folded names)."""
     match statement.tree:
         case tree.Insert(target=target):
             return target.name.folded in tables
@@ -41,7 +41,7 @@ def begins_with_cte(statement: Statement) -> bool:
 
 
 def ignores_schema(statement: Statement) -> bool:
-    """Return whether no table matters to the statement: it is a PRAGMA, or DDL that copies no rows."""
+    """Return whether planning needs no schema: true for PRAGMAs and DDL that copies no rows."""
     if statement.kind is StatementKind.DDL:
         return not isinstance(statement.tree, tree.CreateTableAs | tree.Unknown)
     return statement.kind is StatementKind.PRAGMA
@@ -49,7 +49,7 @@ def ignores_schema(statement: Statement) -> bool:
 
 def dropped_table(statement: Statement) -> str | None:
     """Return the folded name in a DROP TABLE; None for other statements."""
-    if statement.verb == "DROP":  # no other statement is parsed for this
+    if statement.verb == "DROP":  # avoids parsing other statements
         match statement.tree:
             case tree.Drop("table", name=name):
                 return name.folded
@@ -57,7 +57,7 @@ def dropped_table(statement: Statement) -> str | None:
 
 
 def only_adds(ddl: Statement) -> bool:
-    """Return whether DDL creates an object or adds a column. Such DDL affects only the tables that it names."""
+    """Return whether DDL is CREATE or ADD COLUMN, which affect only the tables they name."""
     node = ddl.tree
     return isinstance(node, tree.Create) or (
         isinstance(node, tree.AlterTable) and node.action == "ADD COLUMN"
@@ -65,9 +65,9 @@ def only_adds(ddl: Statement) -> bool:
 
 
 def resolution(statement: Statement) -> str:
-    """Return the word after INSERT OR, or UPDATE OR; empty if there is none.
+    """Return the statement's conflict resolution, such as "IGNORE", or an empty string.
 
-    In a write that the grammar does not know, only FAIL and ROLLBACK are found.
+    If the write could not be parsed, only FAIL and ROLLBACK are detected.
     """
     match statement.tree:
         case tree.Insert(resolution=resolution) | tree.Update(resolution=resolution):

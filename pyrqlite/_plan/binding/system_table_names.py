@@ -1,8 +1,8 @@
 """The names and definitions of the tables that the driver keeps in the user's database.
 
-Clients share no state but the database, so all that they coordinate goes through these tables. The names are
-here because the planner needs them, and must not import `_database/system_tables`, which operates most of the
-tables. Reflection and Alembic hide them by their common prefix.
+Clients share nothing except the database, so they coordinate through these tables. Most are managed
+by `_database/system_tables`; the names are defined here because the planner must not import that
+package. Reflection and Alembic hide the tables by their common prefix.
 """
 
 from __future__ import annotations
@@ -18,21 +18,21 @@ LAST_ROWID = f"{INTERNAL_PREFIX}rowid"
 CHANGES = f"{INTERNAL_PREFIX}changes"
 
 CREATE = {
-    # The time of the last change of each named part of the database. Without rowids, so that a write to it does not
-    # change last_insert_rowid().
+    # The logical time of the last write to each conflict range. WITHOUT ROWID keeps inserts from
+    # changing last_insert_rowid().
     VERSIONS: "(name TEXT PRIMARY KEY, n INTEGER NOT NULL) WITHOUT ROWID",
     # For each table, the first primary key that no client has reserved.
     ROW_KEYS: "(name TEXT PRIMARY KEY, next INTEGER NOT NULL) WITHOUT ROWID",
-    # The tickets that have a lock or wait for one, with a row for each name.
+    # The tickets that hold or wait for locks, with one row per lock name.
     QUEUE: (
         "(ticket INTEGER, name TEXT, number INTEGER NOT NULL, beats INTEGER NOT NULL, "
         "is_leaving INTEGER NOT NULL, PRIMARY KEY (ticket, name)) WITHOUT ROWID"
     ),
-    # The last idempotency key of each writer, and the counts of its write.
+    # Each writer's latest idempotency key, and that write's row counts.
     IDEMPOTENCY_KEYS: (
         "(slot INTEGER PRIMARY KEY, generation INTEGER NOT NULL, sequence INTEGER NOT NULL, counts TEXT)"
     ),
-    # A single row, by which idempotency keys expire. `began` is in seconds since 1970.
+    # A single row that controls the expiry of idempotency keys. `began` is Unix time in seconds.
     GENERATION: "(number INTEGER PRIMARY KEY, began INTEGER, renewals INTEGER)",
     # Always empty. A request inserts a row and deletes it, to set last_insert_rowid().
     LAST_ROWID: "(id INTEGER PRIMARY KEY)",

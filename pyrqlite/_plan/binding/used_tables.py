@@ -1,17 +1,19 @@
-"""Find the tables that a statement reads and writes, and the views and triggers that take part.
+"""Find the tables that a statement reads and writes, and the views and triggers it runs.
 
-Read sets and write sets start from this. If a table were missed, a concurrent change to it would go unnoticed,
-and the transaction would not be serializable. A table too many only costs needless conflicts.
+Read sets and write sets are built from this. Missing a table would hide concurrent changes and
+break serializability, whereas an extra table only causes unnecessary conflicts.
 
-So SQLite itself is asked: it compiles the statement for an empty copy of the schema, and calls an authorizer for
-each action, also for those of views, triggers and foreign keys. What it does not report is added here:
+SQLite therefore does the analysis. It compiles the statement against an empty copy of the schema
+and reports each action to an authorizer, including actions in views, triggers and foreign keys.
+This module covers the cases that SQLite does not report:
 
     not reported                                  assumed instead
     reads by USING, NATURAL or a table copy       every table that the SQL names is read
     the sources of a virtual table                the tables that its definition names are read
     rows that REPLACE deletes                     every written table may lose rows
 
-If the copy cannot compile the statement, or lacks an object that a write may reach, the result is None.
+If the copy cannot compile the statement, or lacks an object that a write may reach, the result is
+None.
 """
 
 from __future__ import annotations
@@ -34,7 +36,7 @@ from pyrqlite._sql.statement import Statement, StatementKind, parse
 
 
 class ReachableObjects(NamedTuple):
-    """The views and triggers that a statement may run: directly, through each other, and through foreign keys."""
+    """The views and triggers that a statement may run, directly or indirectly."""
 
     views: Sequence[View] = ()
     triggers: Sequence[Trigger] = ()
@@ -46,39 +48,38 @@ class ReachableObjects(NamedTuple):
 
 
 class UsedTables(NamedTuple):
-    """The tables of a statement. All names are folded."""
+    """The tables that a statement uses. All names are folded."""
 
     read: frozenset[str]
     written: frozenset[str]
-    updated: tuple[str, ...]  # the columns that are set, sorted; as often as they are set
-    is_direct: bool  # it writes at most one table, once, and no view or trigger takes part
-    rekeyed: frozenset[str]  # the tables whose rowids it sets, or into which a trigger inserts
-    deleted: frozenset[str]  # the tables of a DELETE
+    updated: tuple[str, ...]  # the assigned columns, sorted, including duplicates
+    is_direct: bool  # at most one write to one table, with no views or triggers
+    rekeyed: frozenset[str]  # tables whose rowids are assigned, or that a trigger inserts into
+    deleted: frozenset[str]  # tables targeted by a DELETE
     vacated: frozenset[str]  # the tables in which a row may be deleted, or lose a unique value
     reach: ReachableObjects
 
 
 class _AuthorizerAction(NamedTuple):
-    """What SQLite has reported to the authorizer."""
+    """An action that SQLite reported to the authorizer."""
 
-    verb: str  # READ, INSERT, UPDATE, DELETE; empty for all else
+    verb: str  # READ, INSERT, UPDATE or DELETE; empty for other actions
     table: str
     column: str
-    inside: str | None  # the view, common table or trigger that does it
+    inside: str | None  # the view, CTE or trigger that performs the action
 
     @property
     def is_indirect(self) -> bool:
-        """Whether a view, a common table or a trigger does it, and not the statement itself."""
+        """Whether the action comes from a view, CTE or trigger."""
         return self.inside is not None
 
     @property
     def is_write(self) -> bool:
-        """Whether it changes rows."""
         return self.verb in ("INSERT", "UPDATE", "DELETE")
 
 
 class UsedTablesFinder:
-    """Finds the used tables of statements for one schema. Threads may share it."""
+    """Finds the tables that statements use in one schema. Thread-safe."""
 
     _lock: Any
 
@@ -88,19 +89,19 @@ class UsedTablesFinder:
         self._trigger_named = {
             fold(each.name): each for on in self._triggers.values() for each in on
         }
-        # Several parts of a plan ask for the same statement.
+        # Cached because several parts of a plan look up the same statement.
         self._found = WeakKeyDictionary[Statement, UsedTables | None]()
         self._enforces_foreign_keys = schema.enforces_foreign_keys
         self._tracked, self._has_recursion = schema.tracked, schema.has_recursion
         self._copy = empty_copy("UTF-8")
         self._parts = LazySchemaCopy(schema, self._copy)
-        # The server may have them off. Then we find too many tables, never too few.
+        # If recursive triggers are off on the server, this only finds extra tables, which is safe.
         self._copy.connection.pragma("recursive_triggers", True)
         self._actions: list[_AuthorizerAction] = []
         self._copy.connection.authorizer = _recorder(self._actions)
 
     def find(self, statement: Statement) -> UsedTables | None:
-        """Return the tables that a statement uses; None if the client's SQLite cannot tell."""
+        """Return the tables that a statement uses, or None if they cannot be determined."""
         with self._lock:
             if statement not in self._found:
                 self._found[statement] = self._find(statement)
@@ -128,7 +129,7 @@ class UsedTablesFinder:
     def _tables_read(
         self, statement: Statement, actions: Sequence[_AuthorizerAction], found: ReachableObjects
     ) -> frozenset[str]:
-        """Return the tables that SQLite has reported as read, and those that it may read without a report."""
+        """Return the tables that may be read, including reads that SQLite does not report."""
         read = {each.table for each in actions if each.verb == "READ"}
         nodes = [statement.tree, *found.definitions]
         if any(map(hides_reads, nodes)):
@@ -147,7 +148,10 @@ class UsedTablesFinder:
         )
 
     def _without_recursion(self, statement: Statement, found: ReachableObjects) -> ReachableObjects:
-        """Return the views and triggers that run without `recursive_triggers`: replaced rows then fire none."""
+        """Return the views and triggers that run when `recursive_triggers` is off.
+
+        In that mode, rows deleted by REPLACE do not fire DELETE triggers.
+        """
         if statement.verb == "DELETE" or not any(
             each.fires_on("DELETE") for each in found.triggers
         ):
@@ -160,7 +164,7 @@ class UsedTablesFinder:
         return found if actions is None else self._reach(actions)
 
     def read_columns(self, statement: Statement) -> set[tuple[str, str]] | None:
-        """Return the tables and columns that a statement reads, without its triggers."""
+        """Return the (table, column) pairs that a statement reads, excluding its triggers."""
         with self._lock:
             actions = self._compile(statement)
         if actions is None:
@@ -170,7 +174,7 @@ class UsedTablesFinder:
         return {(each.table, each.column) for each in reads}
 
     def written_by_foreign_keys(self, text: str) -> set[str] | None:
-        """Return the tables that a statement writes more often with foreign keys than without."""
+        """Return the tables that receive additional writes when foreign keys are enforced."""
         statement = parse(text)
         with self._lock:
             try:
@@ -222,31 +226,31 @@ class UsedTablesFinder:
             self._actions.clear()
             stand_ins = copy.stand_ins
             is_compiled = copy.accepts(f"EXPLAIN {statement.text}")
-            # SQLite reports a write before it misses a table of its triggers.
+            # SQLite reports a write before failing on a missing table in the write's triggers.
             written = {each.table for each in self._actions if each.is_write}
             if not written <= parts.writable:
                 parts.allow_writes(written)
-            elif copy.stand_ins == stand_ins:  # else failed attempts have left their actions
+            elif copy.stand_ins == stand_ins:  # otherwise failed attempts left extra actions
                 return [*self._actions] if is_compiled and not self._is_opaque(written) else None
 
     def _is_opaque(self, written: set[str]) -> bool:
-        """Return whether a write to these tables may reach an object that the copy lacks, and others through it."""
+        """Return whether writing these tables may involve an object missing from the copy."""
         for each in self._copy.missing:
             names, table = {fold(each.table)}, self._tables.get(fold(each.name))
             if table is not None and table.kind == "table" and self._enforces_foreign_keys:
-                names |= names_in(table.definition)  # its parents are among them
+                names |= names_in(table.definition)  # includes the parent tables
             if not written.isdisjoint(names):
                 return True
         return False
 
     def _sources(self, name: str) -> Iterable[str]:
-        """Return the tables that a table depends on without an action that SQLite reports."""
+        """Return a table's dependencies that SQLite does not report to the authorizer."""
         table = self._tables.get(name)
         if name in CHECKING_TABLES:
             return self._tables
         if name == "sqlite_sequence":
             return [other for other, table in self._tables.items() if table.autoincrement]
-        if table is not None and table.kind == "virtual":  # its arguments may name others
+        if table is not None and table.kind == "virtual":  # its arguments may name other tables
             names = names_in(table.definition)
             return names if names.isdisjoint(self._views) else self._tables
         if table is not None and table.kind == "shadow":
@@ -254,7 +258,10 @@ class UsedTablesFinder:
         return []
 
     def _tracked_writers(self, name: str) -> list[str]:
-        """Return the tracked tables whose triggers write a virtual table, which cannot be tracked itself."""
+        """Return the tracked tables whose triggers write to the virtual table `name`.
+
+        Virtual tables cannot be tracked directly.
+        """
         if name not in self._tables or self._tables[name].kind != "virtual":
             return []
         return [
@@ -265,18 +272,18 @@ class UsedTablesFinder:
 
 
 def _is_direct(actions: Sequence[_AuthorizerAction], writes: Sequence[_AuthorizerAction]) -> bool:
-    """Return whether a statement does all its actions itself, and writes once at most."""
+    """Return whether a statement has no indirect actions and at most one write."""
     updates = sum(each.verb == "UPDATE" for each in writes)  # one for each column
     write_count = len(writes) - updates + bool(updates)
     return write_count <= 1 and not any(each.is_indirect for each in actions)
 
 
 def hides_reads(node: tree.AstNode) -> bool:
-    """Return whether SQL may join by USING or NATURAL, or copy a table: SQLite reports neither as a read."""
+    """Return whether SQL may have unreported reads: USING, NATURAL or a whole-table copy."""
     for each in node.walk(tree.AstNode):
         match each:
             case tree.Expression() | tree.Name():
-                continue  # most nodes are, and the other patterns take longer
+                continue  # fast path for the most common nodes
             case tree.Source(join=join, using=using) if using or "NATURAL" in join:
                 return True
             case tree.Insert(query=tree.Query()) | tree.CreateVirtualTable() | tree.Unknown():
@@ -285,12 +292,12 @@ def hides_reads(node: tree.AstNode) -> bool:
 
 
 def is_catalog(name: str) -> bool:
-    """Return whether a table of this folded name describes the schema."""
+    """Return whether a folded name is sqlite_master or a PRAGMA table."""
     return name == "sqlite_master" or name.startswith("pragma_")
 
 
 def _recorder(actions: list[_AuthorizerAction]) -> Callable[..., int]:
-    """Return an authorizer that records all actions. It keeps no reference to the copy, which can be freed."""
+    """Return an authorizer that appends to `actions` without keeping the schema copy alive."""
     import apsw
 
     verbs = {
@@ -311,14 +318,15 @@ def _recorder(actions: list[_AuthorizerAction]) -> Callable[..., int]:
 
 
 def used_tables(statement: Statement, schema: Schema) -> UsedTables | None:
-    """Return the tables that a statement uses with this schema; None if the client's SQLite cannot tell."""
+    """Return the tables that a statement uses, or None if they cannot be determined."""
     return _used_tables(schema).find(statement)
 
 
 def reach(statement: Statement, schema: Schema | None) -> ReachableObjects:
     """Return the views and triggers that a statement may run.
 
-    If the client's SQLite cannot compile the statement, follow the names in the syntax trees instead.
+    If the client's SQLite cannot compile the statement, follow the names in the syntax trees
+    instead.
     """
     if schema is None or not (schema.views or schema.triggers):
         return ReachableObjects()
@@ -333,7 +341,7 @@ def reach(statement: Statement, schema: Schema | None) -> ReachableObjects:
 
 
 def views_in(nodes: Iterable[tree.AstNode], schema: Schema) -> list[View]:
-    """Return the views that some SQL may use, by their names. It need not be a statement that SQLite compiles."""
+    """Find the views that `nodes` may use, by name. The nodes need not be complete statements."""
 
     def named(node: tree.AstNode) -> Iterator[View]:
         return filter(None, map(schema.views.get, sorted(relations_in(node))))
@@ -345,7 +353,7 @@ def views_in(nodes: Iterable[tree.AstNode], schema: Schema) -> list[View]:
 
 
 def relations_in(node: tree.AstNode) -> set[str]:
-    """Return the folded names that some SQL may use for tables and views."""
+    """Return the folded names in a node that may refer to tables or views."""
     if isinstance(node, tree.Unknown):
         return names_in(node)
     uses = (
@@ -355,12 +363,12 @@ def relations_in(node: tree.AstNode) -> set[str]:
 
 
 def read_columns(statement: Statement, schema: Schema) -> set[tuple[str, str]] | None:
-    """Return the tables and columns, folded, that a statement itself reads; None if SQLite cannot tell."""
+    """Return the folded (table, column) pairs read outside triggers, or None if unknown."""
     return _used_tables(schema).read_columns(statement)
 
 
 def written_by_foreign_keys(text: str, schema: Schema) -> set[str] | None:
-    """Return the tables, folded, that ON DELETE and ON UPDATE may write; None if SQLite does not understand it."""
+    """Return the folded names of tables that foreign key actions may write, or None if unknown."""
     return _used_tables(schema).written_by_foreign_keys(text)
 
 

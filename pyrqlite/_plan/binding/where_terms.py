@@ -1,11 +1,11 @@
-"""Find what WHERE and ON say about the rows of a table: `column = value`, and `column IN (value, ...)`.
+"""Extract `column = value` and `column IN (value, ...)` conditions from WHERE and ON.
 
-Each such condition is an `EqualityTerm`. Terms tell which rows the sandbox has to fetch, which
-part of a table goes into
-a read set, and whether a query is a lookup by key. Without them, each statement would depend on whole tables.
+Each condition becomes an `EqualityTerm`. These terms determine which rows the sandbox fetches,
+which part of a table enters the read set, and whether a query is a key lookup. Without them, every
+statement would depend on whole tables.
 
-No statement is refused here. A condition that is not understood gives no term, and neither does a name that
-cannot be resolved with certainty. That leaves too many rows, and never too few.
+Unsupported conditions and ambiguous names produce no term. This is safe, because omitting a term
+can only select more rows.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from pyrqlite._sql.schema import ROWID_NAMES, Column, Schema, Table
 
 @dataclass(eq=False)
 class ScopeEntry:
-    """An entry of FROM. With neither `table` nor `constants`, its columns are not known."""
+    """A FROM item. Its columns are unknown unless `table` or `constants` is set."""
 
     alias: str  # folded
     table: Table | None = None
@@ -30,11 +30,11 @@ class ScopeEntry:
     is_trigger_row: bool = False  # NEW or OLD
     terms: list[EqualityTerm] = field(
         default_factory=list
-    )  # each row that takes part meets them all
+    )  # every contributing row satisfies all of these terms
 
 
 class ResolvedColumn(NamedTuple):
-    """A column of an entry of FROM."""
+    """A column reference resolved to its FROM item."""
 
     entry: ScopeEntry
     table: Table
@@ -42,36 +42,36 @@ class ResolvedColumn(NamedTuple):
 
 
 class EqualityTerm(NamedTuple):
-    """A condition that a column equals one of some expressions. NULL never satisfies it."""
+    """A condition that a column equals one of `expressions`. NULL never satisfies it."""
 
     column: Column
     expressions: Sequence[tree.Expression]
     operands: Sequence[Operand] | None  # the expressions, if the driver knows all their values
-    partner: ResolvedColumn | None  # the only expression, if it is a column
-    is_on_left: bool  # of two columns, the left one gives the collation
+    partner: ResolvedColumn | None  # the other column, in a column-to-column comparison
+    is_on_left: bool  # when two columns are compared, the left column's collation applies
 
     @property
     def name(self) -> str:
-        """The folded name of its column."""
+        """The folded column name."""
         return fold(self.column.name)
 
     @property
     def is_constant(self) -> bool:
-        """Whether it compares the column with a single literal or parameter."""
+        """Whether the column is compared with a single literal or parameter."""
         return len(self.expressions) == 1 and (
             self.operands is not None or isinstance(self.expressions[0], tree.Literal)
         )
 
 
 class Scope(NamedTuple):
-    """What the names in one SELECT or write can mean."""
+    """The name resolution scope of one SELECT or write."""
 
     sources: Sequence[ScopeEntry]
     outer: Scope | None = None
-    aliases: frozenset[str] = frozenset()  # of result columns
+    aliases: frozenset[str] = frozenset()  # result column aliases
 
     def resolve(self, expression: tree.Expression) -> ResolvedColumn | Operand | None:
-        """Return the column or the value that an expression is; None if that is not certain."""
+        """Resolve an expression to a column or operand. Return None if uncertain."""
         reference = tree.unwrap(expression)
         if not isinstance(reference, tree.Reference):
             return operand_of(reference)
@@ -97,7 +97,7 @@ class Scope(NamedTuple):
         return None if self.outer is None or may_be_here else self.outer.resolve(reference)
 
     def add_terms(self, condition: tree.Expression | None, limited: Sequence[ScopeEntry]) -> None:
-        """Append the terms of a condition to the entries of FROM that they concern, if among `limited`."""
+        """Attach a condition's equality terms to the matching FROM items in `limited`."""
         for subject, expressions, is_on_left in _equalities(condition):
             column_ref = self.resolve(subject)
             if not isinstance(column_ref, ResolvedColumn) or column_ref.entry not in limited:
@@ -116,7 +116,7 @@ class Scope(NamedTuple):
 def _equalities(
     condition: tree.Expression | None,
 ) -> Iterator[tuple[tree.Expression, Sequence[tree.Expression], bool]]:
-    """Yield `(subject, candidates, subject is on the left)` for each `=` and IN that a condition requires."""
+    """Yield (subject, candidates, is_on_left) for each top-level `=` and IN conjunct."""
     for part in tree.conjuncts(condition):
         match part:
             case tree.Binary(left, "=", right):
@@ -127,9 +127,9 @@ def _equalities(
 
 
 def without_parentheses(join: tree.From | None) -> list[tree.Source]:
-    """Return the entries of a FROM clause, without the parentheses that mean nothing to SQLite.
+    """Return the items in a FROM clause, with redundant parentheses removed.
 
-    Those are the ones around the first entries, unless they have an alias, and the ones around a single table.
+    SQLite ignores parentheses around a single table, and around leading items that have no alias.
     """
     entries: list[tree.Source] = []
     for entry in join.sources if join else ():
@@ -147,7 +147,7 @@ def without_parentheses(join: tree.From | None) -> list[tree.Source]:
 
 
 def with_inner(entries: Iterable[tree.Source]) -> Iterator[tree.Source]:
-    """Yield entries of FROM, and after a join in parentheses those inside it."""
+    """Yield FROM items recursively, following each parenthesized join with its contents."""
     for entry in entries:
         yield entry
         if isinstance(entry.relation, tree.From):
@@ -160,10 +160,11 @@ def scope_of_select(
     sources: Mapping[tree.Source, ScopeEntry],
     outer: Scope | None = None,
 ) -> Scope:
-    """Return the scope of a SELECT, and add the terms of its WHERE and ON clauses to the `sources`.
+    """Return a SELECT's scope, and attach its WHERE and ON terms to `sources`.
 
-    `entries` are those of its FROM. `sources` must have a `ScopeEntry` for each item of `with_inner(entries)`.
-    With USING, or a NATURAL, RIGHT or FULL join, no terms are added, and the scope resolves no column.
+    `entries` are the FROM items. `sources` must map every item in `with_inner(entries)` to a
+    `ScopeEntry`. If the query has USING or a NATURAL, RIGHT or FULL join, no terms are attached and
+    the scope resolves no columns.
     """
     if any(each.using or {"RIGHT", "FULL", "NATURAL"} & {*each.join} for each in sources):
         return Scope([ScopeEntry("")])
@@ -184,16 +185,16 @@ def _add_terms_of_joins(
 ) -> None:
     for entry in entries:
         own = [sources[each] for each in with_inner([entry])]
-        # The ON of a LEFT JOIN removes no rows of the tables before it.
+        # A LEFT JOIN's ON clause does not filter the tables to its left.
         scope.add_terms(entry.on, own if "LEFT" in entry.join else scope.sources)
-        if isinstance(entry.relation, tree.From):  # it does not see the tables beside it
+        if isinstance(entry.relation, tree.From):  # a nested join cannot see sibling tables
             _add_terms_of_joins(Scope(own), entry.relation.sources, sources)
 
 
 def own_entries(node: tree.AstNode, schema: Schema) -> list[ScopeEntry]:
-    """Return the FROM of a single SELECT, or the target of an UPDATE or DELETE, with their terms; else [].
+    """Return a simple SELECT's FROM items, or an UPDATE or DELETE target, with their terms.
 
-    Subqueries and views are not followed.
+    Other statements return []. Subqueries and views are not expanded.
     """
     match node:
         case tree.Query(with_=None, select=tree.Select(from_=tree.From(entries)) as select):
@@ -216,9 +217,9 @@ def _entry(relation: tree.AstNode, alias: tree.Name | None, schema: Schema) -> S
 
 
 def is_found_by_key(node: tree.AstNode, schema: Schema, *, needs_constants: bool = False) -> bool:
-    """Return whether a statement has one table, and compares each column of a key with one expression.
+    """Return whether a single-table statement has an equality on every column of a key.
 
-    Only with `needs_constants` is it certain that it finds at most one row.
+    This guarantees at most one matching row only if `needs_constants` is true.
     """
     match own_entries(node, schema):
         case [ScopeEntry(table=Table() as table, terms=terms)]:
@@ -232,12 +233,12 @@ def is_found_by_key(node: tree.AstNode, schema: Schema, *, needs_constants: bool
 
 
 def operands_of(terms: Iterable[EqualityTerm]) -> dict[str, Sequence[Operand]]:
-    """Return the values that some terms allow, by the folded names of their columns."""
+    """Map folded column names to the values that `terms` allow."""
     return {each.name: each.operands for each in terms if each.operands is not None}
 
 
 def compare_unconverted(column: Column, other: Column) -> bool:
-    """Return whether SQLite compares two columns without turning a text into a number, or back."""
+    """Return whether SQLite compares two columns without converting between text and numbers."""
     affinities = {column.affinity, other.affinity}
     # In a STRICT table, ANY has no affinity in spite of its name.
     has_any = "any" in (fold(column.declared_type), fold(other.declared_type))
@@ -245,10 +246,10 @@ def compare_unconverted(column: Column, other: Column) -> bool:
 
 
 def compare_like_parameter(table: Table, column: Column, other_table: Table, other: Column) -> bool:
-    """Return whether comparing two columns is the same as comparing one with the other's value as a parameter.
+    """Return whether a comparison is unchanged if one column is replaced by a bound value.
 
-    Only then can a join be followed by looking up values. A different collation or affinity may match other
-    rows.
+    This is required to evaluate a join through value lookups. A different collation or affinity
+    could match different rows.
     """
     is_same_collation = table.collation(column) == other_table.collation(other)
     return is_same_collation and compare_unconverted(column, other)

@@ -1,11 +1,11 @@
-"""Work out what a statement reads and writes, so that a commit can detect conflicts with other clients.
+"""Determine what a statement reads and writes, so that a commit can detect conflicts.
 
-| module | what it has |
+| module | contents |
 |---|---|
-| `conflict_ranges` | the parts of the database that have a version; read sets and write sets consist of them |
-| `read_write_sets` | the regions that a statement reads and writes |
-| `read_set_completeness` | whether those regions include all that its result depends on |
-| `predicate` | the sets of rows that a transaction fetches, and the SQL for that |
-| `predicate_ranges` | the regions that change if the rows of a predicate do |
-| `schema_fingerprint` | SQL that detects a change of the definitions that a plan relies on |
+| `conflict_ranges` | the versioned parts of the database that make up read and write sets |
+| `read_write_sets` | the conflict ranges that a statement reads and writes |
+| `read_set_completeness` | whether a read set covers everything the result depends on |
+| `predicate` | the row sets that a transaction fetches, and the SQL that fetches them |
+| `predicate_ranges` | the conflict ranges that cover a predicate's rows |
+| `schema_fingerprint` | SQL that detects changes to the definitions a plan relies on |
 """

@@ -1,16 +1,19 @@
-"""Regions: the parts of the database that have a version. Read sets and write sets consist of them.
+"""Conflict ranges: the versioned parts of the database that make up read sets and write sets.
 
-A commit raises the versions of the regions that it writes, and fails if one that it has read has changed. So a
-write conflicts with a read only if their sets share a region. Two rules keep a conflict from being missed:
+A commit bumps the version of every range it writes, and fails if a range it read has changed. A
+write therefore conflicts with a read only if they share a range. Two rules ensure that no conflict
+is missed:
 
-- A write to a table has `whole_table`, and either `unspecified_rows` or the buckets of all that it changes.
-- A read has `whole_table`, or `unspecified_rows` and the buckets of all that it depends on.
+- A write set contains `whole_table`, plus either `unspecified_rows` or every changed bucket.
+- A read set contains either `whole_table`, or `unspecified_rows` plus every bucket read.
 
-A result that shows only that a row exists has regions of its own, which an increment does not change:
+Row existence has separate ranges, so that concurrent increments of a row do not conflict:
 
-- A write that may delete a row or take a unique value from it has `Partition.by_existence(...).unspecified`. If it
-  knows its rows, it has `vacated_keys` instead, and the buckets of those that it deletes.
-- Such a result has that `unspecified`, and either the bucket of the row or `vacated_keys`.
+- A write that may delete a row or change a unique value writes
+  `Partition.by_existence(...).unspecified`. If its keys are known, it instead writes
+  `vacated_keys` and the buckets of the deleted rows.
+- A result that depends only on a row's existence reads that `unspecified` range, plus either the
+  row's bucket or `vacated_keys`.
 """
 
 from __future__ import annotations
@@ -26,75 +29,81 @@ from pyrqlite.types import Value
 
 # Values share 1,024 buckets, so that the version table does not grow with the data.
 BUCKET_MASK = 1023
-# With more buckets of one partition, others would probably meet one anyway. Then one region stands for all.
+# Beyond this many buckets in a partition a conflict is likely anyway, so one range replaces them.
 MAX_BUCKETS = 512
 # About 1,024 divided by the golden ratio. It keeps composite keys of small integers apart.
 _SPREAD = 633
 _NUMBERS = [*map(str, range(BUCKET_MASK + 1))]
-# All texts that a numeric column turns into numbers, and a few more.
+# Matches a superset of the strings that numeric affinity converts to numbers.
 _NUMBER = re.compile(r"\s*+[-+]?[\d.]*+(?:[eE][-+]?\d*+)?\s*+(?:\0|\Z)")
 
 
 class ConflictRange(str):
-    """A part of the database. Its text is its key in the version table, which all clients share.
+    """A versioned part of the database. The string is its key in the shared version table.
 
-    Only this module knows the form of that text. Names of tables and columns are folded. The type is for
-    the reader: the region of a bucket is a plain `str`, which is much faster to make.
+    The string format is private to this module. Table and column names are folded. The class serves
+    only as an annotation: bucket ranges are plain `str` objects, which are much faster to create.
     """
 
     __slots__ = ()
 
     @staticmethod
     def whole_table(table: str) -> ConflictRange:
-        """Return the region that every write to the table changes."""
+        """Return the range bumped by every write to the table."""
         return ConflictRange(f"{table}*")
 
     @staticmethod
     def unspecified_rows(table: str) -> ConflictRange:
-        """Return the region that a write changes if it cannot tell its rows."""
+        """Return the range bumped by writes whose affected rows are unknown."""
         return ConflictRange(f"{table}!")
 
     @staticmethod
     def vacated_keys(table: str) -> ConflictRange:
-        """Return the region that a write by key changes if it deletes a row, or sets a unique column."""
+        """Return the range bumped when a write by key deletes a row or sets a unique column."""
         return ConflictRange(f"{table}-any")
 
     @staticmethod
     def sequence(table: str) -> ConflictRange:
-        """Return the region that a reservation of keys changes."""
+        """Return the range bumped when keys are reserved."""
         return ConflictRange(f"{table}#")
 
 
 def is_unspecified_rows(conflict_range: str) -> bool:
-    """Return whether a region stands for unspecified rows of a partition.
+    """Return whether this is a partition's `unspecified` range.
 
-    All who read a bucket of that partition read it too, so a lock on it would make them all wait.
+    Every reader of the partition reads this range, so locking it would block them all.
     """
     return conflict_range.endswith("!")
 
 
 def is_bucket(conflict_range: str) -> bool:
-    """Return whether a region is one bucket of a partition."""
+    """Return whether a conflict range is a single bucket in a partition."""
     return conflict_range[-1:].isdigit()
 
 
 def is_of_table(conflict_range: str, table: str) -> bool:
-    """Return whether a region is the whole of this table, or a bucket of its key or of a lookup."""
+    """Return whether a range is this table's whole-table range, or a key or lookup range."""
     return conflict_range.startswith((f"{table}*", f"{table}:", f"{table}."))
 
 
 def is_table_range_sql(name: str) -> str:
-    """Return an SQL condition: the expression `name` ends like a region of a table."""
+    """Return SQL that tests whether the expression `name` has a table range's suffix."""
     return f"(rtrim({name}, '0123456789') GLOB '?*[-*!#:]' OR {name} GLOB '*-any')"
 
 
 def table_stem_sql(name: str) -> str:
-    """Return SQL that maps a table name and the regions that its capture triggers update to one string."""
+    """Return SQL that strips the suffix from the ranges that capture triggers update.
+
+    A table's name and its ranges all reduce to the same string.
+    """
     return f"rtrim({name}, '-*!')"
 
 
 def row_name(table: Table, key: Sequence[Value]) -> str:
-    """Return the name of the lock of one row. Equal keys give one name, which sorts right after its region."""
+    """Return a row's lock name, which sorts directly after the row's conflict range.
+
+    Keys that SQLite considers equal produce the same name.
+    """
     values: list[Value] = []
     for column, value in zip(table.primary_key, key, strict=True):
         if isinstance(value, str):
@@ -109,60 +118,63 @@ def row_name(table: Table, key: Sequence[Value]) -> str:
 
 
 def is_row_name(name: str) -> bool:
-    """Return whether a lock name is a `row_name`, as opposed to a region or a table."""
+    """Return whether a lock name identifies a row, rather than a conflict range or table."""
     return name.endswith("]")
 
 
 def enclosing_names(row: str) -> tuple[str, str]:
-    """Return the `key_prefix` and the region in a `row_name`."""
+    """Extract the `key_prefix` and conflict range from a row's lock name."""
     conflict_range = row.partition(" [")[0]
     return conflict_range.rstrip("0123456789"), conflict_range
 
 
 def key_prefix(table: str) -> str:
-    """Return the `prefix` of a table's partition by key."""
+    """Return the prefix of a table's primary key partition."""
     return f"{table}:"
 
 
 def partition_range(conflict_range: ConflictRange) -> tuple[str, str]:
-    """Return two texts between which all regions of its partition sort; its own twice if it is no bucket."""
+    """Return lower and upper bounds for all bucket names in this range's partition.
+
+    If the range is not a bucket, both bounds are the range itself.
+    """
     prefix = conflict_range.rstrip("0123456789")
     return prefix, prefix if prefix == conflict_range else f"{prefix}9999"
 
 
 class Partition:
-    """A division of a table's rows into buckets, each of which is a region."""
+    """A hash partitioning of a table's rows. Each bucket is a conflict range."""
 
     __slots__ = ("_has_text", "columns", "names", "prefix", "unspecified")
 
     def __init__(self, prefix: str, columns: tuple[Column, ...] = ()) -> None:
-        self.prefix = prefix  # the text of its regions, before the number of the bucket
-        self.columns, self.names = columns, _names(columns)  # whose values give the bucket
-        # The region that a write changes if it cannot tell the bucket. Each reader of a bucket reads it too.
+        self.prefix = prefix  # a range's name is this prefix plus the bucket number
+        self.columns, self.names = columns, _names(columns)  # their values determine the bucket
+        # Bumped by writes whose bucket is unknown. Every bucket reader also reads this range.
         self.unspecified = ConflictRange(f"{prefix.removesuffix(':')}!")
         self._has_text = any(column.affinity == "TEXT" for column in columns)
 
     @staticmethod
     def by_key(table: str, columns: tuple[Column, ...] = ()) -> Partition:
-        """Divide by the primary key. Any write to a row changes its region."""
+        """Partition by primary key. Any write to a row bumps its bucket."""
         return Partition(key_prefix(table), columns)
 
     @staticmethod
     def by_columns(table: str, columns: tuple[Column, ...]) -> Partition:
-        """Divide by other columns, for a lookup. A region changes only when a row enters it."""
+        """Partition by lookup columns. A bucket is bumped only when a row enters it."""
         return Partition(f"{table}.{','.join(_names(columns))}:", columns)
 
     @staticmethod
     def by_existence(table: str) -> Partition:
-        """Divide by the primary key. A region changes only when one of its rows is deleted."""
+        """Partition by primary key. A bucket is bumped only when one of its rows is deleted."""
         return Partition(f"{table}-")
 
     def conflict_range(self, bucket: int) -> ConflictRange:
-        """Return the region of a bucket."""
+        """Return the conflict range for a bucket number."""
         return self.prefix + _NUMBERS[bucket]  # type: ignore[return-value]
 
     def bucket_of(self, values: Sequence[Value]) -> int | None:
-        """Return the bucket of the rows with these values in its columns; None if SQLite may convert one."""
+        """Return the bucket for these column values, or None if SQLite may convert a value."""
         joint = 0
         for value in values:
             if type(value) is not int or self._has_text:
@@ -172,20 +184,20 @@ class Partition:
         return joint & BUCKET_MASK
 
     def range_of(self, values: Sequence[Value]) -> ConflictRange | None:
-        """Return the region of the rows with these values in its columns; None if their bucket is unknown."""
+        """Return the conflict range for these column values, or None if it is unknown."""
         number = self.bucket_of(values)
         return None if number is None else self.prefix + _NUMBERS[number]  # type: ignore[return-value]
 
 
 def short_write_set(conflict_ranges: frozenset[ConflictRange]) -> frozenset[ConflictRange]:
-    """Return a write set with `unspecified` in place of most buckets of a partition."""
+    """Shrink a write set by replacing each oversized partition's buckets with `unspecified`."""
     for prefix, buckets in _oversized_partitions(conflict_ranges):
         conflict_ranges = conflict_ranges.difference(buckets) | {Partition(prefix).unspecified}
     return conflict_ranges
 
 
 def short_read_set(conflict_ranges: set[ConflictRange]) -> set[ConflictRange]:
-    """Return a read set with `vacated_keys` in place of most buckets of a partition by existence."""
+    """Shrink a read set by replacing oversized existence partitions with `vacated_keys`."""
     for prefix, buckets in _oversized_partitions(conflict_ranges):
         if prefix.endswith("-"):
             conflict_ranges = conflict_ranges.difference(buckets) | {
@@ -197,36 +209,40 @@ def short_read_set(conflict_ranges: set[ConflictRange]) -> set[ConflictRange]:
 def _oversized_partitions(
     conflict_ranges: Iterable[ConflictRange],
 ) -> list[tuple[str, list[ConflictRange]]]:
-    """Return the prefix and the regions of each partition that has more than MAX_BUCKETS among these."""
+    """Return (prefix, ranges) for each partition with more than MAX_BUCKETS ranges in the set."""
     partitions: dict[str, list[ConflictRange]] = {}
     for conflict_range in conflict_ranges:
         partitions.setdefault(partition_range(conflict_range)[0], []).append(conflict_range)
     return [each for each in partitions.items() if len(each[1]) > MAX_BUCKETS]
 
 
-# Every read depends on it. A write that may change any table has it in its write set.
+# Bumped by writes that may change any table. Every read depends on this range.
 WRITES_ALL = ConflictRange("*")
-# Every write changes it, so its version is the clock. A read that may depend on any table has it in its read set.
+# Read by statements that may depend on any table. Every write bumps this range, so its version is
+# the logical clock.
 READS_ALL = ConflictRange("")
-# DDL changes it.
+# Bumped by DDL.
 SCHEMA = ConflictRange("schema")
 
 
 def bucket(value: Value) -> int | None:
-    """Return the bucket of an integer, text or blob. Texts that are equal in any collation share one."""
+    """Hash an integer, string or blob to a bucket, or return None if that is impossible.
+
+    Strings that are equal under any built-in collation share a bucket.
+    """
     if isinstance(value, int):
         return value & BUCKET_MASK
     if isinstance(value, bytes):
         value = value.hex()  # as `bucket_sql` returns it
-    if isinstance(value, str) and "\ufffd" not in value:  # perhaps it was not valid UTF-8
-        # NOCASE looks at nothing that follows a NUL.
+    if isinstance(value, str) and "\ufffd" not in value:  # U+FFFD may hide invalid UTF-8
+        # NOCASE ignores everything after a NUL.
         folded = value.encode(errors="surrogatepass").lower().partition(b"\0")[0].rstrip(b" ")
         return zlib.crc32(folded) & BUCKET_MASK
     return None
 
 
 def joint_bucket(values: Iterable[Value]) -> int | None:
-    """Return the bucket of several values; None if one has none. For one value it is `bucket`."""
+    """Return the combined bucket for several values, or None if any value has no bucket."""
     joint = 0
     for value in values:
         if (number := bucket(value)) is None:
@@ -236,7 +252,10 @@ def joint_bucket(values: Iterable[Value]) -> int | None:
 
 
 def bucket_sql(column: str) -> str:
-    """Return SQL for an integer or a text with the bucket of a column's value. The server sends these unchanged."""
+    """Return SQL that converts a column to an integer or string that identifies its bucket.
+
+    The server sends these two types unchanged.
+    """
     return (
         f"CASE typeof({column}) WHEN 'blob' THEN hex({column})"
         f" WHEN 'real' THEN CAST({column} AS INTEGER) ELSE {column} END"
@@ -244,25 +263,25 @@ def bucket_sql(column: str) -> str:
 
 
 def is_unconverted(column: Column, value: Value) -> bool:
-    """Return whether SQLite compares a value with a column as it is, in spite of the affinity."""
+    """Return whether the column's affinity leaves `value` unchanged in a comparison."""
     if isinstance(value, str):
         return column.affinity in ("TEXT", "BLOB") or not _NUMBER.match(value)
     return column.affinity != "TEXT" or isinstance(value, bytes)
 
 
 def has_buckets(table: Table, column: Column | None) -> bool:
-    """Return whether writes know the values of a column, and equal values share a bucket."""
+    """Return whether a column can be partitioned: it is not generated and hashes consistently."""
     return (
         column is not None
         and column.affinity != "REAL"
-        and fold(column.declared_type) != "any"  # its affinity is another in a STRICT table
+        and fold(column.declared_type) != "any"  # ANY has a different affinity in STRICT tables
         and not column.hidden
         and table.collation(column) in ("BINARY", "NOCASE", "RTRIM")
     )
 
 
 def key_partition(table: Table) -> Partition | None:
-    """Return the partition by the primary key. Without one, a table has no narrow regions."""
+    """Return the primary key partition, or None if the table supports only table-wide ranges."""
     key = table.primary_key
     if not key or not all(has_buckets(table, column) for column in key):
         return None
@@ -270,7 +289,7 @@ def key_partition(table: Table) -> Partition | None:
 
 
 def lookup_partitions(table: Table) -> list[Partition]:
-    """Return the partitions by each foreign key, and by each prefix of an index; those with more columns first."""
+    """Return a partition for each foreign key and index prefix, widest first."""
     if (key := key_partition(table)) is None:
         return []
     found = [

@@ -1,12 +1,12 @@
-"""Predicates: the sets of rows that a transaction fetches, such as "the rows of `item` with `owner = 7`".
+"""Predicates: the row sets that a transaction fetches, such as "`item` rows with `owner = 7`".
 
-A transaction runs its statements in the sandbox, a private SQLite with only some of the server's rows. Rows alone
-would not tell whether a missing one does not exist or was never fetched. So the unit of fetching is a predicate
-with all of its rows, even if there are none.
+A transaction runs its statements in the sandbox, a private SQLite database holding a subset of the
+server's rows. To distinguish a row that does not exist from a row that was never fetched, the
+driver always fetches all rows matching a predicate and records the predicate, even if nothing
+matches.
 
-A `TableLayout` has what is needed to fetch, identify and store the rows of one table. A
-`PredicateShape` has what the
-predicates on the same columns share.
+`TableLayout` describes how to fetch, identify and store a table's rows. `PredicateShape` holds the
+data shared by predicates on the same columns.
 """
 
 from __future__ import annotations
@@ -29,12 +29,12 @@ from pyrqlite._sql.schema import Index, Schema, Table
 from pyrqlite.types import Value
 
 Row = Sequence[Value]
-# Returns some values of a row.
+# A function that extracts selected values from a row.
 Picker = Callable[[Row], Row]
 
 
 def picker(places: Iterable[int]) -> Picker:
-    """Return the function that takes the values at these places from a row."""
+    """Return a function that extracts the values at these indexes from a row."""
     match [*places]:
         case []:
             return itemgetter(slice(0))
@@ -45,53 +45,56 @@ def picker(places: Iterable[int]) -> Picker:
 
 
 def picker_of(operands: Sequence[Operand]) -> Picker:
-    """Return a function that takes the parameter values of a statement and gives the values of `operands`."""
+    """Return a function that evaluates `operands`, given a statement's parameters."""
     if all(each.number for each in operands):
         return picker(each.number - 1 for each in operands if each.number)
     return lambda values: [each.value(values) for each in operands]
 
 
 class Predicate(NamedTuple):
-    """The rows of a table that have `values` in `columns`, or that meet a `condition`; with neither, all rows."""
+    """The rows of a table where `columns` equal `values`, or where `condition` holds.
+
+    If both are empty, the predicate matches all rows.
+    """
 
     table: str  # folded
     columns: tuple[str, ...] = ()  # folded and sorted
     values: tuple[Value, ...] = ()
-    condition: str = ""  # what follows the table's name in a query, with ?1, ?2 for the values
-    types: tuple[type, ...] = ()  # of the values of a condition: SQL can tell 1 from 1.0
+    condition: str = ""  # the SQL after the table name, with ?1, ?2, ... for the values
+    types: tuple[type, ...] = ()  # the types of a condition's values: SQL distinguishes 1 from 1.0
 
     @property
     def source(self) -> str:
-        """What follows FROM in a query for its rows."""
+        """The SQL after FROM in a query for the matching rows."""
         return _source(self.table, self.columns) + self.condition
 
 
-# Takes all five fields as one tuple, and a third of the time.
+# Takes all five fields as one tuple. Three times as fast as the normal constructor.
 make_predicate: Callable[[tuple[object, ...]], Predicate] = partial(tuple.__new__, Predicate)
 
 
 class FetchLimits(NamedTuple):
-    """The size of the largest predicate that is fetched."""
+    """The maximum row count and byte size to fetch for a predicate."""
 
     rows: int
     bytes: int
 
 
 class PredicateShape:
-    """All that the predicates of a table by the same columns have in common. They differ only in their values."""
+    """Data shared by all predicates on the same columns of a table."""
 
     def __init__(self, layout: TableLayout, columns: tuple[str, ...]) -> None:
         self.source = _source(layout.name, columns)
         self.is_unique = columns in layout.keys
         key = layout.by_key
         partitions = [] if key is None else _partition_entries(layout, key, columns)
-        # One of these notes any row that enters a predicate. Each comes with the picker of its values.
+        # (partition, value picker) pairs. A row that starts matching bumps one of the partitions.
         self.partition_entries = [
             (each, picker(map(columns.index, each.names))) for each in partitions
         ]
         self.unspecified = {each.unspecified for each in (key, *partitions) if each}
         self.has_primary_key = partitions == [key]
-        # If its columns are those of the primary key, this puts the values of a predicate in that order.
+        # For a predicate on the primary key columns, reorders its values into key order.
         self.as_primary_key: Picker | None = None
         if key is not None and {*columns} == {*key.names}:
             self.as_primary_key = picker(map(columns.index, key.names))
@@ -100,10 +103,10 @@ class PredicateShape:
 def _partition_entries(
     layout: TableLayout, key: Partition, columns: Collection[str]
 ) -> list[Partition]:
-    """Return partitions of which one notes any row that enters a predicate; none if a row may enter unnoted."""
+    """Return partitions that together detect every newly matching row, or [] if none can."""
     if {*columns}.issuperset(key.names):
         return [key]
-    # A row may enter by an UPDATE of any one column. An UPDATE of the key changes `unspecified_rows`.
+    # Updating any one column may make a row match. Key updates bump `unspecified_rows`.
     found: list[Partition] = []
     unwatched = {*columns}.difference(key.names)
     for each in layout.partitions(columns):
@@ -115,15 +118,16 @@ def _partition_entries(
 
 @lru_cache(512)
 def reduction(columns: tuple[str, ...], fewer: tuple[str, ...]) -> Picker | None:
-    """Return a function that turns the values of a predicate on `columns` into those of one on `fewer`.
+    """Return a function that projects predicate values from `columns` onto `fewer`.
 
-    The predicate on fewer columns includes all rows of the other. Return None unless `fewer` is a subset.
+    The projected predicate matches a superset of the rows. Return None unless `fewer` is a subset
+    of `columns`.
     """
     return picker(map(columns.index, fewer)) if {*fewer} <= {*columns} else None
 
 
 class TableLayout:
-    """How the rows of a table travel, and how they are told apart. Raises NeedsServer if they cannot."""
+    """How to fetch, identify and store a table's rows. Raises NeedsServer if unsupported."""
 
     def __init__(self, table: Table) -> None:
         self.table, self.name = table, fold(table.name)
@@ -131,9 +135,9 @@ class TableLayout:
             raise NeedsServer(f"{table.name} is a virtual or internal table")
         if isinstance(table.definition, tree.Unknown):
             raise NeedsServer(f"the driver cannot read the definition of {table.name}")
-        # The folded names of the values in a row. Generated columns are computed again.
+        # The folded names of the fetched columns. Generated columns are recomputed locally.
         self.columns = [fold(column.name) for column in table.insertable]
-        # The name of a rowid that is not a column. It gives the order of the rows.
+        # The name of the implicit rowid, if any. It is fetched to preserve row order.
         self.implicit_rowid: str | None = None
         identity = [fold(column.name) for column in table.primary_key]
         if table.rowid_column is None and not table.without_rowid:
@@ -154,28 +158,28 @@ class TableLayout:
         self.row_query = lru_cache(16)(self._row_query)
 
     def picker(self, names: Iterable[str]) -> Picker:
-        """Return the function that takes these columns from a row."""
+        """Return a function that extracts the named columns from a row."""
         return picker(map(self.columns.index, names))
 
     def partitions(self, names: Collection[str]) -> Iterator[Partition]:
-        """Yield the partitions that need only the columns of these folded names; the finest first."""
+        """Yield the partitions whose columns are all in `names` (folded), finest first."""
         partitions = filter(None, (self.by_key, *self.lookups))
         return (each for each in partitions if {*each.names}.issubset(names))
 
     def identity(self, row: Row) -> tuple[Value, ...]:
-        """Return what no other row of the database has."""
+        """Return a database-wide row identifier: the table name plus the rowid or primary key."""
         return self.name, *self._identity(row)
 
     @cached_property
     def keys(self) -> list[tuple[str, ...]]:
-        """The sets of columns whose predicates have at most one row. The primary key is the first."""
+        """The table's unique keys as tuples of column names, with the primary key first."""
         rowid = self.table.rowid_column
         indexes = sorted(self.table.unique_indexes, key=lambda index: index.origin != "pk")
         keys = [*filter(None, map(self.key_of, indexes))]
         return keys if rowid is None else [(fold(rowid.name),), *keys]
 
     def key_of(self, index: Index) -> tuple[str, ...] | None:
-        """Return the sorted columns of an index; None unless it has all rows, and compares as `=` does."""
+        """Return an index's sorted columns, or None if it is partial or compares unlike `=`."""
         names = set()
         for name, collation in zip(index.columns, index.collations, strict=True):
             column = None if name is None else self.table.column(name)
@@ -186,9 +190,9 @@ class TableLayout:
 
     @cached_property
     def last_row(self) -> Predicate:
-        """The predicate for the row with the largest rowid, from which SQLite derives the next one.
+        """The predicate for the row with the largest rowid, which determines the next rowid.
 
-        It includes the row -1, because a BEFORE INSERT trigger sees -1 for a rowid that is not yet chosen.
+        It also matches rowid -1, which BEFORE INSERT triggers see for an unassigned rowid.
         """
         key = quote_name(self.keys[0][0])
         return Predicate(
@@ -197,21 +201,21 @@ class TableLayout:
         )
 
     def is_text(self, name: str) -> bool:
-        """Return whether a column turns numbers into texts."""
+        """Return whether a column has TEXT affinity."""
         column = self.table.column(name)
         return column is not None and column.affinity == "TEXT"
 
     @cached_property
     def key_pickers(self) -> list[tuple[tuple[str, ...], Picker]]:
-        """Each of its `keys`, with what takes its values from a row."""
+        """Each unique key, paired with a function that extracts its values from a row."""
         return [(key, self.picker(key)) for key in self.keys]
 
     def key_values(self, row: Row) -> Row:
-        """Return the identity of a row, and its values in all `keys`."""
+        """Return a row's identity, followed by its values for every unique key."""
         return *self.identity(row), *[value for _, pick in self.key_pickers for value in pick(row)]
 
     def predicates_of(self, row: Row) -> list[Predicate]:
-        """Return a predicate for each unique key of a row that has no NULL. Each selects only this row."""
+        """Return a single-row predicate for each of the row's unique keys that has no NULL."""
         predicates = []
         for key, pick in self.key_pickers:
             if None not in (values := tuple(pick(row))):
@@ -221,13 +225,15 @@ class TableLayout:
     def _fetch_query(
         self, columns: tuple[str, ...], condition: str, limits: FetchLimits, has_exact_reals: bool
     ) -> str:
-        """Return the query for the rows of a predicate, as one text: JSON arrays joined by a comma and a newline.
+        """Return a query that fetches a predicate's rows as a single string.
 
-        If they are too large, it gives 0. Then the server has read no more than the limit. It may give no row.
+        The string holds one JSON array per row, separated by a comma and a newline. If the rows
+        exceed `limits`, the query stops early and returns 0. A unique key lookup returns no row if
+        nothing matches.
         """
         shape, size = self.shape(columns), self._size
         row = self._pack(STORED if has_exact_reals else with_long_reals(STORED))
-        if shape.is_unique:  # to compile a query is most of the server's work for it
+        if shape.is_unique:  # keep the SQL short: compiling it is most of the server's work
             return f"SELECT iif({size} <= {limits.bytes}, {row}, 0) AS r FROM {shape.source}"
         source = shape.source + condition
         return (
@@ -237,7 +243,7 @@ class TableLayout:
         )
 
     def _row_query(self, key: tuple[str, ...], max_bytes: int) -> str:
-        """Return the query for the row with a key, unpacked. A larger row is left out."""
+        """Return an unpacked key lookup that skips the row if it exceeds `max_bytes`."""
         columns = ", ".join(map(_strict, self.columns))
         return f"SELECT {columns} FROM {self.shape(key).source} AND {self._size} <= {max_bytes}"
 
@@ -258,19 +264,19 @@ class TableLayout:
         values = [
             (PLAIN if name == rowid else packing).format(_strict(name)) for name in self.columns
         ]
-        # The server puts U+FFFD in place of invalid UTF-8. So a stored one travels as an escape.
+        # The server replaces invalid UTF-8 with U+FFFD, so escape genuine U+FFFD characters.
         return f"replace({_json_array(values)},char(65533),'\\ufffd')"
 
     @cached_property
     def _size(self) -> str:
-        """SQL for the bytes of a row, without the columns for numbers."""
+        """SQL for a row's size in bytes, excluding INTEGER and REAL columns."""
         wide = (each for each in self.table.insertable if each.affinity not in ("INTEGER", "REAL"))
         sizes = [f"ifnull(octet_length({_strict(each.name)}),0)" for each in wide]
         return join_terms("+", sizes) or "0"
 
 
 class TableLayouts(dict[str, TableLayout]):
-    """The layouts of a schema's tables, by folded names. A lookup raises NeedsServer for any other name."""
+    """Table layouts by folded name. Looking up an unknown table raises NeedsServer."""
 
     def __init__(self, schema: Schema) -> None:
         self._tables = schema.tables
@@ -282,7 +288,7 @@ class TableLayouts(dict[str, TableLayout]):
 
 
 def layouts_of(schema: Schema) -> TableLayouts:
-    """Return the layouts that a schema keeps."""
+    """Return the schema's cached table layouts."""
     layouts: TableLayouts = schema.keep(TableLayouts, schema)
     return layouts
 
@@ -292,9 +298,9 @@ def _groups(terms: Sequence[str]) -> list[Sequence[str]]:
 
 
 def _json_array(values: Sequence[str]) -> str:
-    """Return SQL for a JSON array. One call cannot take all values of a wide row, so its parts are joined."""
+    """Return SQL for a JSON array, concatenating several calls if there are too many values."""
     *groups, last = [",".join(group) for group in _groups(values)]
-    # Without its last value and bracket, an array ends with a comma.
+    # Trimming the dummy value and closing bracket leaves a trailing comma.
     parts = [*(f"rtrim(json_array({group},0),'0]')" for group in groups), f"json_array({last})"]
     return "||".join([parts[0], *(f"substr({part},2)" for part in parts[1:])])
 
@@ -306,5 +312,5 @@ def _source(table: str, columns: tuple[str, ...]) -> str:
 
 
 def _strict(name: str) -> str:
-    """Quote a column so that it is an error if it is gone. In double quotes it would be a text."""
+    """Quote with backticks, so that a missing column is an error instead of a string literal."""
     return f"`{name.replace('`', '``')}`"

@@ -1,14 +1,14 @@
-"""Translate predicates (sets of rows) into regions (the parts of the database that have a version).
+"""Translate predicates (row sets) into conflict ranges (versioned parts of the database).
 
-A commit validates only regions, so they must change whenever the rows of a predicate do:
+A commit checks only conflict ranges, so any change to a predicate's rows must bump one of them:
 
-| another client | changes the region of | without it in the read set |
+| another client | bumps the range for | without that range in the read set |
 |---|---|---|
 | makes a row match | the value that was looked up | a phantom goes unnoticed |
 | updates or deletes a matching row | that row's primary key | a stale read goes unnoticed |
 
-So the read set needs the primary keys of the rows. A statement that runs in the client's sandbox has fetched
-them. For a query that the server runs, an additional *key query* finds them.
+The read set therefore needs the rows' primary keys. Statements that run in the sandbox have already
+fetched them. For a query that runs on the server, an additional *key query* finds them.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ from pyrqlite._sql.identifiers import fold, quote_name
 from pyrqlite._sql.operator_chains import join_terms
 from pyrqlite._sql.schema import Table
 
-# If a statement or a predicate has more rows, it gets the whole table.
+# A statement or predicate with more rows than this uses the whole-table range.
 MAX_KEYS = 100
 
 
@@ -46,7 +46,7 @@ MAX_KEYS = 100
 
 
 def ranges_of(layout: TableLayout, predicate: Predicate, rows: Sequence[Row]) -> set[ConflictRange]:
-    """Return the read set of a predicate with these rows."""
+    """Return the read set for a predicate, given its matching rows."""
     shape, key = layout.shape(predicate.columns), layout.by_key
     if key is not None and shape.partition_entries and len(rows) <= MAX_KEYS:
         found: set[Any] = {*shape.unspecified}
@@ -60,7 +60,7 @@ def ranges_of(layout: TableLayout, predicate: Predicate, rows: Sequence[Row]) ->
 
 
 def predicate_of_keys(table: Table, keys: range) -> tuple[Predicate, set[ConflictRange]]:
-    """Return the rows with these rowids, and the regions that change if one appears."""
+    """Return a predicate for these rowids, and the ranges bumped by inserting any of them."""
     assert table.rowid_column is not None
     name = fold(table.name)
     key = Partition.by_key(name)
@@ -70,9 +70,9 @@ def predicate_of_keys(table: Table, keys: range) -> tuple[Predicate, set[Conflic
 
 
 def existence_of(layout: TableLayout, predicate: Predicate | None) -> set[ConflictRange]:
-    """Return the regions that change if the row with a unique value is deleted or gets another.
+    """Return the ranges bumped when a row is deleted or its unique key changes.
 
-    `predicate` has that value, if it is known.
+    `predicate` identifies the row by that key, if known.
     """
     if predicate and layout.by_key and (pick := layout.shape(predicate.columns).as_primary_key):
         number = layout.by_key.bucket_of(pick(predicate.values))
@@ -81,18 +81,18 @@ def existence_of(layout: TableLayout, predicate: Predicate | None) -> set[Confli
     return {layout.any_deleted, ConflictRange.vacated_keys(layout.name)}
 
 
-# The predicates of a statement that the server runs. Each table has those of its finest partition.
+# Statements that run on the server. Each table uses its finest applicable partition.
 
 
 class Match:
-    """The rows in which each column of a partition equals one of its operands, as in `a = ? AND b IN (1, 2)`."""
+    """Equality conditions on every column of a partition, as in `a = ? AND b IN (1, 2)`."""
 
     def __init__(self, partition: Partition, operands: Sequence[Sequence[Operand]]) -> None:
         self.partition, self.operands = partition, operands
         self._pickers = [*map(picker_of, product(*operands))]
 
     def buckets(self, values: Row) -> list[int] | None:
-        """Return the buckets of their rows for the values of a statement; None if they may be anywhere."""
+        """Return the matching buckets for these parameters, or None if they are unknown."""
         found = []
         for pick in self._pickers:
             number = self.partition.bucket_of(pick(values))
@@ -103,7 +103,7 @@ class Match:
 
 
 def match_of(entry: ScopeEntry, layout: TableLayout) -> Match | None:
-    """Return how a table's conditions fix its primary key, or else an index or foreign key; None if they do not."""
+    """Match a table's conditions to its primary key, an index or a foreign key, if possible."""
     found = operands_of(entry.terms)
     if (partition := next(layout.partitions(found), None)) is None:
         return None
@@ -114,7 +114,7 @@ def match_of(entry: ScopeEntry, layout: TableLayout) -> Match | None:
 
 
 class _KeyColumns(NamedTuple):
-    """Columns of the key query that give a region."""
+    """The key query columns that determine one conflict range."""
 
     partition: Partition
     column_refs: Sequence[ResolvedColumn]
@@ -123,11 +123,12 @@ class _KeyColumns(NamedTuple):
 def key_query(
     tables: Mapping[ScopeEntry, TableLayout], match: Match
 ) -> tuple[str, tuple[Partition, ...]] | None:
-    """Return the key query, and the partitions of its columns; None if a table has no narrow regions.
+    """Return the key query and its columns' partitions, or None if a table cannot be narrowed.
 
-    `match` is that of the first table, and its operands are the parameters. The others follow by LEFT JOINs. So it
-    returns all rows that may take part, and the values that have no partner yet. If there are no partitions, the
-    statement itself has all keys, and the query is not needed.
+    `match` applies to the first table, and its operands become the query's parameters. The other
+    tables are LEFT JOINed, so the query returns every row that may contribute, plus join values
+    that have no match yet. If no partitions are returned, the statement already specifies all keys
+    and the query is unnecessary.
     """
     (first, first_layout), *joined = tables.items()
     columns = _missing_key(first, first_layout, match.partition)
@@ -161,7 +162,8 @@ def _join(
 ) -> tuple[str, list[_KeyColumns]] | None:
     """Return the JOIN and the columns that a table adds to the key query.
 
-    Return None unless the columns of its key or of a lookup equal columns of `earlier` tables.
+    Return None unless the table is joined to `earlier` tables by its primary key, an index or a
+    foreign key.
     """
     if any(each.alias == entry.alias for each in earlier):
         return None
@@ -190,7 +192,7 @@ def _shares_buckets(term: EqualityTerm, partner: ResolvedColumn) -> bool:
 
 
 def _missing_key(entry: ScopeEntry, layout: TableLayout, found_by: Partition) -> list[_KeyColumns]:
-    """Return the primary key columns that the key query must add; none if the rows are looked up by that key."""
+    """Return the primary key columns to add to the key query, or [] if they are already known."""
     if (key := layout.by_key) is None or found_by is key:
         return []
     return [_KeyColumns(key, [ResolvedColumn(entry, layout.table, each) for each in key.columns])]

@@ -1,11 +1,14 @@
 """Decide whether the read set of a statement is complete, and how its results can be compared.
 
-A commit checks only the read set. If a result depends on anything else, a concurrent change would go unnoticed,
-and the transaction would not be serializable.
+A commit checks only the read set. If a result depends on anything else, a concurrent change would
+go unnoticed, and the transaction would not be serializable.
 
-So this is an allowlist of syntax. With any other statement, the commit replays the transaction: slower, but safe.
-Add a form only with a test in which another client changes what it depends on. The other functions tell what may
-differ in a replay although the data are the same: volatile values, implicit rowids, the order of rows.
+This module therefore uses a syntax allowlist. If a statement is not on it, the commit replays the
+transaction, which is slower but safe. Extend the list only together with a test in which another
+client changes the data that the new syntax depends on.
+
+The remaining functions detect results that can vary even on unchanged data: volatile values,
+implicit rowids and row order.
 """
 
 from __future__ import annotations
@@ -38,12 +41,12 @@ _VOLATILE = Volatility.CLOCK | Volatility.RANDOM | Volatility.STATE
 def has_complete_read_set(
     root: tree.AstNode, schema: Schema | None, rw_sets: ReadWriteSets
 ) -> bool:
-    """Return whether the read set is known to include all that the result of a statement depends on.
+    """Return whether the read set is known to cover everything the result depends on.
 
-    Triggers and cascades are allowed, since their tables are in the read set as a whole.
+    Triggers and cascades are allowed, because the read set includes their whole tables.
     """
     if isinstance(root, tree.DDLStatement | tree.Pragma | tree.Maintenance):
-        return True  # it tells only that it has succeeded, and the commit runs it anyway
+        return True  # the only result is success, and the commit runs the statement anyway
     if schema is None or not rw_sets.has_known_tables:
         return False
     return all(_is_allowed_node(node, root, schema) for node in root.walk(tree.AstNode))
@@ -66,7 +69,7 @@ def _is_allowed_node(node: tree.AstNode, root: tree.AstNode, schema: Schema) -> 
 
 
 def table_of_certain_rows(statement: Statement, schema: Schema) -> Table | None:
-    """Return the table of an INSERT whose result is certain but for new keys; None for other statements."""
+    """Return an INSERT's table if its result, apart from new keys, is independent of the data."""
     insert, table = statement.tree, written_table(statement, schema)
     if not isinstance(insert, tree.Insert) or table is None:
         return None
@@ -85,9 +88,9 @@ def table_of_certain_rows(statement: Statement, schema: Schema) -> Table | None:
 
 
 def is_volatile(statement: Statement, schema: Schema | None) -> bool:
-    """Return whether a statement may show or store something else each time, although the data are the same.
+    """Return whether a statement may return or store different values on unchanged data.
 
-    The driver cannot put constants into views and triggers, nor into the defaults that triggers use.
+    The driver cannot freeze volatile calls in views, triggers, or DEFAULTs used by triggers.
     """
     root = statement.tree
     if not isinstance(root, tree.Query | tree.Write | tree.CreateTableAs | tree.Unknown):
@@ -98,7 +101,7 @@ def is_volatile(statement: Statement, schema: Schema | None) -> bool:
         inserted = (name for trigger in found.triggers for name in trigger.inserts)
         reached += [table.definition for table in filter(None, map(schema.table, inserted))]
     if isinstance(root, tree.Query | tree.Unknown) and sources_of(root) & Volatility.RANDOM:
-        return True  # all other calls in its own text become constants
+        return True  # the statement's other volatile calls are replaced with constants
     return any(sources_of(node) & _VOLATILE for node in reached if node is not root) or any(
         shows_connection(table.name.folded)
         for node in reached
@@ -107,7 +110,7 @@ def is_volatile(statement: Statement, schema: Schema | None) -> bool:
 
 
 def steady_table(root: tree.AstNode, schema: Schema | None, rw_sets: ReadWriteSets) -> str | None:
-    """Return the target of a write if it copies from no table, and its triggers only write to others."""
+    """Return a write's target, unless the write reads tables or triggers also write to it."""
     if schema is None or not isinstance(root, tree.Write) or not rw_sets.has_known_tables:
         return None
     name = root.target.name.folded
@@ -123,7 +126,7 @@ def steady_table(root: tree.AstNode, schema: Schema | None, rw_sets: ReadWriteSe
 def shows_implicit_rowid(
     statement: Statement, schema: Schema | None, rw_sets: ReadWriteSets
 ) -> bool:
-    """Return whether a statement or its views may use a rowid that is not a column."""
+    """Return whether a statement or its views may use an implicit rowid."""
     return schema is not None and any(
         table.kind == "table" and uses_implicit_rowid(node, table)
         for table in filter(None, map(schema.table, rw_sets.tables))
@@ -132,7 +135,7 @@ def shows_implicit_rowid(
 
 
 def promises_order(statement: Statement, schema: Schema | None) -> bool:
-    """Return whether the program may rely on the order of rows. SQLite keeps that of a view or subquery."""
+    """Return whether the statement, or a view or subquery in it, specifies a row order."""
     return any(
         _orders_result(node) or isinstance(node, tree.Unknown)
         for node in with_views(statement, schema)
@@ -140,12 +143,12 @@ def promises_order(statement: Statement, schema: Schema | None) -> bool:
 
 
 def _orders_result(node: tree.AstNode) -> bool:
-    """Return whether there is an ORDER BY outside of IN, where it only chooses the members of a set."""
+    """Return whether a node has ORDER BY, ignoring IN subqueries, whose results are unordered."""
     terms = {*node.walk(tree.OrderingTerm)}
     in_sets = (each.among.walk(tree.OrderingTerm) for each in node.walk(tree.In))
     return bool(terms and terms.difference(*in_sets))
 
 
 def with_views(statement: Statement, schema: Schema | None) -> list[tree.AstNode]:
-    """Return the tree of a statement, and the definitions of its views."""
+    """Return the syntax trees of a statement and the views it uses."""
     return [statement.tree, *(view.definition for view in reach(statement, schema).views)]

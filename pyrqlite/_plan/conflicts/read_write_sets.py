@@ -1,11 +1,12 @@
-"""Find the read set and the write set of a statement: the regions whose versions a commit checks and raises.
+"""Compute a statement's read and write sets: the conflict ranges a commit checks and bumps.
 
-A set that is too small hides a conflict; one that is too large only causes needless retries. So the default is
-the whole of each table that the statement uses ("wide"). The statements that ORMs send most get "narrow" regions,
-so that clients who use other rows do not conflict: INSERT of values, UPDATE and DELETE by key, and SELECT by a
-key or a lookup (a foreign key, or a prefix of an index), also with joins.
+A set that is too small hides conflicts, while a set that is too large only causes retries. The
+default is therefore "wide": every table used, in full. Common ORM statements get "narrow" ranges,
+so that clients working on different rows do not conflict. These are INSERT ... VALUES, UPDATE and
+DELETE by key, and SELECT (including joins) by key or by lookup. A lookup is a foreign key or an
+index prefix.
 
-`plan_rw_sets` does what needs only the statement and the schema; `bind_rw_sets` applies the parameter values.
+`plan_rw_sets` analyzes the statement and schema; `bind_rw_sets` applies the parameters.
 """
 
 from __future__ import annotations
@@ -47,30 +48,30 @@ from pyrqlite.types import Value
 
 
 class ReadWriteSets(NamedTuple):
-    """What a statement reads and writes with given values."""
+    """A statement's read and write sets for specific parameter values."""
 
     read_set: frozenset[ConflictRange]
     write_set: frozenset[ConflictRange]
-    tables: frozenset[str]  # read or written, folded; with WRITES_ALL if they are unknown
-    written: frozenset[str]  # those of them that it writes
-    keys: WireStatement | None = None  # a query for the keys and joined values that it reads too
-    partitions: tuple[Partition, ...] = ()  # that query has values for the columns of each
-    inserted: str | None = None  # the table of a single new row whose key SQLite makes
+    tables: frozenset[str]  # folded names of all tables used; contains WRITES_ALL if unknown
+    written: frozenset[str]  # the subset of `tables` that is written
+    keys: WireStatement | None = None  # the key query, whose result completes the read set
+    partitions: tuple[Partition, ...] = ()  # the partitions whose columns the key query returns
+    inserted: str | None = None  # the target table, if SQLite generates the key of a single new row
 
     @property
     def has_known_tables(self) -> bool:
-        """Whether `tables` lists them."""
+        """Whether the statement's tables could be determined."""
         return WRITES_ALL not in self.tables
 
     @property
     def wide(self) -> frozenset[ConflictRange]:
-        """The read set for any row of its tables."""
+        """The read set that covers the statement's tables in full."""
         if WRITES_ALL in self.tables:
             return frozenset({READS_ALL})
         return frozenset(map(ConflictRange.whole_table, self.tables))
 
     def with_keys(self, rows: Sequence[Sequence[Value]]) -> frozenset[ConflictRange]:
-        """Return the complete read set, given the rows of the query `keys`."""
+        """Return the complete read set, given the key query's result."""
         if len(rows) > MAX_KEYS:
             return self.wide
         conflict_ranges = set()
@@ -85,9 +86,9 @@ class ReadWriteSets(NamedTuple):
         return self.read_set | conflict_ranges
 
 
-# Takes all fields as one tuple, and a third of the time.
+# Takes all fields as one tuple. Three times as fast as the normal constructor.
 _rw_sets: Callable[[tuple[object, ...]], ReadWriteSets] = partial(tuple.__new__, ReadWriteSets)
-# Finds narrow read and write sets by the values of a statement; None if these values allow none.
+# Computes narrow read and write sets from a statement's parameters, or None if it cannot.
 _Narrow = Callable[[Sequence[Value]], ReadWriteSets | None]
 
 _ALL = frozenset({WRITES_ALL})
@@ -101,7 +102,7 @@ ONLY_SCHEMA = ReadWriteSets(_ALL, _NOTHING, frozenset({"sqlite_master"}), _NOTHI
 
 
 class ReadWriteSetsPlan(NamedTuple):
-    """What is known about the read and write sets of a statement before its values are."""
+    """The parameter-independent part of a statement's read and write sets."""
 
     wide: ReadWriteSets  # whole tables
     narrow: _Narrow | None = None
@@ -110,14 +111,14 @@ class ReadWriteSetsPlan(NamedTuple):
 def bind_rw_sets(
     statement: Statement, plan: ReadWriteSetsPlan, rows: Sequence[Sequence[Value]]
 ) -> ReadWriteSets:
-    """Return the read and write sets of a statement that runs once for each row of the application's values."""
+    """Return the read and write sets of a statement executed once per parameter row."""
     wide, narrow = plan
     if narrow is None:
         return wide
     if len(rows) > MAX_KEYS:
         if statement.verb != "INSERT":
             return wide
-        # An INSERT reads only if it may leave the keys to SQLite.
+        # An INSERT has a read set only if SQLite may generate its keys.
         with_nulls = narrow([None] * statement.placeholders.count) or wide
         return wide._replace(read_set=with_nulls.read_set)
     read_set: set[ConflictRange] = set()
@@ -126,20 +127,20 @@ def bind_rw_sets(
         rw_sets = narrow(row) or wide
         read_set |= rw_sets.read_set
         write_set |= rw_sets.write_set
-        if rw_sets.inserted is not None:  # SQLite tells only the last key that it has made
+        if rw_sets.inserted is not None:  # SQLite reports only the last generated key
             write_set.add(ConflictRange.unspecified_rows(rw_sets.inserted))
     return wide._replace(read_set=frozenset(read_set), write_set=frozenset(write_set))
 
 
 def plan_rw_sets(statement: Statement, schema: Schema | None) -> ReadWriteSetsPlan:
-    """Return what follows from a statement and a schema for any values."""
+    """Analyze a statement's reads and writes independently of its parameters."""
     if statement.kind not in (StatementKind.READ, StatementKind.WRITE):
         return ReadWriteSetsPlan(_rw_sets_of_ddl(statement.tree))
     return ReadWriteSetsPlan(UNKNOWN) if schema is None else _plan_rows(statement, schema)
 
 
 def rw_sets_of_key_check(child: str, schema: Schema | None) -> ReadWriteSets:
-    """Return the sets of PRAGMA foreign_key_check for one table: it reads that table and its parents."""
+    """Return the sets for PRAGMA foreign_key_check, which reads `child` and its parent tables."""
     if schema is None or (table := schema.tables.get(fold(child))) is None:
         return UNKNOWN
     tables = frozenset({fold(child), *(key.parent for key in table.foreign_keys)})
@@ -151,7 +152,7 @@ def rw_sets_of_key_check(child: str, schema: Schema | None) -> ReadWriteSets:
 def _rw_sets_of_ddl(node: tree.AstNode) -> ReadWriteSets:
     match node:
         case tree.AlterTable(name, "RENAME TO" | "RENAME COLUMN"):
-            # Until the commit, other clients write the regions of the old name.
+            # Until the commit, other clients bump conflict ranges under the old name.
             return DDL._replace(read_set=DDL.read_set | {ConflictRange.whole_table(name.folded)})
         case tree.CreateTableAs() | tree.Unknown():
             return DDL._replace(read_set=UNKNOWN.read_set)
@@ -176,7 +177,7 @@ def _plan_rows(statement: Statement, schema: Schema) -> ReadWriteSetsPlan:
 def _narrow(
     node: tree.AstNode, schema: Schema, found: UsedTables, wide: ReadWriteSets
 ) -> _Narrow | None:
-    # Views, triggers, cascades and subqueries use rows that the statement's condition does not describe.
+    # Views, triggers, cascades and subqueries touch rows outside the statement's condition.
     if not found.is_direct or has_subquery(node):
         return None
     layouts, entries = layouts_of(schema), own_entries(node, schema)
@@ -200,11 +201,11 @@ def _narrow(
 
 
 class _PartitionEntry(NamedTuple):
-    """A partition that a row enters with new values. Without its region it would be a phantom to a lookup."""
+    """A partition that a new or updated row enters. Bumping it lets lookups detect phantoms."""
 
     partition: Partition
-    pick: Picker  # those of its values that the statement has
-    is_known: bool  # the statement has all of them
+    pick: Picker  # extracts the partition values that the statement specifies
+    is_known: bool  # whether the statement specifies all partition values
 
 
 def _partition_entry(partition: Partition, cells: Cells) -> _PartitionEntry:
@@ -237,16 +238,16 @@ def _narrow_insert(insert: tree.Insert, target: TableLayout, wide: ReadWriteSets
     tables, written = wide.tables, wide.written
 
     def narrow(values: Sequence[Value]) -> ReadWriteSets | None:
-        # A duplicate needs no read set: the commit itself fails on it.
+        # Duplicate keys need no read set, because the constraint fails at commit.
         read_set, write_set, inserted = _NOTHING, {*always}, None
         for pick in keys:
             given = pick(values)
             if given[0] is None and has_rowid:
-                # The key that SQLite makes depends on all others.
+                # A generated key depends on all existing keys.
                 read_set, inserted = all_rows, target.name
             else:
                 write_set.add((key and key.range_of(given)) or unspecified)
-        if inserted is not None and len(rows) > 1:  # SQLite tells only the last key
+        if inserted is not None and len(rows) > 1:  # SQLite reports only the last key
             return wide._replace(read_set=read_set)
         if partition_entries:
             _enter(write_set, partition_entries, values)
@@ -274,15 +275,15 @@ def _narrow_change(
     if target.table.resolves_conflicts or uses_implicit_rowid(write, target.table):
         return None
     cells = assigned_cells(write, target.table) if isinstance(write, tree.Update) else {}
-    # A row with a new key would be a phantom to those who have looked for that key.
+    # A row whose key changes would be a phantom for readers that looked up the new key.
     if cells is None or cells.keys() & match.partition.names:
         return None
-    # If SQLite sets more columns than the text does, a foreign key cascades to other rows of this table.
+    # Extra updated columns mean that a foreign key cascades to other rows in this table.
     if tuple(sorted(cells)) != found.updated:
         return None
     key = match.partition
     lookups = [each for each in target.lookups if cells.keys() & each.names]
-    # An index may also have columns of the key, whose values the condition gives.
+    # An index may include primary key columns, whose values come from the WHERE clause.
     known = {
         name: each[0]
         for name, each in zip(key.names, match.operands, strict=True)
@@ -338,7 +339,7 @@ def _narrow_query(
                 [each.value(values) for operands in match.operands for each in operands]
             )
             if bound.templates:
-                return None  # the server would take a text for a blob
+                return None  # the server would misread a string as a blob
             keys = wire_statement(text, bound.values)
         return _rw_sets((read_set, _NOTHING, wide.tables, _NOTHING, keys, partitions, None))
 

@@ -1,11 +1,11 @@
-"""Build the SQL that checks whether the definitions that a plan relies on are still those in the database.
+"""Build SQL that checks whether the definitions a plan relies on have changed.
 
-Other programs change the schema without updating the driver's version table. Without this check, a write planned
-for an old schema could miss a new trigger, index or cascade.
+Other programs change the schema without updating the driver's version table. Without this check, a
+write planned for an old schema could miss a new trigger, index or cascade.
 
-SQLite's `schema_version` would tell, but nodes count it differently. The texts in `sqlite_schema` are the same on
-every node and at every replay. SQLite has no hash function, so the texts themselves are sent: only those of the
-tables that are used.
+SQLite's `schema_version` is unusable here because it differs between nodes. The SQL in
+`sqlite_schema` is the same on every node and in every replay. SQLite has no hash function, so the
+driver sends the full definitions of the tables that the statement uses.
 """
 
 from __future__ import annotations
@@ -22,11 +22,12 @@ from pyrqlite._sql.schema import INTERNAL_PREFIX, Schema
 from pyrqlite._sql.schema_queries import SIZE_OF_TABLES, ActionSearch
 from pyrqlite._sql.statement import Statement
 
-# It stands for bytes that are not UTF-8, so such a text is never equal to the stored one.
+# Replaces invalid UTF-8, so a definition containing it may not equal the stored SQL.
 _REPLACEMENT = "\ufffd"
-# Before a name, it stands for the foreign keys with actions that refer to this table. No name has a NUL.
+# Prefix for a table name, meaning "the foreign keys with actions that reference this table". Real
+# names cannot contain NUL.
 CHILDREN_OF = "\0"
-# Of the name of a trigger of the driver, up to the end of its digest.
+# The length of a driver trigger's name through the end of its digest.
 _OWN_NAME_LENGTH = len(INTERNAL_PREFIX) + 16
 
 
@@ -38,9 +39,9 @@ class Fingerprint(NamedTuple):
 
 
 def used_names(statement: Statement, schema: Schema, written: frozenset[str]) -> frozenset[str]:
-    """Return the tables and views, folded, whose definitions a statement may depend on.
+    """Return the folded names of the tables and views that a statement may depend on.
 
-    `written` are the tables that it writes. Its own target counts even if the schema lacks it.
+    `written` lists the tables it writes. The target is included even if missing from the schema.
     """
     node = statement.tree
     named = names_in(node).union(*map(names_in, reach(statement, schema).definitions))
@@ -55,7 +56,7 @@ def used_names(statement: Statement, schema: Schema, written: frozenset[str]) ->
 
 
 def definition_of(schema: Schema, name: str) -> set[str]:
-    """Return the SQL that a used name stands for. The driver's own triggers change no result."""
+    """Return the DDL for a name, excluding the driver's triggers, which never affect results."""
     if not name.startswith(CHILDREN_OF):
         return {text for text in schema.texts_of(name) if not text.startswith(INTERNAL_PREFIX)}
     parent = name.removeprefix(CHILDREN_OF)
@@ -77,13 +78,13 @@ def _fingerprint(schema: Schema, names: frozenset[str]) -> Fingerprint:
     names -= parents
     tables = sorted(name for name in names if _REPLACEMENT not in "".join(schema.texts_of(name)))
     texts = [text for name in tables for text in schema.texts_of(name)]
-    own = [text for text in texts if text.startswith(INTERNAL_PREFIX)]  # known by their names
-    # Each node runs VACUUM when it likes, which drops a last semicolon from the comment after an index.
+    own = [text for text in texts if text.startswith(INTERNAL_PREFIX)]  # compared by name only
+    # VACUUM, which nodes run independently, drops a final semicolon from a comment after an index.
     values: tuple[str | int, ...] = tuple(text.rstrip(";") for text in texts if text not in own)
-    # The server compiles this for each write, and each call and parameter adds to that.
+    # Keep this short: the server compiles it for every write.
     is_known = f"rtrim(sql, ';') IN ({','.join('?' * len(values))})"
     if own:
-        # The names of a table's triggers begin alike. For a list of three or more, SQLite would make an index.
+        # Compare the triggers' shared prefix: SQLite builds an index for IN lists of three or more.
         starts = _literals(sorted({name[:_OWN_NAME_LENGTH] for name in own}))
         is_known = f"substr(name, 1, {_OWN_NAME_LENGTH}) IN ({starts}) OR {is_known}"
     differs = one_line(f"""
@@ -95,7 +96,8 @@ def _fingerprint(schema: Schema, names: frozenset[str]) -> Fingerprint:
         ) != {len(texts)}
     """)
     if schema.enforces_foreign_keys:
-        # Any table may have become a child of a written one. To send all definitions would cost too much.
+        # Any table may have gained a foreign key to a written table. Sending all definitions is too
+        # expensive, so compare their total size.
         differs = f"{differs} OR ({SIZE_OF_TABLES}) != ?"
         values = (*values, schema.size_of_tables)
     if parents and (actions := _new_actions(schema, parents)):
@@ -108,9 +110,10 @@ def _literals(names: Iterable[str]) -> str:
 
 
 def _new_actions(schema: Schema, parents: set[str]) -> Fingerprint | None:
-    """Return the condition that an unknown table may have CASCADE or SET for one of these parents.
+    """Return a condition that detects new CASCADE or SET actions referencing `parents`.
 
-    The size would not tell: RESTRICT is as long as SET NULL. A new key without an action can only fail a write.
+    Comparing sizes is not enough, because RESTRICT and SET NULL have the same length. A new foreign
+    key without an action can only make a write fail.
     """
     search = ActionSearch(parents)
     known = [table.sql for table in schema.tables.values() if search.may_find(table.sql)]

@@ -1,12 +1,14 @@
-"""Guard the arguments of date functions whose values only the server knows.
+"""Guard date function arguments whose values are known only on the server.
 
-A column or an expression may yield the text 'now'. A date function would then read the clock of each node. So the
-driver wraps such an argument in a guard, into which `freeze` later puts the client's time:
+A column or expression may evaluate to 'now', which would make a date function read each node's
+clock. The driver wraps such arguments in a guard, and `freeze` later inserts the client's time:
 
-    date(at)
-    date(CASE WHEN <at means now> THEN strftime('%Y-%m-%d %H:%M:%fZ') ELSE at END)
+>>> print(guard_computed_times(parse("UPDATE t SET day = date(at)"), None).text)
+UPDATE t SET day = date(CASE WHEN printf('%s.', lower(at)) IN ('now.', 'subsec.', 'subsecond.')
+THEN strftime('%Y-%m-%d %H:%M:%fZ') ELSE at END)
 
-No constant can replace a time zone. If a computed modifier is 'localtime' or 'utc', its guard fails the write.
+A time zone cannot be replaced with a constant, so the guard aborts the write if a computed modifier
+is 'localtime' or 'utc'.
 """
 
 from __future__ import annotations
@@ -36,13 +38,14 @@ _NO_SUBSEC = refuse_with("a computed time is subsec: write it as a literal, or b
 _NO_ZONE = refuse_with(
     "a computed modifier depends on the time zone of each node: convert the time in the program"
 )
-# printf stops at a NUL, as date functions do. The dot keeps `freeze` from taking these texts for times.
+# Like the date functions, printf stops at a NUL. The trailing dot keeps `freeze` from treating
+# these strings as time values.
 _STORED_TIME = (
     "CASE WHEN printf('%s.', lower(",
     f")) IN ('now.', 'subsec.', 'subsecond.') THEN {_NOW}",
 )
 _MODIFIER = "CASE WHEN printf('%s.', lower(", f")) IN ('localtime.', 'utc.') THEN {_NO_ZONE}"
-# 'subsec' would also change the format of the result, which a guard inside the call cannot do.
+# 'subsec' also changes the result's format, which a guard inside the call cannot reproduce.
 _OTHER_TIME = (
     "CASE printf('%.6s.', lower(",
     f")) WHEN 'now.' THEN {_NOW} WHEN 'subsec.' THEN {_NO_SUBSEC}",
@@ -50,9 +53,10 @@ _OTHER_TIME = (
 
 
 def guard_computed_times(statement: Statement, schema: Schema | None) -> Statement:
-    """Return a write with a guard around each computed time and modifier; any other statement unchanged.
+    """Guard each computed time value and modifier in a write. Other statements are unchanged.
 
-    Raises NotSupportedError for a random argument: the guard and the function would see different values.
+    Raises NotSupportedError for a random argument: the guard and the function would see different
+    values.
     """
     if not may_have_calls(statement.text):
         return statement
@@ -63,7 +67,7 @@ def guard_computed_times(statement: Statement, schema: Schema | None) -> Stateme
     if not guards:
         return statement
     edits = keep_names(unnamed_results(root), list(guards))
-    # Inner arguments come first, so that the copy of an outer one has their guards too.
+    # Process inner arguments first, so that copies of outer arguments include their guards.
     for argument in sorted(guards, key=lambda argument: argument.stop):
         if sources_of(argument) & Volatility.RANDOM:
             raise NotSupportedError(
@@ -91,9 +95,10 @@ def _guards(
 
 
 def _exempt_calls(write: tree.Write, schema: Schema | None) -> Iterator[tree.FunctionCall]:
-    """Yield the calls whose result is not stored, and those by which SQLite finds an index.
+    """Yield the calls to leave unguarded: calls in RETURNING, and indexed expressions.
 
-    A guard would keep SQLite from using the index. SQLite itself refuses 'now' in an indexed expression.
+    A guard would prevent SQLite from using the index. SQLite already rejects 'now' in an indexed
+    expression.
     """
     parts: list[tree.AstNode | None] = [write.returning]
     for upsert in write.upserts if isinstance(write, tree.Insert) else ():
@@ -110,7 +115,7 @@ def _exempt_calls(write: tree.Write, schema: Schema | None) -> Iterator[tree.Fun
 
 
 def _outline(call: tree.FunctionCall) -> list[object]:
-    """Return what two spellings of the same call have in common."""
+    """Return a normalized form of a call, for comparing different spellings."""
     parts: list[object] = []
     for node in call.walk(tree.Expression):
         match node:
@@ -128,7 +133,7 @@ def _outline(call: tree.FunctionCall) -> list[object]:
 
 
 def _copy(statement: Statement, node: tree.AstNode, edits: Sequence[Edit]) -> str:
-    """Return the text of a node with the edits inside it, and a number after each `?`."""
+    """Return a node's SQL with `edits` applied and its placeholders numbered."""
     numbers = [
         Edit(each.start, each.stop, f"?{each.number}")
         for each in statement.placeholders.all

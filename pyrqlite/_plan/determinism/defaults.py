@@ -1,12 +1,13 @@
-"""Write volatile DEFAULTs into the statement, so that `freeze` can replace them with constants.
+"""Inline volatile DEFAULTs into a write, so that `freeze` can replace them with constants.
 
-Otherwise each node would evaluate `DEFAULT CURRENT_TIMESTAMP` with its own clock, though the text of the write
-shows no call:
+Otherwise each node would evaluate `DEFAULT CURRENT_TIMESTAMP` with its own clock:
 
-    INSERT INTO t(a) VALUES (?)
-    INSERT INTO t(a, "created") VALUES (?, CURRENT_TIMESTAMP)
+>>> schema = make_schema("CREATE TABLE t(a, created DEFAULT CURRENT_TIMESTAMP)")
+>>> print(expand_defaults(parse("INSERT INTO t(a) VALUES (?)"), schema).text)
+INSERT INTO t(a, "created") VALUES (?, CURRENT_TIMESTAMP)
 
-SQLite uses a DEFAULT for a column that an INSERT leaves out, and under REPLACE for a NULL in a NOT NULL column.
+SQLite uses a DEFAULT when an INSERT omits the column, and when REPLACE resolves a NOT NULL
+violation.
 """
 
 from __future__ import annotations
@@ -24,9 +25,9 @@ from pyrqlite.errors import NotSupportedError
 
 
 def expand_defaults(statement: Statement, schema: Schema) -> Statement:
-    """Return a write with its volatile DEFAULTs written out; any other statement unchanged.
+    """Inline a write's volatile DEFAULTs. Other statements are returned unchanged.
 
-    Raises NotSupportedError if such a DEFAULT cannot be written out.
+    Raises NotSupportedError if a volatile DEFAULT cannot be inlined.
     """
     if statement.kind is not StatementKind.WRITE:
         return statement
@@ -57,17 +58,17 @@ def _may_use_defaults(write: tree.Unknown, schema: Schema) -> bool:
 
 
 def _default(column: Column) -> str:
-    """Return the column's DEFAULT as an expression, without a comment after it."""
+    """Return the column's DEFAULT expression, without any trailing comment."""
     if column.default_sql is None or column.default is None:
         return "NULL"
     return column.default_sql[column.default.start : column.default.stop]
 
 
-# Columns that an INSERT leaves out
+# Columns omitted from an INSERT
 
 
 def omitted_defaults(insert: tree.Insert, table: Table) -> list[Column]:
-    """Return the columns that an INSERT leaves to a DEFAULT that is not deterministic."""
+    """Return the columns that an INSERT omits and that have a volatile DEFAULT."""
     if insert.columns is None and isinstance(insert.source, tree.Query):
         return []
     given = insert.columns.folded if insert.columns else ()
@@ -101,7 +102,7 @@ def _append(end: int, items: str) -> Edit:
 
 
 def _refuse_random(table: Table, omitted: list[Column]) -> None:
-    """Refuse to add a random value to rows that the query compares: equal rows would then differ."""
+    """Reject random DEFAULTs in a set operation, where they would make equal rows distinct."""
     for column in omitted:
         if column.default_source & Volatility.RANDOM:
             raise NotSupportedError(
@@ -115,7 +116,7 @@ def _refuse_random(table: Table, omitted: list[Column]) -> None:
 
 
 def replaces_null(table: Table, column: Column, resolution: str) -> bool:
-    """Return whether a NULL given for the column is replaced by a DEFAULT that is not deterministic."""
+    """Return whether REPLACE substitutes a volatile DEFAULT for NULL in this column."""
     if not (column.not_null and column.default_source):
         return False
     if resolution:
@@ -153,7 +154,7 @@ def _replace_assigned_nulls(update: tree.Update, table: Table) -> Iterator[Edit]
 
 
 def _or_default(value: tree.Expression, column: Column) -> list[Edit]:
-    """Put the column's DEFAULT in place of a value that may be NULL."""
+    """Return edits that wrap a nullable value in `coalesce(value, default)`."""
     if isinstance(value, tree.Literal) and value.value is not None:
         return []
     return [

@@ -1,13 +1,17 @@
-"""Replace the volatile calls in a statement with constants. This is called freezing it.
+"""Freeze a statement: replace its volatile function calls with constants.
 
-rqlite replicates statements: every node executes them itself, and again after a restart. A call that reads a
-clock, a random source or the state of a connection would give another value each time. So the driver evaluates it
-once, before it sends the statement:
+rqlite replicates statements, so every node executes them, and may do so again after a restart. A
+call that reads the clock, a random source or connection state would return a different value each
+time. The driver therefore evaluates the call once, before sending the statement:
 
-    INSERT INTO t VALUES (datetime('now'), random())
-    INSERT INTO t VALUES (datetime('2026-11-23 12:00:00.123Z'), 4817)
+>>> now = datetime.datetime(2026, 11, 23, 12, tzinfo=datetime.UTC)
+>>> context = Context(now, random_bytes=lambda size: (4817).to_bytes(size))
+>>> insert = parse("INSERT INTO t VALUES (datetime('now'), random())")
+>>> print(freeze(insert, [()], context).text)
+INSERT INTO t VALUES (datetime('2026-11-23 12:00:00.000Z'), 4817)
 
-A bound value 'now' is replaced too. A write that depends on the time zone of a node is refused.
+Parameters that pass 'now' to a date function are replaced too. Writes that depend on a node's time
+zone are rejected.
 """
 
 from __future__ import annotations
@@ -37,12 +41,12 @@ from pyrqlite._sql.volatile_functions import (
 from pyrqlite.errors import NotSupportedError, ProgrammingError
 from pyrqlite.types import Value
 
-# A literal has to fit into the text of a statement, and the text into memory several times over.
+# Blob literals become part of the SQL text, which is copied several times in memory.
 _MAX_BLOB = 1 << 20
 _MAX_INTEGER = 2**63 - 1
-_MAX_VALUES = 990  # of a statement that gets a few more, in any SQLite
+_MAX_VALUES = 990  # leaves room for a few more parameters in any SQLite version
 _WHOLE = slice(None)
-# Where the values of CURRENT_TIMESTAMP and the others are in `2026-11-23 12:00:00.123`.
+# The slice of `2026-11-23 12:00:00.123` that each CURRENT_* keyword returns.
 _CURRENT = {
     "current_timestamp": slice(0, 19),
     "current_date": slice(0, 10),
@@ -52,7 +56,7 @@ _CURRENT = {
 
 @dataclass(frozen=True)
 class ConnectionValues:
-    """The values for the SQL functions of these names: each a number, SQL that computes it, or None if unknown."""
+    """Values for SQLite's counter functions: a number, an SQL expression, or None if unknown."""
 
     last_insert_rowid: int | str | None = 0
     changes: int | str | None = 0
@@ -61,26 +65,26 @@ class ConnectionValues:
 
 @dataclass(frozen=True)
 class Context:
-    """Where the constants come from."""
+    """The clock, random source and connection state used to freeze a statement."""
 
     now: datetime.datetime  # in UTC
-    random_bytes: Callable[[int], bytes]  # returns this many
+    random_bytes: Callable[[int], bytes]  # takes the number of bytes, like os.urandom
     connection: ConnectionValues = ConnectionValues()
-    schema: Schema | None = None  # tells columns from texts in double quotes
+    schema: Schema | None = None  # distinguishes columns from double-quoted strings
 
     @cached_property
     def time(self) -> str:
-        """The `time_text` of `now`."""
+        """`now`, formatted by `time_text`."""
         return time_text(self.now)
 
 
 def time_text(now: datetime.datetime) -> str:
-    """Return a time in UTC for a date function. The Z tells newer SQLite that this is UTC already."""
+    """Format a UTC time for SQLite's date functions. The Z suffix marks it as already UTC."""
     return now.isoformat(" ", "milliseconds")[:23] + "Z"
 
 
 class Frozen(NamedTuple):
-    """A statement that means the same everywhere, and its values for each run."""
+    """Deterministic SQL, with one row of parameters per execution."""
 
     text: str
     rows: Sequence[Sequence[Value]]
@@ -93,12 +97,13 @@ def freeze(
     original: tuple[Statement, VolatileCalls] | None = None,
     calls: VolatileCalls | None = None,
 ) -> Frozen:
-    """Return a statement and its rows of values, with constants in place of calls. All rows share one time.
+    """Replace volatile calls with constants. All parameter rows use the same timestamp.
 
-    `statement` has been through `plan_constants`, and `original` is what the user wrote, with its calls: only a
-    DEFAULT may use the time zone of a node. `calls` are those of `statement`, if they are known.
+    `statement` must be the output of `plan_constants`; pass its `calls` if already known.
+    `original` is the application's statement and its calls. Only `original` is checked for time
+    zone modifiers, because inlined DEFAULTs are allowed to use them.
 
-    Raises NotSupportedError for what cannot be made constant.
+    Raises NotSupportedError if a call cannot be replaced.
     """
     calls = calls or calls_in(statement)
     if not calls.all:
@@ -119,18 +124,20 @@ def freeze(
 
 
 class BoundTimes(NamedTuple):
-    """A write with placeholders in place of the clock. Its text, and so its plan, is the same at all times."""
+    """A write whose clock reads are placeholders, so that its SQL and plan can be reused."""
 
     statement: Statement
-    parts: Sequence[slice]  # their values, as parts of `time_text`
+    parts: Sequence[slice]  # the slice of `time_text` to bind to each new placeholder
 
 
 def bind_times(
     statement: Statement, calls: VolatileCalls, schema: Schema | None
 ) -> BoundTimes | None:
-    """Return a write with placeholders for the clock; None if it has no clock to replace, or needs `freeze`.
+    """Replace a write's clock reads with placeholders.
 
-    Raises ProgrammingError for a "now" in double quotes that may be a column.
+    Return None if there is nothing to replace, or if the write needs `freeze`.
+
+    Raises ProgrammingError if a double-quoted "now" might be a column.
     """
     given, parts = statement.placeholders, list[slice]()
     if not statement.is_dml or calls.randoms or calls.uses_state or given.count > _MAX_VALUES:
@@ -154,7 +161,7 @@ def bind_times(
 def _freeze_randoms(
     statement: Statement, calls: VolatileCalls, rows: list[list[Value]], context: Context
 ) -> list[Edit]:
-    """Draw the random values. Several rows share the text, so each gets its own appended to its values."""
+    """Generate random values: literals for one row, or extra parameters for several rows."""
     if len(rows) == 1:
         return [_replace(call, _literal(_draw(call, context), calls)) for call in calls.randoms]
     for call in calls.randoms:
@@ -166,7 +173,7 @@ def _freeze_randoms(
 def _freeze_bound_clocks(
     statement: Statement, calls: VolatileCalls, rows: list[list[Value]], context: Context
 ) -> list[Edit]:
-    """Replace bound values such as 'now' in `rows`, in place. Return the edits that the text needs as well."""
+    """Replace parameters such as 'now' in `rows` in place, and return any required SQL edits."""
     edits: list[Edit] = []
     for values in rows:
         for call, time, meaning in _bound_clocks(calls, tuple(values)):
@@ -177,7 +184,7 @@ def _freeze_bound_clocks(
                     _replace(time, f"coalesce('{context.time}', {statement.text_of(time)})")
                 )
             edits += _show_milliseconds(call, meaning)
-            if edits and len(rows) > 1:  # they would change the other rows too
+            if edits and len(rows) > 1:  # the edits would affect the other rows too
                 raise NotSupportedError(
                     f"a value of {statement.text_of(time)} would be read as the current time of every "
                     "node: bind the time itself"
@@ -191,7 +198,7 @@ def _known_times(
     schema: Schema | None,
     sql_of: Callable[[slice], str],
 ) -> list[Edit]:
-    """Replace the clocks that the text shows. `sql_of` returns SQL for a part of the `time_text`."""
+    """Replace the clock reads visible in the SQL. `sql_of` maps a `time_text` slice to SQL."""
     edits = []
     for call in calls.all:
         if call.function in _CURRENT:
@@ -213,7 +220,7 @@ def _state(function: str, calls: VolatileCalls, context: Context) -> str:
 
 
 def unknown_state(function: str) -> NotSupportedError:
-    """Return the error for one of the `ConnectionValues` that is not known."""
+    """Return the error for a counter function whose value is unknown."""
     advice = {
         "last_insert_rowid": "Get the key with RETURNING, or with a query",
         "changes": "Nor does it tell the count of each run of executemany. Use cursor.rowcount",
@@ -262,7 +269,7 @@ def _draw(call: tree.FunctionCall, context: Context) -> int | bytes:
 
 
 def _add_placeholders(statement: Statement, calls: Sequence[tree.FunctionCall]) -> list[Edit]:
-    """Replace calls with placeholders for further values. The given ones keep their numbers."""
+    """Replace calls with new placeholders, preserving the existing placeholders' numbers."""
     given = statement.placeholders
     first_call = calls[0].start if calls else len(statement.text)
     if all(each.text == "?" and each.start < first_call for each in given.all):
@@ -289,9 +296,9 @@ def _bound_clocks(
 
 
 def _show_milliseconds(call: tree.FunctionCall, meaning: TimeArgument) -> list[Edit]:
-    """Append the modifier 'subsec' if the replaced time was 'subsec', so that the result keeps its milliseconds.
+    """Append a 'subsec' modifier when replacing the time value 'subsec', to keep milliseconds.
 
-    It goes last, because some other modifiers must be the first.
+    The modifier goes last, because some other modifiers must come first.
     """
     is_needed = meaning is TimeArgument.SUBSECOND and call.function != "timediff"
     return [_add_argument(call, "'subsec'")] if is_needed else []
@@ -303,7 +310,7 @@ def _add_argument(call: tree.FunctionCall, sql: str) -> Edit:
 
 
 def _refuse_column(statement: Statement, time: tree.Expression, schema: Schema | None) -> None:
-    """Raise ProgrammingError for "now" in double quotes if SQLite might resolve it to a column of this name."""
+    """Raise ProgrammingError if SQLite might resolve a double-quoted "now" to a column."""
     if not isinstance(time, tree.Reference):
         return
     root, word = statement.tree, time.name.folded

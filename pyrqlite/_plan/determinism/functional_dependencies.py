@@ -1,11 +1,12 @@
-"""Decide from a query and the schema whether two of its rows can tie in its ORDER BY.
+"""Decide whether two rows can tie in a query's ORDER BY.
 
-`tie_breaking` adds a key to an order in which they can. Without this analysis it would have to rewrite, or warn
-of, every write with a LIMIT. A wrong "cannot tie" would let nodes choose different rows.
+If they can, `tie_breaking` appends a key. Without this analysis, every write with a LIMIT would
+need a rewrite or a warning. Wrongly ruling out a tie would let nodes choose different rows.
 
-The method is the closure of functional dependencies. Assume that two rows agree in the terms of ORDER BY, and add
-what follows from the equalities in WHERE and ON. A unique key determines the whole row of its table, which may
-determine a key of the next table. If the rows of all tables are determined, the two rows are one.
+The analysis computes a closure of functional dependencies. Assume that two rows agree on the ORDER
+BY terms, then apply the equalities in WHERE and ON. A unique key determines its table's whole row,
+which may in turn determine another table's key. If every table's row is determined, the two rows
+are the same row.
 """
 
 from __future__ import annotations
@@ -28,10 +29,10 @@ _ROWID = "\0rowid"  # no column can have this name
 
 
 class RelationScope(NamedTuple):
-    """What the names in a query can mean."""
+    """The tables, views, CTEs and outer query that are visible to a query."""
 
     schema: Schema
-    # A name is None inside of its own definition.
+    # A CTE maps to None inside its own definition.
     ctes: Mapping[str, tuple[tree.CTE, RelationScope] | None]
     outer: ResolvedQuery | None = None
 
@@ -44,12 +45,12 @@ class RelationScope(NamedTuple):
         return scope
 
     def inside(self, name: str, defined: RelationScope) -> RelationScope:
-        """Return the scope in the definition of a common table or view. It ends any recursion."""
+        """Return the scope inside a CTE or view, masking its name to stop recursion."""
         entered = {each: None for each, found in self.ctes.items() if found is None}
         return defined._replace(ctes={**defined.ctes, **entered, name: None})
 
     def reads_stored_rows(self, node: tree.AstNode) -> bool:
-        """Return whether a node may read a table or a view. If not, no statistics change its plan."""
+        """Return whether a node may read a table or view, whose statistics affect its plan."""
         for table in node.walk(tree.TableRef):
             name = table.name.folded
             if name in self.schema.tables or name in self.schema.views:
@@ -62,16 +63,16 @@ class RelationScope(NamedTuple):
 
 @dataclass(eq=False)
 class Relation:
-    """An entry of FROM."""
+    """A FROM item."""
 
-    name: str  # its alias, or its own name; as it was written
+    name: str  # the alias or table name, as written
     table: Table | None = None
-    resolved: ResolvedQuery | None = None  # of a view, common table or subquery
+    resolved: ResolvedQuery | None = None  # set for a view, CTE or subquery
     columns: Sequence[str] | None = None  # folded; None if they are not known
-    has_one_order: bool = False  # it has no index, so no statistics change the order of its rows
+    has_one_order: bool = False  # it has no index, so statistics cannot change its row order
 
     def column(self, name: str) -> str | None:
-        """Return a column's canonical name (one for all aliases of the rowid); None if it is missing."""
+        """Return a column's canonical name (shared by all rowid aliases), or None if missing."""
         table = self.table
         if table and table.is_rowid(name):
             return fold(table.rowid_column.name) if table.rowid_column else _ROWID
@@ -81,14 +82,14 @@ class Relation:
 
 
 class RelationColumn(NamedTuple):
-    """A column of an entry of FROM."""
+    """A column of a FROM item."""
 
     relation: Relation
     name: str
 
     @property
     def collation(self) -> str:
-        """Its collation in upper case; empty if it is not known."""
+        """The uppercase collation name, or an empty string if unknown."""
         table, resolved = self.relation.table, self.relation.resolved
         if table and (column := table.column(self.name)):
             return table.collation(column)
@@ -98,13 +99,13 @@ class RelationColumn(NamedTuple):
 
     @property
     def affinity(self) -> str:
-        """Its affinity; empty if it is not a column of a table."""
+        """The column's affinity, or an empty string if it is not a table column."""
         column = self.relation.table and self.relation.table.column(self.name)
         return column.affinity if column else ""
 
     @property
     def definition(self) -> tree.Expression | None:
-        """The expression of a column of a view, common table or subquery."""
+        """The defining expression, if this is a view, CTE or subquery column."""
         resolved, names = self.relation.resolved, self.relation.columns
         results = resolved.results if resolved else None
         if results is None or names is None or len(names) != len(results):
@@ -114,23 +115,24 @@ class RelationColumn(NamedTuple):
 
 @dataclass
 class Closure:
-    """The closure so far: what two rows are known to have in common."""
+    """The columns, relations and expressions on which two rows are known to agree."""
 
-    # equal by this collation
+    # (column, collation under which the values are equal)
     column_refs: set[tuple[RelationColumn, str]] = field(default_factory=set)
     not_null: set[RelationColumn] = field(default_factory=set)
-    relations: set[Relation] = field(default_factory=set)  # both come from one row of each of these
+    # Relations that contribute the same row to both.
+    relations: set[Relation] = field(default_factory=set)
     terms: set[object] = field(default_factory=set)  # the signatures of equal expressions
 
     def has(self, column_ref: RelationColumn, collation: str) -> bool:
-        """Return whether the rows have equal values in a column, by this collation."""
+        """Return whether the two rows agree on a column under `collation`."""
         return column_ref.relation in self.relations or not self.column_refs.isdisjoint(
             [(column_ref, "BINARY"), (column_ref, collation)]
         )
 
 
 class ResolvedQuery:
-    """A query with its names resolved, to ask about its rows. `select` is one part of it, by default the first."""
+    """A query with resolved names. `select` picks one SELECT of a compound (default: first)."""
 
     def __init__(
         self, query: tree.Query, scope: RelationScope, select: tree.Select | None = None
@@ -145,7 +147,7 @@ class ResolvedQuery:
     # Names
 
     def column_ref(self, expression: tree.Expression) -> RelationColumn | None:
-        """Return the column of FROM that an expression is, with or without COLLATE."""
+        """Resolve an expression to a FROM column, ignoring COLLATE, or return None."""
         reference = _without_collation(expression)
         found = self._candidates(reference) if isinstance(reference, tree.Reference) else []
         return found[0] if len(found) == 1 else None
@@ -162,7 +164,7 @@ class ResolvedQuery:
         ] or found
 
     def _any_column_ref(self, expression: tree.Expression) -> RelationColumn | None:
-        """Return the column that an expression is, in this query or an outer one; None if it is no column."""
+        """Resolve an expression to a column of this query or an outer query, or return None."""
         outer = self.scope.outer
         return self.column_ref(expression) or (outer._any_column_ref(expression) if outer else None)
 
@@ -179,7 +181,7 @@ class ResolvedQuery:
 
     @cached_property
     def results(self) -> list[tuple[str, tree.Expression]] | None:
-        """The folded name and the value of each result column; None if they are not known."""
+        """(folded name, expression) for each result column, or None if unknown."""
         if self.select is None:
             return None
         found: list[tuple[str, tree.Expression]] = []
@@ -203,7 +205,7 @@ class ResolvedQuery:
         return {each.alias.folded: each.value for each in named if each.alias}
 
     def _resolved(self, term: tree.Expression, *, is_order: bool) -> tree.Expression:
-        """Return a term of ORDER BY or GROUP BY, with the result column for its number or alias."""
+        """Resolve an ORDER BY or GROUP BY term that is a result column's number or alias."""
         match tree.unwrap(term):
             case tree.Collate(operand, collation):
                 return tree.Collate(self._resolved(operand, is_order=is_order), collation)
@@ -215,16 +217,17 @@ class ResolvedQuery:
 
     @cached_property
     def order(self) -> list[tree.Expression]:
-        """The values of ORDER BY."""
+        """The resolved ORDER BY expressions."""
         return [self._resolved(term.value, is_order=True) for term in self.query.order]
 
-    # What rows have in common
+    # Closure computation
 
     @cached_property
     def conditions(self) -> list[tuple[tree.Expression, Relation | None]]:
-        """The conditions of WHERE, ON and USING, each with the relation to which it is limited, or None.
+        """The WHERE, ON and USING conditions, each paired with the relation it is limited to.
 
-        The condition of a LEFT JOIN holds only for its right side. With a RIGHT or FULL JOIN, only WHERE counts.
+        The relation is None except for a LEFT JOIN condition, which holds only for the right side.
+        If the query has a RIGHT or FULL JOIN, only WHERE is used.
         """
         found: list[tuple[tree.Expression, Relation | None]] = [
             (each, None) for each in tree.conjuncts(self.select.where if self.select else None)
@@ -244,7 +247,7 @@ class ResolvedQuery:
     def closure(
         self, terms: Iterable[tree.Expression], not_null: Iterable[RelationColumn] = ()
     ) -> Closure:
-        """Return all that two rows have in common if they agree in these terms."""
+        """Return everything that two rows agree on, given that they agree on `terms`."""
         closure = Closure(not_null={*not_null})
         for term in terms:
             closure.terms.add(self._signature(term))
@@ -295,7 +298,7 @@ class ResolvedQuery:
             if column_ref is None:
                 if only is None and self.is_same(value, closure):
                     closure.terms.add(self._signature(subject))
-            # The number 1 in a column equals the texts '1' and '01'.
+            # A numeric column holding 1 equals both of the strings '1' and '01'.
             elif only in (None, column_ref.relation) and not (
                 other and other.affinity in _NUMERIC and column_ref.affinity in ("TEXT", "BLOB")
             ):
@@ -305,7 +308,7 @@ class ResolvedQuery:
                     closure.column_refs.add((column_ref, collation))
 
     def is_same(self, value: tree.Expression, closure: Closure, collation: str = "BINARY") -> bool:
-        """Return whether the rows have equal values of an expression, by this collation."""
+        """Return whether the two rows agree on an expression under `collation`."""
         if column_ref := self.column_ref(value):
             return closure.has(column_ref, collation)
         if self._signature(value) in closure.terms and self.collation(value) in (
@@ -328,7 +331,7 @@ class ResolvedQuery:
         return True
 
     def _free_references(self, value: tree.Expression) -> set[tree.Reference]:
-        """Return the references in an expression, but for those to the tables of its subqueries."""
+        """Return an expression's column references, except those resolved within its subqueries."""
         found = set(value.walk(tree.Reference))
         for query in value.walk(tree.Query):
             if query.select:
@@ -344,7 +347,7 @@ class ResolvedQuery:
         return found
 
     def _signature(self, value: tree.Expression) -> object:
-        """Return something that is equal for two spellings of an expression."""
+        """Return a hashable value that is equal for different spellings of an expression."""
         return tuple(
             (self.column_ref(node) or (node.table and node.table.folded, node.name.folded))
             if isinstance(node, tree.Reference)
@@ -353,11 +356,11 @@ class ResolvedQuery:
             if not isinstance(node, tree.Name)
         )
 
-    # Answers
+    # Uniqueness checks
 
     @cached_property
     def is_plain(self) -> bool:
-        """Whether each of its rows is one row of FROM."""
+        """Whether this is a simple SELECT without DISTINCT, GROUP BY or aggregates."""
         select = self.query.select
         return select is not None and not (
             select.is_distinct or select.group or self._is_aggregated
@@ -365,7 +368,7 @@ class ResolvedQuery:
 
     @cached_property
     def _is_aggregated(self) -> bool:
-        """Whether it has one row of aggregates."""
+        """Whether the query aggregates all its input into a single row."""
         select = self.query.select
         if select is None or select.group:
             return False
@@ -375,7 +378,7 @@ class ResolvedQuery:
     def is_unique(
         self, terms: Sequence[tree.Expression], not_null: Iterable[RelationColumn] = ()
     ) -> bool:
-        """Return whether no two of its rows agree in these terms."""
+        """Return whether `terms` uniquely identify a result row."""
         select = self.query.select
         if select is None:
             match self.query.cores:
@@ -393,8 +396,8 @@ class ResolvedQuery:
                 return False
             identity = [value for _, value in self.results]
             if any(self.collation(each) != "BINARY" for each in identity):
-                return False  # DISTINCT shows the first of 'a' and 'A'
-        # Any other term has the value of some row of the group.
+                return False  # DISTINCT returns whichever of 'a' and 'A' comes first
+        # A term that is neither grouped nor aggregated comes from an arbitrary row in the group.
         of_group = self.closure(identity)
         return all(self.is_same(each, closure, self.collation(each)) for each in identity) and all(
             self.is_same(term, of_group, self.collation(term))
@@ -403,10 +406,10 @@ class ResolvedQuery:
         )
 
     def shows_only(self, terms: Sequence[tree.Expression]) -> bool:
-        """Return whether rows that agree in these terms have equal result columns, so that a tie is harmless."""
+        """Return whether `terms` determine every result column, which makes ties harmless."""
         if self.results is None:
             return False
-        if self.query.operators:  # the conditions of its first part do not hold for the others
+        if self.query.operators:  # the first SELECT's conditions do not apply to the others
             exact = {self._signature(each) for each in terms if self.collation(each) == "BINARY"}
             return all(self._signature(value) in exact for _, value in self.results)
         closure = self.closure(terms)
@@ -419,7 +422,7 @@ class ResolvedQuery:
 
 
 def reference_to(relation: Relation, column: str) -> tree.Reference:
-    """Return an expression for a column. It has no place in the text."""
+    """Build a synthetic column reference, which has no position in the SQL text."""
     table, name = (tree.Name(each, fold(each), "") for each in (relation.name, column))
     return tree.Reference(None, table, name)
 
@@ -444,7 +447,7 @@ def _relation(source: tree.Source, scope: RelationScope) -> Relation:
         scope = scope.inside(name, RelationScope(scope.schema, {}))
         return _derived(alias, view.definition.query, view.definition.columns, scope)
     table = scope.schema.tables.get(name)
-    if table is None:  # a function such as json_each, a table of SQLite, or a mistake
+    if table is None:  # a table-valued function, an internal table, or an invalid name
         return Relation(alias, has_one_order=True)
     columns = [fold(each.name) for each in table.columns] or None
     return Relation(alias, table, None, columns, has_one_order=name.startswith("sqlite_"))
@@ -494,7 +497,7 @@ def _determines_table_row(relation: Relation, table: Table, closure: Closure) ->
 
 
 def _determines_entry(relation: Relation, table: Table, index: Index, closure: Closure) -> bool:
-    """Return whether each column of a unique index is known, and not NULL, which may occur many times."""
+    """Return whether every column of a unique index is known and non-NULL. NULLs can repeat."""
     return all(
         (column := table.column(name or "")) is not None
         and closure.has(
@@ -516,19 +519,19 @@ def _explicit_collation(expression: tree.Expression) -> str:
 
 
 def _plain(value: object) -> object:
-    """Return a field of a node for a signature, without the nodes in it."""
+    """Reduce a node's field to a signature component, omitting child nodes."""
     if isinstance(value, tree.Name):
         return value.folded
     return len(value) if isinstance(value, list) else isinstance(value, tree.AstNode) or value
 
 
 def own_calls(node: tree.AstNode) -> Iterator[tree.FunctionCall]:
-    """Yield the calls in a node, without those in subqueries."""
+    """Yield the function calls in a node, excluding subqueries."""
     inner = {call for query in node.walk(tree.Query) for call in query.walk(tree.FunctionCall)}
     return (call for call in node.walk(tree.FunctionCall) if call not in inner)
 
 
 def is_aggregate(call: tree.FunctionCall) -> bool:
-    """Return whether it is one of SQLite's aggregates, without a window."""
+    """Return whether a call is a built-in aggregate without an OVER clause."""
     is_extreme = call.function in ("min", "max") and len(call.arguments) == 1
     return call.over is None and (is_extreme or call.function in _AGGREGATES)

@@ -1,15 +1,16 @@
 """Guard writes that call random(), so that one constant can replace each call.
 
-That replacement is right only if the statement evaluates the call at most once. Otherwise all rows would get the
-same "random" value. For an UPDATE, or a SELECT with FROM, the number of evaluations depends on the data. So the
-statement itself counts its rows, and fails before it writes if there are several. No other client can add a row
-in between.
+The replacement is correct only if the call is evaluated at most once; otherwise every row would get
+the same "random" value. In an UPDATE, or a SELECT with FROM, the number of evaluations depends on
+the data. The guard therefore counts the matching rows within the same statement, and fails before
+writing if there is more than one:
 
-    UPDATE t SET a = random() WHERE id = ?
-    UPDATE t SET a = random() WHERE (id = ?)
-        AND CASE WHEN (SELECT count(*) FROM t WHERE id = ?1) > 1 THEN <fail> ELSE 1 END
+>>> print(guard_random_values(parse("UPDATE t SET a = random() WHERE id = ?")).text)
+UPDATE t SET a = random() WHERE (id = ?)
+AND CASE WHEN (SELECT count(*) FROM t WHERE id = ?1) > 1 THEN json_extract(...) ELSE 1 END
 
-No row passes WHERE without this guard, so the outcome does not depend on the query plan of a node.
+The `json_extract` call raises the error. Every written row must pass the guard, so the outcome does
+not depend on a node's query plan.
 """
 
 from __future__ import annotations
@@ -28,13 +29,13 @@ MANY_ROWS = (
     "make the values in the program and bind them"
 )
 
-_Loop = tree.Update | tree.Select  # evaluates its expressions for each row that it finds
+_Loop = tree.Update | tree.Select  # a construct that evaluates its expressions once per row
 
 
 def guard_random_values(statement: Statement) -> Statement:
-    """Return a write that evaluates each random call at most once, or fails; `statement` if it needs no guard.
+    """Add guards, where needed, that abort a write if a random call would run more than once.
 
-    Raises NotSupportedError for a call whose evaluations cannot be counted, such as one in WHERE.
+    Raises NotSupportedError if the evaluations cannot be counted, as for a call in WHERE.
     """
     randoms = calls_in(statement).randoms
     if not randoms or statement.kind is StatementKind.READ:
@@ -48,7 +49,7 @@ def guard_random_values(statement: Statement) -> Statement:
 
 
 def has_one_row(insert: tree.Insert) -> bool:
-    """Return whether the text of an INSERT shows that it has at most one row."""
+    """Return whether an INSERT's syntax guarantees at most one row."""
     match insert.source:
         case tree.DefaultValues() | tree.Query(cores=[tree.Values([_]) | tree.Select(from_=None)]):
             return True
@@ -56,7 +57,7 @@ def has_one_row(insert: tree.Insert) -> bool:
 
 
 def _parts(root: tree.AstNode) -> Iterator[tuple[tree.AstNode, _Loop | None]]:
-    """Yield parts of a write, each with the loop that evaluates it for each row, or None if it runs once."""
+    """Yield (clause, enclosing loop) for a write. The loop is None if the clause runs once."""
     match root:
         case tree.Update() if not _is_target_hidden(root):
             yield from ((part, root) for part in (*root.assignments, root.returning) if part)
@@ -74,13 +75,13 @@ def _parts(root: tree.AstNode) -> Iterator[tuple[tree.AstNode, _Loop | None]]:
 
 
 def _is_target_hidden(update: tree.Update) -> bool:
-    """Return whether the name of the table would mean a common table in the query that counts."""
+    """Return whether a CTE would shadow the target table in the guard's count query."""
     ctes = update.with_.tables if update.with_ else ()
     return any(table.name.folded == update.target.name.folded for table in ctes)
 
 
 def _filters_by_alias(select: tree.Select) -> bool:
-    """Return whether WHERE or ON may use a computed result by its alias. The count would then depend on it."""
+    """Return whether WHERE or ON may refer to a computed result column by its alias."""
     aliases = {
         column.alias.folded
         for column in select.columns
@@ -95,7 +96,7 @@ def _filters_by_alias(select: tree.Select) -> bool:
 
 
 def _single_calls(part: tree.AstNode) -> set[tree.FunctionCall]:
-    """Return the calls in a part, without those in subqueries that read rows."""
+    """Return the function calls in a clause, excluding subqueries that read rows."""
     readers = (query for query in part.walk(tree.Query) if query.has(tree.From) or query.with_)
     return set(part.walk(tree.FunctionCall)).difference(
         *(query.walk(tree.FunctionCall) for query in readers)
@@ -103,7 +104,7 @@ def _single_calls(part: tree.AstNode) -> set[tree.FunctionCall]:
 
 
 def _allow_one_row(statement: Statement, loop: _Loop) -> list[Edit]:
-    """Add the guard to WHERE. It comes after all the text that it repeats, so placeholders keep their numbers."""
+    """Append the guard to WHERE, after the SQL it copies, so that placeholder numbers hold."""
     tables, end = [], 0
     if isinstance(loop, tree.Update):
         tables, end = [statement.text_of(loop.target)], loop.assignments[-1].stop

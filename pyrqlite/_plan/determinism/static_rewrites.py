@@ -1,7 +1,12 @@
-"""Run the rewrites for determinism that depend only on a statement and the schema, so that a plan can cache them.
+"""Apply the cacheable determinism rewrites, which depend only on the statement and schema.
 
-Their order matters. DEFAULTs are written out before the guards are added, because a DEFAULT may itself call a
-date function or random(). The calls for `freeze` are collected last, because the guards read the clock.
+Order matters. DEFAULTs are inlined before guards are added, because a DEFAULT may call a date
+function or random(). The calls for `freeze` are collected last, because the guards read the clock.
+
+>>> schema = make_schema("CREATE TABLE t(a, token DEFAULT (random()))")
+>>> rewrite = plan_constants(parse("INSERT INTO t(a) VALUES (?)"), schema)
+>>> print(rewrite.statement.text)
+INSERT INTO t(a, "token") VALUES (?, random())
 """
 
 from __future__ import annotations
@@ -20,16 +25,16 @@ from pyrqlite._sql.statement import Statement, StatementKind
 
 
 class StaticRewrite(NamedTuple):
-    """A statement that is ready for `freeze`, with what the rewrites have found."""
+    """A statement that is ready for `freeze`, and the results of analyzing it."""
 
     statement: Statement  # with its volatile DEFAULTs, tie-breaking keys and guards
-    calls: VolatileCalls  # what `freeze` replaces in it
+    calls: VolatileCalls  # the calls that `freeze` must replace
     causes: Sequence[Cause] = ()  # the reasons to warn that nodes may still diverge
-    counts_rows: bool = False  # the server refuses it if it finds more than one row
+    counts_rows: bool = False  # a guard aborts the statement if it matches several rows
 
 
 def plan_constants(statement: Statement, schema: Schema | None) -> StaticRewrite:
-    """Prepare a statement for `freeze`. Raises NotSupportedError if constants cannot make it deterministic."""
+    """Prepare a statement for `freeze`. Raises NotSupportedError if it cannot be frozen."""
     if statement.kind is StatementKind.READ:
         return StaticRewrite(statement, calls_in(statement))
     expanded = expand_defaults(break_ties(statement, schema), schema) if schema else statement

@@ -1,11 +1,14 @@
-"""Make a write choose the same rows on every node: if rows can tie, add a key to the order.
+"""Make a write choose the same rows on every node, by adding a key to ambiguous sort orders.
 
-Among rows that tie, SQLite takes the one that it finds first. That depends on the statistics of each node.
+When rows tie, SQLite picks whichever it finds first, which depends on each node's statistics.
 
-    UPDATE job SET owner = ? WHERE id = (SELECT id FROM job ORDER BY priority LIMIT 1)
-    UPDATE job SET owner = ? WHERE id = (SELECT id FROM job ORDER BY priority, "job"."id" LIMIT 1)
+>>> schema = make_schema("CREATE TABLE job(id INTEGER PRIMARY KEY, priority)")
+>>> delete = parse("DELETE FROM job WHERE id = (SELECT id FROM job ORDER BY priority LIMIT 1)")
+>>> print(break_ties(delete, schema).text)
+DELETE FROM job WHERE id = (SELECT id FROM job ORDER BY priority, "job"."id" LIMIT 1)
 
-If an index provides the order, the new terms follow its columns. So SQLite can still use it, and needs no sort.
+If an index provides the order, the added terms follow its columns so that SQLite can still avoid a
+sort.
 """
 
 from __future__ import annotations
@@ -30,12 +33,12 @@ from pyrqlite._sql.text_edits import Edit, splice
 
 
 class _TieBreaker(NamedTuple):
-    """A new entry of ORDER BY."""
+    """A term to append to ORDER BY."""
 
     relation: Relation
     column: str
     is_descending: bool = False
-    collation: str = ""  # if it is not that of the column
+    collation: str = ""  # set only if it differs from the column's collation
 
     @property
     def value(self) -> tree.Expression:
@@ -49,16 +52,16 @@ class _TieBreaker(NamedTuple):
 
     @property
     def sql(self) -> str:
-        # Without its table, the name could mean a result column.
+        # An unqualified name could refer to a result column.
         name = f"{quote_name(self.relation.name)}.{quote_name(self.column)}"
         collation = f" COLLATE {quote_name(self.collation)}" if self.collation else ""
         return name + collation + " DESC" * self.is_descending
 
 
 def break_ties(statement: Statement, schema: Schema, *, by_rowid: bool = True) -> Statement:
-    """Return a write with a unique key added to each order that needs one and can take one; else `statement`.
+    """Append a unique key to each ambiguous sort order in a write, where possible.
 
-    Without `by_rowid`, rows may still tie if only a rowid that is not a column tells them apart.
+    If `by_rowid` is false, implicit rowids are not used, so some ties may remain.
     """
     root = statement.tree
     if not isinstance(root, tree.Write | tree.CreateTableAs):
@@ -71,7 +74,7 @@ def break_ties(statement: Statement, schema: Schema, *, by_rowid: bool = True) -
 
 
 def find_ties(root: tree.AstNode, schema: Schema, by_rowid: bool = True) -> list[Edit | None]:
-    """Return an entry for each choice among rows that can tie: the edit that adds a key, or None if none can."""
+    """Return one item per ambiguous sort order: an edit that fixes it, or None if unfixable."""
     if not (root.has(tree.From) or root.has(tree.Limit)):
         return []
     return [
@@ -80,7 +83,7 @@ def find_ties(root: tree.AstNode, schema: Schema, by_rowid: bool = True) -> list
 
 
 def may_choose_rows(statement: Statement) -> bool:
-    """Return whether a statement may need a key in an order. Then its plan needs the current schema."""
+    """Return whether a statement may need tie-breaking, which requires a current schema."""
     root = statement.tree
     if not isinstance(root, tree.Write | tree.CreateTableAs) or not root.has(tree.From):
         return False
@@ -88,7 +91,7 @@ def may_choose_rows(statement: Statement) -> bool:
 
 
 def depends_on_order(insert: tree.Insert, table: Table | None) -> bool:
-    """Return whether the order of the new rows decides their keys, or which of them conflict."""
+    """Return whether insertion order determines the new rows' keys or which rows conflict."""
     key = table.rowid_column if table else None
     makes_keys = key and insert.columns and fold(key.name) not in insert.columns.folded
     return bool(makes_keys or insert.upserts or insert.resolution in ("IGNORE", "REPLACE"))
@@ -98,12 +101,12 @@ def depends_on_order(insert: tree.Insert, table: Table | None) -> bool:
 
 
 def _choices(root: tree.AstNode, schema: Schema) -> Iterator[ResolvedQuery]:
-    """Yield the queries whose order matters: by a LIMIT, as a scalar subquery, or as the source of an INSERT."""
+    """Yield order-sensitive queries: queries with LIMIT, scalar subqueries and INSERT sources."""
     waiting = [(root, RelationScope(schema, {}), False)]
     while waiting:
         node, scope, is_chosen = waiting.pop()
         match node:
-            case tree.Returning():  # it is not stored
+            case tree.Returning():  # its result is not stored
                 pass
             case tree.Exists(tree.Subquery(query)):
                 waiting += _parts(query, scope)
@@ -111,7 +114,7 @@ def _choices(root: tree.AstNode, schema: Schema) -> Iterator[ResolvedQuery]:
                 if is_chosen or has_limit(node):
                     yield ResolvedQuery(node, scope)
                 waiting += _parts(node, scope)
-            case tree.Subquery(query):  # as a value, it is its first row
+            case tree.Subquery(query):  # a scalar subquery evaluates to its first row
                 waiting.append((query, scope, True))
             case tree.Insert() | tree.Update() | tree.Delete():
                 scope = scope.with_tables(node.with_)
@@ -146,7 +149,7 @@ def _parts(
 
 
 def _as_query(write: tree.Write) -> tree.Query:
-    """Return a query for the rows that an UPDATE or DELETE finds; for an INSERT, one for its table."""
+    """Return a query for the rows an UPDATE or DELETE matches, or for an INSERT's whole table."""
     target = write.target
     source = tree.Source((), tree.TableRef(target.name, None), target.alias, None, None, None)
     where, order, limit = (
@@ -181,7 +184,7 @@ def _can_tie(resolved: ResolvedQuery) -> bool:
     return len(others) > 1 or not all(each.has_one_order for each in others)
 
 
-# The new terms
+# Choosing the tie-breaking terms
 
 
 def _add_key(resolved: ResolvedQuery, by_rowid: bool) -> Edit | None:
@@ -193,11 +196,11 @@ def _add_key(resolved: ResolvedQuery, by_rowid: bool) -> Edit | None:
     def closure(more: Sequence[_TieBreaker] = ()) -> Closure:
         return resolved.closure([*resolved.order, *(term.value for term in (*terms, *more))])
 
-    # In most joins, the key of one table gives the rows of all.
+    # In most joins, one table's key determines the rows of all the others.
     for relation in sorted(keys, key=lambda each: -len(closure(keys[each]).relations)):
         for term in keys[relation]:
             column_ref = resolved.column_ref(term.value)
-            if column_ref is None:  # two entries of FROM have this name
+            if column_ref is None:  # two FROM items have this name
                 return None
             if not closure().has(column_ref, resolved.collation(term.value)):
                 terms.append(term)
@@ -214,7 +217,7 @@ def _add_key(resolved: ResolvedQuery, by_rowid: bool) -> Edit | None:
 
 
 def _key_terms(resolved: ResolvedQuery, relation: Relation) -> list[_TieBreaker]:
-    """Return terms that tell the rows of a table apart. Those at the end may be needless."""
+    """Return terms that uniquely order a table's rows. Trailing terms may be redundant."""
     table = relation.table
     if table is None or table.kind != "table":
         return []
@@ -224,7 +227,7 @@ def _key_terms(resolved: ResolvedQuery, relation: Relation) -> list[_TieBreaker]
     _, is_reversed, terms = max(
         scans, key=lambda scan: scan.rank, default=_IndexScan((), False, [])
     )
-    # A declared key comes first: the rowids of equal rows may differ between nodes.
+    # Prefer a declared key, because a row's implicit rowid may differ between nodes.
     primary = next((index for index in table.indexes if index.origin == "pk"), None)
     if primary:
         terms += _index_terms(relation, table, primary, is_reversed=is_reversed)
@@ -236,17 +239,17 @@ def _key_terms(resolved: ResolvedQuery, relation: Relation) -> list[_TieBreaker]
 
 
 class _IndexScan(NamedTuple):
-    """How SQLite can read the rows of a query from an index."""
+    """An index scan that SQLite could use for a query."""
 
-    rank: tuple[int, ...]  # the higher, the more likely
+    rank: tuple[int, ...]  # higher means that SQLite is more likely to choose it
     is_reversed: bool
-    rest: list[_TieBreaker]  # its columns after those that the query compares and sorts by
+    rest: list[_TieBreaker]  # the index columns after the filter and sort columns
 
 
 def _scan_of(
     resolved: ResolvedQuery, relation: Relation, table: Table, index: Index
 ) -> _IndexScan | None:
-    """Return how an index serves the ORDER BY of a query or, without one, its conditions; else None."""
+    """Match an index to the query's ORDER BY, or to its conditions if it is unordered."""
     if _lacks_condition_of(index, resolved):
         return None
     constant = {column_ref for column_ref, _ in resolved.closure(()).column_refs}
@@ -269,7 +272,7 @@ def _scan_of(
 
 
 def _lacks_condition_of(index: Index, resolved: ResolvedQuery) -> bool:
-    """Return whether the WHERE of a partial index names a column that no condition of the query names."""
+    """Return whether a partial index filters on a column absent from the query's conditions."""
     definition = index.definition
     used = {name.folded for each, _ in resolved.conditions for name in each.walk(tree.Name)}
     where = definition.where if isinstance(definition, tree.CreateIndex) else None
@@ -281,7 +284,7 @@ def _lacks_condition_of(index: Index, resolved: ResolvedQuery) -> bool:
 def _varying_order(
     resolved: ResolvedQuery, constant: set[RelationColumn]
 ) -> list[tuple[RelationColumn | None, bool]]:
-    """Return the terms of ORDER BY that are not constant: the column (None for an expression), and if DESC."""
+    """Return (column, is_descending) per non-constant sort term. Expressions have column None."""
     return [
         (resolved.column_ref(value), term.direction == "DESC")
         for value, term in zip(resolved.order, resolved.query.order, strict=True)
@@ -292,10 +295,11 @@ def _varying_order(
 def _served_prefix(
     order: Sequence[tuple[RelationColumn | None, bool]], index_terms: Sequence[_TieBreaker]
 ) -> tuple[int, bool]:
-    """Return how many leading terms of an order a scan of an index gives, and whether it runs backwards."""
+    """Return how many leading sort terms an index satisfies, and whether it scans backwards."""
     served, is_reversed = 0, False
     for (column_ref, is_descending), term in zip(order, index_terms, strict=False):
-        # Any expression is assumed to be the indexed one. If it is another, the order is still total.
+        # Assume that any expression matches the indexed expression. If not, the order is still
+        # total.
         if column_ref != (
             RelationColumn(term.relation, fold(term.column)) if term.column else None
         ):
@@ -307,7 +311,7 @@ def _served_prefix(
 
 
 def _ranges(resolved: ResolvedQuery) -> Iterator[RelationColumn | None]:
-    """Yield the columns that a condition keeps within a range or a list."""
+    """Yield the columns constrained by a range comparison or IN."""
     for condition, _ in resolved.conditions:
         match condition:
             case tree.Binary(left, "<" | "<=" | ">" | ">=", right):
@@ -319,7 +323,7 @@ def _ranges(resolved: ResolvedQuery) -> Iterator[RelationColumn | None]:
 def _index_terms(
     relation: Relation, table: Table, index: Index, *, is_reversed: bool
 ) -> list[_TieBreaker]:
-    """Return the order of an index. An expression has an empty name."""
+    """Return an index's sort terms. An expression term has an empty column name."""
     terms = []
     directions = _directions(table, index)
     for name, collation, is_descending in zip(
@@ -336,7 +340,7 @@ def _index_terms(
 
 
 def _directions(table: Table, index: Index) -> list[bool]:
-    """Return for each column of an index whether it is descending."""
+    """Return a descending flag for each index column."""
     if isinstance(index.definition, tree.CreateIndex):
         return [each.direction == "DESC" for each in index.definition.columns]
     names = [fold(name or "") for name in index.columns]

@@ -1,9 +1,10 @@
-"""Find the calls in a statement that `freeze` must replace: those of a clock, a random source or connection state.
+"""Find the calls that `freeze` must replace: clocks, random functions and connection state.
 
-A statement that the grammar does not know cannot be rewritten. If it is a write that may contain such a call, it
-is refused here, since it would store different values on different nodes.
+A statement that the driver cannot parse cannot be rewritten. If it is a write that may contain a
+volatile call, it is rejected here, because nodes could store different values.
 
-SQLite names a result without an alias after its text. `keep_names` keeps a rewrite from changing that name.
+SQLite names an unaliased result column after its SQL text. `keep_names` preserves that name across
+a rewrite.
 """
 
 from __future__ import annotations
@@ -29,19 +30,19 @@ from pyrqlite.errors import DatabaseError, InvalidStatementError, NotSupportedEr
 
 @dataclass(frozen=True)
 class VolatileCalls:
-    """What `freeze` has to know about a statement."""
+    """A statement's volatile calls, and the context that `freeze` needs to replace them."""
 
-    all: Sequence[tree.FunctionCall] = ()  # in the order of the text
-    randoms: Sequence[tree.FunctionCall] = ()  # those that read a random source
-    unnamed: Sequence[tree.ResultColumn] = ()  # the results that are named after their text
-    only_times: frozenset[int] = frozenset()  # the placeholders that are nothing but a time
-    has_order: bool = False  # a bare integer could be taken for the number of a column
+    all: Sequence[tree.FunctionCall] = ()  # in source order
+    randoms: Sequence[tree.FunctionCall] = ()  # the calls to random functions
+    unnamed: Sequence[tree.ResultColumn] = ()  # result columns without an alias
+    only_times: frozenset[int] = frozenset()  # placeholders used only as time values
+    has_order: bool = False  # has ORDER BY or GROUP BY, where an integer is a column number
     uses_state: bool = False  # it calls last_insert_rowid(), changes() or total_changes()
     is_random: bool = False  # it may read a random source
 
     @property
     def has_second_precision(self) -> bool:
-        """Whether all calls are CURRENT_* keywords. Then the frozen text recurs for a second."""
+        """Whether all calls are CURRENT_* keywords, so the frozen SQL is stable for a second."""
         return all(call.function.upper() in tree.CLOCK_KEYWORDS for call in self.all)
 
 
@@ -49,9 +50,9 @@ _NONE = VolatileCalls()
 
 
 def calls_in(statement: Statement) -> VolatileCalls:
-    """Return the calls in a statement; none if it only defines what is evaluated later.
+    """Return a statement's volatile calls. Calls that DDL only stores for later are ignored.
 
-    Raises the error of `refusal` if the statement needs constants, but the grammar does not know it.
+    Raises the error built by `refusal` if the statement may need freezing but cannot be parsed.
     """
     if not may_have_calls(statement.text):
         return _NONE
@@ -88,9 +89,10 @@ def _calls_in_unknown(root: tree.Unknown, kind: StatementKind) -> VolatileCalls:
 
 
 def refusal(unknown: tree.Unknown) -> DatabaseError:
-    """Return the error for a statement that may need constants, but that the grammar does not know.
+    """Return the error for an unparsable statement that may contain volatile calls.
 
-    Most of these have a typing error, and get the same class of error as from the server.
+    Most such statements have a syntax error, and get the same exception class that the server's
+    error would have.
     """
     is_mistyped = isinstance(statement_error(unknown.reason), InvalidStatementError)
     error = InvalidStatementError if is_mistyped else NotSupportedError
@@ -109,7 +111,7 @@ def _only_times(statement: Statement, calls: Iterable[tree.FunctionCall]) -> fro
 
 
 def unnamed_results(root: tree.AstNode) -> list[tree.ResultColumn]:
-    """Return the results without an alias. Those that an INSERT stores are left out: nobody sees their names."""
+    """Return the unaliased result columns, except an INSERT's, whose names are never visible."""
     cores = root.query.cores if isinstance(root, tree.Insert) and root.query else []
     stored = {child for core in cores for child in core.children()}
     return [each for each in root.walk(tree.ResultColumn) if not each.alias and each not in stored]
@@ -118,7 +120,7 @@ def unnamed_results(root: tree.AstNode) -> list[tree.ResultColumn]:
 def keep_names(
     unnamed: Iterable[tree.ResultColumn], changed: Sequence[Edit | tree.AstNode]
 ) -> list[Edit]:
-    """Return an alias for each result whose text changes, because SQLite names it after that text."""
+    """Return edits that alias each rewritten result column to its original name."""
     return [
         Edit(result.stop, result.stop, f" AS {quote_name(result.label)}")
         for result in unnamed

@@ -1,8 +1,8 @@
-"""Find the reasons for a DeterminismWarning: writes that the driver cannot make the same on every node.
+"""Detect writes that the driver cannot make deterministic, for DeterminismWarning.
 
-The driver can rewrite only the statement that it sends. It cannot reach a clock in a trigger, a view or a CHECK,
-and cannot fix every dependence on the order of rows. Such a write is still sent. Without a warning, the nodes
-could diverge unnoticed. `_MESSAGES` lists all cases, each with its remedy.
+The driver can rewrite only the statement it sends. It cannot freeze a clock inside a trigger, view
+or CHECK constraint, and cannot remove every dependence on row order. Such writes are still sent,
+with a warning that nodes may diverge. `_MESSAGES` lists each case and its remedy.
 """
 
 from __future__ import annotations
@@ -59,7 +59,7 @@ _MESSAGES = {
 class Cause:
     """A reason for a DeterminismWarning."""
 
-    key: tuple[str, ...]  # the driver warns once for each
+    key: tuple[str, ...]  # the driver warns once per key
     message: str
 
 
@@ -68,7 +68,7 @@ def _cause(kind: str, *names: str) -> Cause:
 
 
 def write_causes(statement: Statement, schema: Schema) -> tuple[Cause, ...]:
-    """Return the causes in a write or in DDL. Pass the statement as it was before `expand_defaults`."""
+    """Return the warnings for a write or DDL statement. Call this before `expand_defaults`."""
     match root := statement.tree:
         case tree.Insert() | tree.Update() | tree.Delete():
             return tuple(dict.fromkeys(_causes_in(root, reach(statement, schema).triggers, schema)))
@@ -87,7 +87,7 @@ def write_causes(statement: Statement, schema: Schema) -> tuple[Cause, ...]:
 
 
 def schema_causes(schema: Schema) -> tuple[Cause, ...]:
-    """Return the causes in the triggers, CHECKs and DEFAULTs of a schema."""
+    """Return the warnings for a schema's triggers, CHECK constraints and DEFAULTs."""
     causes = [cause for each in schema.triggers.values() for cause in _of_triggers(each, schema)]
     for table in schema.tables.values():
         if table.check_sources:
@@ -98,7 +98,7 @@ def schema_causes(schema: Schema) -> tuple[Cause, ...]:
 
 
 def extension_clocks(calls: Iterable[tree.FunctionCall]) -> list[Cause]:
-    """Return a cause for each call that reads the clock of an extension."""
+    """Return a warning for each call to an extension's clock function."""
     return [
         _cause("extension", call.function) for call in calls if call.function in EXTENSION_CLOCKS
     ]
@@ -107,7 +107,7 @@ def extension_clocks(calls: Iterable[tree.FunctionCall]) -> list[Cause]:
 def _causes_in(write: tree.Write, triggers: Iterable[Trigger], schema: Schema) -> Iterator[Cause]:
     target = write.target.name.folded
     table = schema.table(target)
-    # What RETURNING computes is not stored.
+    # RETURNING values are not stored.
     parts = [part for part in write.children() if part is not write.returning]
     names = [name for part in parts for name in part.walk(tree.Name)]
 
@@ -147,7 +147,7 @@ def _of_triggers(triggers: Iterable[Trigger], schema: Schema) -> Iterator[Cause]
 
 
 def _reads_shared_counter(trigger: tree.CreateTrigger | tree.Unknown, schema: Schema) -> bool:
-    """Return whether a trigger reads a counter, other than the rowid of a row that was just inserted."""
+    """Return whether a trigger reads a change counter, other than a just-inserted row's rowid."""
     if isinstance(trigger, tree.Unknown):
         return bool(sources_of(trigger) & Volatility.STATE)
     is_after_insert = (trigger.timing, trigger.event) == ("AFTER", "INSERT")
@@ -164,7 +164,10 @@ def _reads_shared_counter(trigger: tree.CreateTrigger | tree.Unknown, schema: Sc
 
 
 def _has_rowid(name: str, schema: Schema) -> bool:
-    """An unknown table counts as having a rowid: a trigger is checked again when a write fires it."""
+    """Return whether a table has a rowid.
+
+    Unknown tables are assumed to have a rowid, because triggers are rechecked when they fire.
+    """
     table = schema.table(name)
     return name not in schema.views and not (table and table.without_rowid)
 
@@ -197,7 +200,7 @@ def _of_views(nodes: Iterable[tree.AstNode], schema: Schema) -> Iterator[Cause]:
 
 
 def _of_defaults(insert: tree.Insert, table: Table) -> Iterator[Cause]:
-    """Yield DEFAULTs in a time zone, and those that REPLACE puts in place of a NULL from a query."""
+    """Yield warnings for local-time DEFAULTs, and volatile DEFAULTs substituted by REPLACE."""
     for column in omitted_defaults(insert, table):
         if column.default_source & Volatility.ZONE:
             yield _cause("zone", table.name, column.name)
@@ -206,24 +209,24 @@ def _of_defaults(insert: tree.Insert, table: Table) -> Iterator[Cause]:
             yield _cause("default", table.name, column.name)
 
 
-# The order in which a node finds rows
+# Row order
 
 
 def _takes_any_order(insert: tree.Insert, table: Table | None) -> bool:
-    """Return whether the order of a query's rows has an effect, and is not given."""
+    """Return whether an INSERT ... SELECT depends on row order without specifying it."""
     query = insert.query
     if query is None or query.order or has_limit(query) or has_one_row(insert):
-        return False  # if rows can tie, `find_ties` tells
+        return False  # `find_ties` covers ORDER BY and LIMIT
     return depends_on_order(insert, table) and not constant_rows(insert)
 
 
 def _may_use_match(update: tree.Update, table: Table | None) -> bool:
-    """Return whether it may matter which row of FROM matches. It does not if SET uses none of its columns."""
+    """Return whether SET may use a FROM column, so that the choice of matching row matters."""
     if table is None or update.limit:
         return True
     own = (update.target.alias or update.target.name).folded
     used = (each for part in update.assignments for each in part.value.walk(tree.Reference))
-    # If FROM has a column of the same name, SQLite refuses it as ambiguous.
+    # If FROM has a column with the same name, SQLite rejects the reference as ambiguous.
     return any(
         not table.column(each.name.folded) or (each.table and each.table.folded != own)
         for each in used
@@ -231,7 +234,7 @@ def _may_use_match(update: tree.Update, table: Table | None) -> bool:
 
 
 def _moves_unique_values(update: tree.Update, table: Table) -> bool:
-    """Return whether it is like `SET place = place + 1`: in another order, the next row is in the way."""
+    """Return whether an UPDATE shifts a unique column, as in `SET position = position + 1`."""
     unique = {fold(name) for index in table.unique_indexes for name in index.columns if name}
     unique |= {fold(column.name) for column in table.primary_key}
     for assignment in update.assignments:
@@ -245,7 +248,7 @@ def _moves_unique_values(update: tree.Update, table: Table) -> bool:
 
 
 def _of_rowids(names: set[str], schema: Schema) -> Iterator[Cause]:
-    """Yield rowids that each node can number in its own way."""
+    """Yield warnings for uses of implicit rowids, which may differ between nodes."""
     for rowid in names.intersection(ROWID_NAMES):
         tables = [*filter(None, map(schema.table, sorted(names)))]
         owners = [table for table in tables if table.is_rowid(rowid)]

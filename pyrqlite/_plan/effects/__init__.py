@@ -1,4 +1,4 @@
-"""What a write does beside changing its own rows, where rqlite hides that or does it differently.
+"""Side effects of writes that rqlite hides, or handles differently from SQLite.
 
 change_counters    `last_insert_rowid()`, `changes()` and `total_changes()`
 on_conflict        what SQLite would undo after a violated constraint or a RAISE

@@ -1,11 +1,11 @@
-"""Find what a write does to `last_insert_rowid()`, `changes()` and `total_changes()`.
+"""Determine a write's effect on `last_insert_rowid()`, `changes()` and `total_changes()`.
 
-SQLite keeps these for each connection, but all clients of a node share one. So the last rowid in a response
-belongs to somebody's earlier write, unless the statement has inserted a row. Without this module, a program
-could get another client's rowid as its `lastrowid`.
+SQLite keeps these counters per connection, but all clients of a node share one connection. Unless a
+statement inserts a row, the last rowid in its response comes from an earlier write, possibly
+another client's. That value must not become the application's `lastrowid`.
 
-Usually the row count shows whether a row was inserted. Where it does not, as for an upsert, the request first
-sets the last rowid to `NO_ROWID`, and the driver sees whether that has changed.
+The row count usually shows whether a row was inserted. When it is ambiguous, as for an upsert, the
+request first sets the last rowid to `NO_ROWID`, and the driver checks whether it changed.
 """
 
 from __future__ import annotations
@@ -22,12 +22,13 @@ from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import Schema, Table, written_table
 from pyrqlite._sql.statement import STATE_FUNCTIONS, Statement, StatementKind
 
-# The rowid that means "no row was inserted". It is arbitrary, since programs do use the extreme integers.
+# Sentinel for "no row was inserted". It is arbitrary because applications do use the minimum and
+# maximum integers.
 NO_ROWID = -7_391_846_205_117_463_529
 
 
 def set_rowid(rowid: int = NO_ROWID) -> list[WireStatement]:
-    """Return statements after which `last_insert_rowid()` is this number, on every node."""
+    """Return statements that set `last_insert_rowid()` to `rowid` on every node."""
     return [
         create(LAST_ROWID),
         f"INSERT INTO {LAST_ROWID} VALUES ({rowid})",
@@ -36,22 +37,23 @@ def set_rowid(rowid: int = NO_ROWID) -> list[WireStatement]:
 
 
 class CounterEffects(NamedTuple):
-    """What the row count of a write implies for the counters of its connection."""
+    """How to derive the connection's counters from a write's row count."""
 
-    # It may insert a row that has a rowid.
+    # The write may insert a row that has a rowid.
     may_insert: bool = False
-    # It may also count rows that it has not inserted, as an upsert does.
+    # The row count may include rows that were not inserted, as in an upsert.
     is_ambiguous: bool = False
-    # One run inserts one row at most.
+    # Each execution inserts at most one row.
     is_one_row: bool = False
-    # Triggers, foreign keys or a virtual table may change rows, which only `total_changes()` counts.
+    # Triggers, foreign keys or a virtual table may change rows, which only `total_changes()`
+    # counts.
     has_side_effects: bool = True
-    # It writes to a view, so `changes()` is 0 even if it returns rows.
+    # The target is a view, so `changes()` is 0 even if rows are returned.
     is_view: bool = False
 
 
 def plan_counts(statement: Statement, schema: Schema | None) -> CounterEffects:
-    """Return what the row count of a write implies. Without a schema, assume that it has side effects."""
+    """Return a write's effect on the counters. Without a schema, assume it has side effects."""
     node = statement.tree
     if not isinstance(node, tree.Write):
         may_insert = statement.kind is StatementKind.WRITE and statement.verb != "DELETE"
@@ -72,7 +74,7 @@ def plan_counts(statement: Statement, schema: Schema | None) -> CounterEffects:
 
 
 def _has_side_effects(write: tree.Write, table: Table, schema: Schema, on_conflict: str) -> bool:
-    """Return whether a virtual table, a trigger or a foreign key may change further rows for a write."""
+    """Return whether a virtual table, trigger or foreign key may change additional rows."""
     events = _events(write)
     may_replace = on_conflict == "REPLACE" or table.resolves_conflicts
     if may_replace and schema.has_recursion:
@@ -92,7 +94,7 @@ def _events(write: tree.Write) -> list[str]:
 
 
 def _has_actions(parent: str, schema: Schema) -> bool:
-    """Return whether a foreign key may pass a change of this table on to other rows."""
+    """Return whether a foreign key action may propagate changes from `parent` to other rows."""
     return schema.enforces_foreign_keys and any(
         {key.on_delete, key.on_update} - {"NO ACTION", "RESTRICT"}
         for _, key in schema.references.get(parent, ())
@@ -111,9 +113,9 @@ def _is_one_row(insert: tree.Insert) -> bool:
 def changing_call(
     statement: Statement, calls: VolatileCalls, counts: CounterEffects, runs: int
 ) -> str | None:
-    """Return the name of a counter function whose value may change while the write runs; else None.
+    """Return the name of a counter function whose value may change mid-write, or None.
 
-    No single constant can replace such a call. `runs` is the number of rows of parameters.
+    Such a call cannot be replaced with a constant. `runs` is the number of parameter rows.
     """
     node = statement.tree
     returning = node.returning if isinstance(node, tree.Write) else None
@@ -133,13 +135,16 @@ def reads_rowid(calls: VolatileCalls) -> bool:
 
 
 def needs_own_rowid(statement: Statement) -> bool:
-    """Return whether a script with this statement has to begin with `set_rowid`."""
+    """Return whether a script containing this statement must begin with `set_rowid`."""
     node = statement.tree
     return (isinstance(node, tree.Insert) and node.has_update) or reads_rowid(calls_in(statement))
 
 
 def writes_internally(statement: Statement, schema: Schema | None, *, has_keys_off: bool) -> bool:
-    """Return whether DDL may write rows: a virtual table fills its own tables, and foreign keys empty a parent."""
+    """Return whether DDL may write rows internally.
+
+    CREATE VIRTUAL TABLE fills shadow tables, and DROP TABLE deletes rows if foreign keys are on.
+    """
     match statement.tree:
         case tree.CreateVirtualTable():
             return True
@@ -158,7 +163,7 @@ def _is_linked(table: str, schema: Schema) -> bool:
 
 
 def appended_table(statement: Statement, schema: Schema | None) -> str | None:
-    """Return the folded name of the table, if each row that a write counts gets the rowid after the largest."""
+    """Return the folded table name if every counted row gets the next implicit rowid, or None."""
     node, table = statement.tree, written_table(statement, schema)
     if not isinstance(node, tree.Insert) or node.has_update or schema is None or table is None:
         return None

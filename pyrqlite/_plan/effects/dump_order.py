@@ -1,8 +1,8 @@
-"""Recognise a dump that inserts child rows before their parents, and so only works with foreign keys off.
+"""Detect dumps that insert child rows before their parents, and so need foreign keys off.
 
-`iterdump` of sqlite3 writes the tables in the order of their names, each with its rows, and has no PRAGMA.
-SQLite loads that, since its foreign keys are off by default. On a server that enforces them it would fail,
-unless the caller turns them off for the script.
+sqlite3's `iterdump` emits tables and their rows in alphabetical order, with no PRAGMA. SQLite can
+load such a dump because foreign keys are off by default. On a server that enforces foreign keys,
+the caller must turn them off for the script.
 """
 
 from __future__ import annotations
@@ -14,15 +14,16 @@ from pyrqlite._sql.statement import Statement, StatementKind
 
 
 def filled_before_parents(statements: Sequence[Statement]) -> list[str]:
-    """Return the tables that have foreign keys, if a dump may insert a row before its parent; else [].
+    """Return a dump's child tables if it may insert a row before its parent, otherwise [].
 
-    The names are folded. A script counts as a dump only if it does nothing but create objects and fill its own
-    new tables. No ON DELETE or ON UPDATE can run in it, so turning foreign keys off changes no row.
+    Names are folded. A script counts as a dump if it only creates objects and fills the tables it
+    created. It cannot invoke ON DELETE or ON UPDATE actions, so turning foreign keys off does not
+    change the resulting data.
     """
     if not any(each.verb == "CREATE" for each in statements):
         return []
-    parents: dict[str, set[str]] = {}  # of each new table
-    needed: set[str] = set()  # the parents of the rows so far
+    parents: dict[str, set[str]] = {}  # the parent tables of each new table
+    needed: set[str] = set()  # the tables referenced by the rows inserted so far
     is_early = has_triggers = False
     for statement in statements:
         match node := statement.tree:

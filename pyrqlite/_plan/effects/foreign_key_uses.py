@@ -1,8 +1,9 @@
 """Find the statements that may act differently with foreign keys on and off.
 
-`PRAGMA foreign_keys` is a setting of the server, which all its clients share. If a connection wants them off,
-the driver has to turn them off around its writes. Most writes involve no foreign key, and this module spares
-them that. In doubt it answers True: a wrong False could cascade a delete that the program expects to stay alone.
+`PRAGMA foreign_keys` is a server setting shared by all clients. If a connection disables foreign
+keys, the driver must turn them off around its writes. This module avoids that cost for writes that
+involve no foreign key. The checks return True when uncertain, because a wrong False could cause an
+unexpected cascading delete.
 """
 
 from __future__ import annotations
@@ -26,20 +27,21 @@ from pyrqlite._sql.statement import Statement, StatementKind
 def ddl_uses_keys(definition: Statement) -> bool:
     """Return whether foreign keys may change what a DDL statement does.
 
-    Only the syntax decides: DDL does not check that the cached schema is current, so that cannot be relied on.
+    This uses only the syntax, because the cached schema is not verified before DDL.
     """
     match definition.tree:
         case tree.Drop("table") | tree.Unknown():
             return True
         case tree.AlterTable(action="RENAME TO"):
-            return definition.is_legacy_alter  # references then follow only with foreign keys on
+            # References are then renamed only with foreign keys on.
+            return definition.is_legacy_alter
         case tree.AlterTable() as node:
             return node.has(tree.ForeignKeyClause)
     return False
 
 
 def may_use_keys(statements: Sequence[Statement], schema: Schema | None) -> bool:
-    """Return whether a foreign key may act on these statements, or fail one. `schema` is the one before them."""
+    """Return whether foreign keys may affect these statements, starting from `schema`."""
     if schema is None or not schema.enforces_foreign_keys:
         return schema is None
     definitions = [each for each in statements if each.kind is StatementKind.DDL]
@@ -48,7 +50,7 @@ def may_use_keys(statements: Sequence[Statement], schema: Schema | None) -> bool
         return True
     if writes and schema.keep(_has_unknown_keys, schema):
         return True
-    if definitions and writes:  # the schema lacks their tables and triggers
+    if definitions and writes:  # the schema lacks the objects that the DDL creates
         return bool(schema.references) or any(
             d.tree.has(tree.ForeignKeyClause) for d in definitions
         )
@@ -75,7 +77,7 @@ def _write_uses_keys(write: Statement, schema: Schema) -> bool:
     linked = [change for change in changes if _is_linked(change.table, schema)]
     if any(_meets_key(change, schema) for change in linked):
         return True
-    # If a key names no unique columns of its parent, SQLite cannot even compile the write.
+    # SQLite cannot compile the write if a foreign key references non-unique columns.
     return bool(linked) and used_tables(write, schema) is None
 
 

@@ -1,13 +1,14 @@
-"""Find what SQLite would undo after a write has violated a constraint, or a trigger has raised an error.
+"""Determine what SQLite would roll back after a constraint violation or a trigger's RAISE.
 
     resolution   SQLite undoes
     ABORT        the statement
-    FAIL         nothing: what the statement has done so far stays
+    FAIL         nothing; the statement's earlier changes are kept
     ROLLBACK     the transaction
 
-The server sends only the text of the error, and always undoes the whole request. So the driver searches the
-schema for the constraints and RAISE calls that can produce this text. Without that, every error would act as
-ABORT, and a transaction that SQLite rolls back could still commit.
+The server sends only the error message, and always rolls back the whole request. The driver
+therefore searches the schema for constraints and RAISE calls that can produce that message.
+Otherwise every error would act as ABORT, and a transaction that SQLite would roll back could still
+commit.
 
 See https://www.sqlite.org/lang_conflict.html.
 """
@@ -34,14 +35,14 @@ from pyrqlite._sql.statement import Statement
 
 
 class Violation(NamedTuple):
-    """The cause of a write's error, as far as its text shows it."""
+    """The cause of a failed write, inferred from its error message."""
 
     is_raised: bool  # whether it comes from RAISE in a trigger
-    resolutions: frozenset[str]  # more than one if several causes have the same text
+    resolutions: frozenset[str]  # several if different causes produce the same message
 
 
 def violation_of(text: str, statement: Statement, schema: Schema) -> Violation:
-    """Return the possible resolutions of the error `text` of a write: ABORT, FAIL or ROLLBACK.
+    """Infer the possible conflict resolutions (ABORT, FAIL, ROLLBACK) from the error `text`.
 
     FAIL is reported as ABORT if the statement cannot have changed anything before the error.
     """
@@ -65,13 +66,13 @@ def violation_of(text: str, statement: Statement, schema: Schema) -> Violation:
 
 
 def trigger_definitions(schema: Schema | None) -> list[tree.AstNode]:
-    """Return the trees of all triggers."""
+    """Return the syntax trees of all triggers."""
     by_table = () if schema is None else schema.triggers.values()
     return [trigger.definition for triggers in by_table for trigger in triggers]
 
 
 def raised_resolutions(text: str, definitions: Iterable[tree.AstNode]) -> set[str]:
-    """Return the resolution of each RAISE in these trees that can have this message."""
+    """Return the resolutions of the RAISE calls that can produce the message `text`."""
     computed = "(?!)" if is_built_in_message(text) else ".*"
     return {
         each.resolution
@@ -82,7 +83,7 @@ def raised_resolutions(text: str, definitions: Iterable[tree.AstNode]) -> set[st
 
 
 def _pattern(message: tree.Expression, computed: str) -> str:
-    """Return a regular expression for the values of a message; `computed` if no part of it is known."""
+    """Return a regex matching a RAISE message. `computed` is the regex for an unknown message."""
     match tree.unwrap(message):
         case tree.Literal(value=str(text)) | tree.Reference(table=None, name=tree.Name(text=text)):
             return re.escape(text)
@@ -98,7 +99,7 @@ def _pattern(message: tree.Expression, computed: str) -> str:
 def _fails_before_any_change(
     text: str, statement: Statement, schema: Schema, changes: Iterable[TableChange]
 ) -> bool:
-    """Return whether the statement writes one row, and the error comes before that and any other write."""
+    """Return whether this is a single-row write that failed before changing anything."""
     node, table = statement.tree, written_table(statement, schema)
     if table is None or not isinstance(node, tree.Write):
         return False
@@ -120,7 +121,10 @@ def _fails_before_any_change(
 
 
 def names_primary_key(text: str, schema: Schema) -> bool:
-    """Return whether an error is that of a PRIMARY KEY, which has the text of UNIQUE but another error code."""
+    """Return whether a "UNIQUE constraint failed" message refers to a primary key.
+
+    SQLite uses the same message for both kinds of constraint, but different error codes.
+    """
     kind, _, subject = fold(text).partition(" constraint failed: ")
     name = subject.partition(".")[0]
     table = schema.tables.get(name)
@@ -131,9 +135,10 @@ def names_primary_key(text: str, schema: Schema) -> bool:
 
 
 def _declared_resolutions(text: str, table: Table) -> list[str]:
-    """Return the ON CONFLICT of each constraint of the table that fails with this text; "" if it has none.
+    """Return the ON CONFLICT resolution of each constraint that can produce the error `text`.
 
-    Foreign keys and types are not among them: these always abort.
+    A constraint without ON CONFLICT yields "". Foreign key and type errors are excluded, because
+    they always abort.
     """
     kind, _, subject = text.partition(" constraint failed: ")
     if kind == "CHECK":
@@ -154,7 +159,7 @@ def _declared_resolutions(text: str, table: Table) -> list[str]:
 
 
 def _constraints(table: Table) -> Iterator[tuple[str, list[str], str]]:
-    """Yield the kind, the folded columns and the resolution of the constraints that can have one."""
+    """Yield (kind, folded columns, resolution) for each constraint that supports ON CONFLICT."""
     columns = table.definition.walk(tree.ColumnDefinition)
     on_column = {each: [column.name.folded] for column in columns for each in column.constraints}
     for each in table.definition.walk(tree.Constraint):

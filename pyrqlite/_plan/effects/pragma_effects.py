@@ -1,15 +1,15 @@
-"""Find the statements to which `recursive_triggers` or `case_sensitive_like` makes a difference.
+"""Detect statements that are affected by `recursive_triggers` or `case_sensitive_like`.
 
-A program sets these PRAGMAs for its connection, but the server's connection is shared, and has neither.
+An application sets these PRAGMAs per connection, but the server's shared connection has both off.
 
-    PRAGMA                it matters if                                     the driver then
-    recursive_triggers    a trigger may fire itself, or REPLACE fires one   turns it on for the request
-    case_sensitive_like   a view, trigger or constraint has such a LIKE     refuses the statement
+    PRAGMA                matters if                                 the driver then
+    recursive_triggers    a trigger may recurse or fire on REPLACE   enables it for the request
+    case_sensitive_like   a view, trigger or constraint uses LIKE    rejects the statement
 
-A LIKE in the statement's own text can be rewritten (`_sql/like_to_glob.py`), but one in the schema cannot.
-Without these checks, the statement would succeed with another result than in SQLite.
+The driver can rewrite LIKE in the statement itself (`_sql/like_to_glob.py`), but not in the schema.
+Without these checks, the result would silently differ from SQLite's.
 
-`settings` is always the set of the names of the PRAGMAs that the connection has turned on.
+Throughout this module, `settings` is the set of PRAGMA names that the connection has enabled.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ RECURSION = "recursive_triggers"
 
 
 def depends_on_settings(statement: Statement, settings: Set[str]) -> bool:
-    """Return whether `case_sensitive_like` is on, and the statement is of a kind that may run a stored LIKE."""
+    """Return whether `case_sensitive_like` is on and the statement could run a stored LIKE."""
     return "case_sensitive_like" in settings and (
         statement.kind in (StatementKind.READ, StatementKind.WRITE)
         or ddl_may_run_like(statement.tree)
@@ -48,7 +48,7 @@ def depends_on_settings(statement: Statement, settings: Set[str]) -> bool:
 
 
 def refuse_other_effect(statement: Statement, schema: Schema | None, settings: Set[str]) -> None:
-    """Raise NotSupportedError if `case_sensitive_like` would change what a trigger, view or constraint does."""
+    """Raise NotSupportedError if `case_sensitive_like` affects a trigger, view or constraint."""
     if schema is None or not depends_on_settings(statement, settings):
         return
     if RECURSION in settings:
@@ -62,7 +62,7 @@ def refuse_other_effect(statement: Statement, schema: Schema | None, settings: S
 
 
 def with_recursion(schema: Schema | None) -> Schema | None:
-    """Return the schema by which to plan writes that run with recursive triggers."""
+    """Return a copy of the schema for planning writes with recursive triggers enabled."""
     if schema is None or schema.has_recursion:
         return schema
     kept: Schema = schema.keep(_recursive_copy, schema)
@@ -74,10 +74,10 @@ def _recursive_copy(schema: Schema) -> Schema:
 
 
 def may_recurse(statement: Statement, schema: Schema | None) -> bool:
-    """Return whether a statement may fire more triggers with `recursive_triggers` than without.
+    """Return whether enabling `recursive_triggers` may make a statement fire more triggers.
 
-    That needs a trigger which fires itself, also through others, or a DELETE trigger for rows that REPLACE
-    deletes. Without a schema, any write may.
+    This happens if a trigger fires itself, directly or indirectly, or if REPLACE deletes from a
+    table with a DELETE trigger. Without a schema, return True for every write.
     """
     if statement.kind is not StatementKind.WRITE:
         return False
@@ -88,7 +88,7 @@ def may_recurse(statement: Statement, schema: Schema | None) -> bool:
 
 
 def mixed_recursion() -> NotSupportedError:
-    """Return the error for a transaction with one write that needs recursive triggers on, and one off."""
+    """Return the error for a transaction that needs recursive triggers both on and off."""
     return NotSupportedError(
         "triggers are recursive for all writes of a transaction or script, or for none: commit before you "
         "change PRAGMA recursive_triggers"
@@ -111,7 +111,7 @@ def _fires_itself(schema: Schema, trigger: Trigger) -> bool:
 
 
 def definition_with_like(statement: Statement, schema: Schema) -> str | None:
-    """Return the name of an object whose LIKE the statement may run, if case matters to it; else None."""
+    """Name a schema object whose case-dependent LIKE the statement may run, or return None."""
     used = [*_run_by_writes(statement, schema)]
     if ddl_may_run_like(statement.tree):
         used.append(("this statement", statement.tree))
@@ -142,7 +142,7 @@ def _reads_unnamed_columns(node: tree.AstNode) -> bool:
 
 
 def may_read_view(node: tree.AstNode, schema: Schema) -> bool:
-    """Return whether some SQL names a view, or something that the schema does not know."""
+    """Return whether a node refers to a view, or to a relation missing from the schema."""
     own = {each.name.folded for each in node.walk(tree.CTE)}
     own |= {each.name.name.folded for each in node.walk(tree.TableRef) if each.arguments}
     others = relations_in(node).difference(own, schema.tables)
@@ -150,7 +150,7 @@ def may_read_view(node: tree.AstNode, schema: Schema) -> bool:
 
 
 def ddl_may_run_like(node: tree.AstNode) -> bool:
-    """Return whether a node is DDL that may evaluate a LIKE on existing rows, with an effect on the outcome."""
+    """Return whether a node is DDL whose outcome may depend on running LIKE on existing rows."""
     if isinstance(node, tree.CreateIndex):
         return node.is_unique and depends_on_case(node)
     if isinstance(node, tree.AlterTable):

@@ -1,16 +1,17 @@
-"""Rewrite an INSERT so that the driver can pass the keys of its rows, and build the SQL that reserves keys.
+"""Rewrite an INSERT to accept driver-assigned keys, and build the SQL that reserves them.
 
-A program needs the key of a new row at once, but its transaction reaches the server only at the commit. If
-SQLite chose the key, concurrent transactions would all get the one after the largest, and all but one would
-conflict. So a client reserves a range of keys, and passes each as one more parameter:
+An application needs a new row's key immediately, but its writes are applied only at commit. If
+SQLite generated the key, concurrent transactions would all get the same value, and all but one
+would conflict. Each client therefore reserves a range of keys and passes them as extra parameters:
 
-    INSERT INTO t(a) VALUES (?)     becomes
-    INSERT INTO t(a, "id") VALUES (?1, ?2)
+>>> schema = make_schema("CREATE TABLE t(id INTEGER PRIMARY KEY, a)")
+>>> print(unkeyed_insert(parse("INSERT INTO t(a) VALUES (?)"), schema).keyed_text)
+INSERT INTO t(a, "id") VALUES (?1, ?2)
 
-This applies to an INTEGER PRIMARY KEY. Reservations are stored in sqlite_sequence for a table with
-AUTOINCREMENT, and otherwise in the driver's table `ROW_KEYS`, which other programs ignore. So a reserved key may
-be taken all the same. The rewritten INSERT then always fails, and never replaces, updates or skips a row because
-of it.
+This applies only to an INTEGER PRIMARY KEY. Reservations are stored in sqlite_sequence for
+AUTOINCREMENT tables, and otherwise in the driver's `ROW_KEYS` table. Other programs ignore
+`ROW_KEYS` and may use a reserved key. In that case the rewritten INSERT always fails, rather than
+replacing, updating or skipping a row.
 """
 
 from __future__ import annotations
@@ -35,53 +36,54 @@ from pyrqlite._sql.text_edits import Edit, splice
 from pyrqlite.types import Value
 
 SEQUENCES = "sqlite_sequence"
-# The driver gives no larger key. After the largest integer SQLite chooses keys at random.
+# The largest key that the driver assigns. At the integer maximum, SQLite switches to random keys.
 MAX_KEY = 1 << 62
 _MAX_PLACEHOLDERS = 32766
-# Part of the error if another row has the reserved key, for an INSERT that might not fail by itself.
+# Error tag for a reserved key that is already in use, in an INSERT that would otherwise resolve the
+# conflict.
 KEY_TAKEN = "pyrqlite:key taken"
-# The alias of the table in the check that all keys of an INSERT of several rows are free.
+# Table alias in the subquery that checks that a multi-row INSERT's keys are unused.
 TAKEN_KEYS = "_pyrqlite_taken"
 
 
 @dataclass(frozen=True)
 class UnkeyedInsert:
-    """An INSERT that may leave the keys to SQLite, rewritten with a placeholder for the key of each row."""
+    """An INSERT with auto-generated keys, rewritten to take each row's key as a parameter."""
 
     table: Table
     keyed_text: str
-    unkeyed_text: str  # with the column for the keys, but NULL in it
-    may_skip_rows: bool  # whether a conflict or a trigger lets it succeed without inserting a row
-    numbers: Sequence[int]  # of the placeholders for the keys
-    given: int  # how many values the application gives
-    order: Sequence[int] | None  # if `keyed_text` has plain `?`: the parameter number of each
-    place: int  # the index of the key in a row of VALUES
-    next_key: str  # SQL for a key after all that exist or are reserved
+    unkeyed_text: str  # lists the key column, with NULL as its value
+    may_skip_rows: bool  # a conflict or trigger may skip a row without an error
+    numbers: Sequence[int]  # the numbers of the key placeholders
+    given: int  # the number of parameters that the application supplies
+    order: Sequence[int] | None  # the parameter number for each `?`, if they are unnumbered
+    place: int  # the key's index in a VALUES row
+    next_key: str  # SQL for the first key above all existing and reserved keys
 
     @property
     def appends_key(self) -> bool:
-        """Whether it has one row, whose key follows the values of the application. That is the usual case."""
+        """Whether the only key is one extra parameter at the end, which is the common case."""
         return self.numbers == [self.given + 1]
 
     @cached_property
     def keyed(self) -> Statement:
-        """The statement that takes the parameters from `with_keys`. It fails if a key is taken."""
+        """The statement to run with the output of `with_keys`. It fails if a key is in use."""
         return parse(self.keyed_text)
 
     @cached_property
     def unkeyed(self) -> Statement:
-        """The statement that takes the application's own parameters, and leaves the keys to SQLite."""
+        """The statement that takes the original parameters and lets SQLite generate the keys."""
         return parse(self.unkeyed_text)
 
     def has_keys(self, rows: Sequence[Sequence[Value]]) -> bool:
-        """Return whether the application gives a key in any of these rows of values."""
+        """Return whether any parameter row contains an explicit key."""
         for number in self.numbers:
             if number <= self.given and any(values[number - 1] is not None for values in rows):
                 return True
         return False
 
     def with_keys(self, values: Sequence[Value], first: int) -> list[Value]:
-        """Return the parameters for `keyed`: those of the application, and consecutive keys from `first` on."""
+        """Return the parameters for `keyed`: `values` plus consecutive keys starting at `first`."""
         found = [*values, *[None] * (max(self.numbers) - len(values))]
         for key, number in enumerate(self.numbers, first):
             found[number - 1] = key
@@ -89,11 +91,15 @@ class UnkeyedInsert:
 
 
 def unkeyed_insert(statement: Statement, schema: Schema) -> UnkeyedInsert | None:
-    """Return how to pass keys for the rows of an INSERT or REPLACE; None if the driver cannot.
+    """Rewrite an INSERT or REPLACE to accept driver-assigned keys.
 
-    That is so if the table has no INTEGER PRIMARY KEY, if the text gives a key other than NULL or a placeholder,
-    if the rows come from a query, or if an upsert or a trigger may choose keys in the same table, or if a BEFORE
-    trigger reads the key.
+    Return None if:
+
+    - the table has no INTEGER PRIMARY KEY;
+    - the SQL specifies a key other than NULL or a placeholder;
+    - the rows come from a query;
+    - an upsert or trigger may assign keys in the same table; or
+    - a BEFORE trigger reads the key.
     """
     insert, table = statement.tree, written_table(statement, schema)
     if not isinstance(insert, tree.Insert) or table is None or table.rowid_column is None:
@@ -109,7 +115,7 @@ def unkeyed_insert(statement: Statement, schema: Schema) -> UnkeyedInsert | None
 
 
 def _trigger_reads_key(table: Table, key: str) -> bool:
-    """Return whether a BEFORE INSERT trigger reads the new key. It must see -1 for an automatic key."""
+    """Return whether a BEFORE INSERT trigger reads the key, which must be -1 if auto-generated."""
     return any(
         each.table and each.table.folded == "new" and each.name.folded in (fold(key), *ROWID_NAMES)
         for trigger in table.triggers
@@ -121,7 +127,7 @@ def _trigger_reads_key(table: Table, key: str) -> bool:
 def _with_key_placeholders(
     statement: Statement, insert: tree.Insert, table: Table, key: str
 ) -> UnkeyedInsert | None:
-    """Rewrite an INSERT so that each row has a placeholder for the column `key`; None if that is not possible."""
+    """Add a placeholder for column `key` to each row, or return None if that is impossible."""
     given = statement.placeholders.count
     place, keys, edits = _key_slots(insert, table, key, given)
     if not keys or given + len(keys) > _MAX_PLACEHOLDERS:
@@ -131,8 +137,8 @@ def _with_key_placeholders(
     order = [slot.number for slot in sorted([*keys, *others], key=attrgetter("start"))]
     uses = Counter(order)
     if any(uses[slot.number] > 1 for slot in keys):
-        return None  # another column would get the key in place of NULL
-    # SQLite compares each number with all earlier ones. In a statement of many rows that takes long.
+        return None  # the placeholder is reused, so another column would receive the key
+    # Numbered placeholders take SQLite quadratic time, so avoid them in multi-row statements.
     is_numbered = len(keys) == 1 or len(uses) < len(order)
     keyed = _placeholder_edits(insert, table, key, keys, others, is_numbered=is_numbered)
     unkeyed = [slot.fill("NULL") for slot in keys if slot.number > given]
@@ -152,9 +158,9 @@ def _with_key_placeholders(
 def _key_slots(
     insert: tree.Insert, table: Table, key: str, given: int
 ) -> tuple[int, list[_Slot], list[Edit]]:
-    """Return the position of the key in a row, its slot in each row, and the edits to the list of columns.
+    """Return the key's column index, its slot in each row, and the edits to the column list.
 
-    `given` is the number of placeholders that the statement has already.
+    `given` is the statement's existing placeholder count.
     """
     if not insert.rows:  # DEFAULT VALUES
         source = insert.source
@@ -182,7 +188,7 @@ def _placeholder_edits(
     *,
     is_numbered: bool,
 ) -> list[Edit]:
-    """Return the edits that write a placeholder into each slot: those for the `keys`, and all `others`."""
+    """Return the edits that write a placeholder into every slot in `keys` and `others`."""
     placeholder = ("?{}" if is_numbered else "?").format
     may_miss_taken_key = _resolves_conflicts(insert, table) or any(
         each.ignores for each in table.triggers
@@ -191,8 +197,8 @@ def _placeholder_edits(
         others = [slot for slot in others if slot.stop - slot.start > 1]
     first, *later = keys
     value = placeholder(first.number)
-    # The INSERT must not replace, update or skip a row because of a key that the application has not given.
-    # The first row checks all keys: a subquery in each row would take ten times as long to plan.
+    # A driver-assigned key must never cause a row to be replaced, updated or skipped. The first row
+    # checks all keys, because a subquery per row would take ten times as long to plan.
     if may_miss_taken_key:
         value = _unless_taken(table.name, key, value, len(keys))
     return [first.fill(value), *(slot.fill(placeholder(slot.number)) for slot in (*later, *others))]
@@ -203,7 +209,7 @@ def _resolves_conflicts(insert: tree.Insert, table: Table) -> bool:
 
 
 def consumes_every_key(table: Table) -> bool:
-    """Return whether each row of an INSERT uses up a key, even if it is skipped, and no trigger runs first."""
+    """Return whether even skipped rows consume a key, and no BEFORE INSERT trigger exists."""
     definitions = (each.definition for each in table.triggers if each.fires_on("INSERT"))
     return table.autoincrement and all(
         isinstance(each, tree.CreateTrigger) and each.timing == "AFTER" for each in definitions
@@ -218,7 +224,7 @@ def inserted_columns(insert: tree.Insert, table: Table) -> Sequence[str]:
 
 
 def has_plain_rows(insert: tree.Insert, table: Table, columns: Sequence[str]) -> bool:
-    """Return whether the INSERT lists rows that fit these columns. If they do not fit, SQLite words the error."""
+    """Return whether the INSERT lists rows that match `columns`. SQLite reports any mismatch."""
     database = insert.target.name.schema
     if (database and database.folded != "main") or any(map(table.is_rowid, columns)):
         return False
@@ -228,13 +234,13 @@ def has_plain_rows(insert: tree.Insert, table: Table, columns: Sequence[str]) ->
 
 
 def _may_take_other_keys(statement: Statement, table: Table, schema: Schema) -> bool:
-    """Return whether an upsert or a trigger may give a row a key that is reserved for another one."""
+    """Return whether an upsert or trigger may use a key that is reserved for another row."""
     found = used_tables(statement, schema)
     return found is None or fold(table.name) in found.rekeyed
 
 
 class _Slot(NamedTuple):
-    """A span of the old statement that gets the placeholder with this number, and the text around it."""
+    """A span of the original SQL to replace with a placeholder and optional surrounding text."""
 
     number: int
     start: int
@@ -247,7 +253,7 @@ class _Slot(NamedTuple):
 
 
 def _slots_in(cells: Sequence[tree.Expression], given: int) -> list[_Slot]:
-    """Return slots in place of the cells for keys; none if a cell is neither a placeholder nor NULL."""
+    """Return a slot for each key expression, or [] unless all are placeholders or NULL."""
     unused_numbers = itertools.count(given + 1)
     slots = []
     for cell in cells:
@@ -262,49 +268,50 @@ def _slots_in(cells: Sequence[tree.Expression], given: int) -> list[_Slot]:
 
 
 def _unless_taken(table: str, column: str, key: str, count: int) -> str:
-    """Return SQL for a key, which fails with KEY_TAKEN if a row has one of the `count` keys from it on."""
+    """Wrap `key` in SQL that raises KEY_TAKEN if any of `count` consecutive keys is in use."""
     rows, test = quote_name(table), "= pyrqlite_key"
     if count > 1:
         rows += f" AS {TAKEN_KEYS}"
         test = f"BETWEEN pyrqlite_key AND pyrqlite_key + {count - 1}"
     taken = f"EXISTS (SELECT 1 FROM {rows} WHERE {quote_name(column)} {test})"
-    # The CAST shows the sandbox that no REAL becomes a text, which old servers do in another way.
+    # The CAST proves to the sandbox that no REAL is converted to text; old servers format REALs
+    # differently.
     failure = fail_with_value(f"'{KEY_TAKEN} ' || CAST(pyrqlite_key AS INTEGER)")
     return f"(SELECT CASE WHEN {taken} THEN {failure} ELSE pyrqlite_key END FROM (SELECT {key} AS pyrqlite_key))"
 
 
 def key_placeholders(insert: tree.Insert, table: Table) -> list[tree.Parameter]:
-    """Return the placeholder for the key of each row of `UnkeyedInsert.keyed`."""
+    """Return each row's key placeholder in an `UnkeyedInsert.keyed` statement."""
     assert table.rowid_column is not None
     place = inserted_columns(insert, table).index(fold(table.rowid_column.name))
     return [next(row.items[place].walk(tree.Parameter)) for row in insert.rows]
 
 
 def with_key(statement: Statement, place: int, key: str) -> Statement:
-    """Return the INSERT with the SQL `key` at index `place` of its first row. The value there must be NULL."""
+    """Replace the NULL at index `place` in the INSERT's first row with the expression `key`."""
     assert isinstance(statement.tree, tree.Insert)
     cell = statement.tree.rows[0].items[place]
-    if cell.has(tree.Parameter):  # it has to stay, or later ones may get other numbers
+    if cell.has(tree.Parameter):  # keep the placeholder to preserve later placeholders' numbers
         key = f"coalesce({key}, {statement.text_of(cell)})"
     return statement.variant(splice(statement.text, [Edit(cell.start, cell.stop, key)]))
 
 
 def next_key(table: Table) -> str:
-    """Return SQL for a key after all that exist or are reserved."""
+    """Return SQL for the first key above all existing and reserved keys."""
     reserved = f"SELECT next FROM {ROW_KEYS} WHERE name = {quote_string(fold(table.name))}"
     return f"max({_largest_key(table)} + 1, coalesce(({reserved}), 0))"
 
 
 def key_past_reserved(table: Table) -> str:
-    """Return SQL for a key after all reserved ones, which gives NULL if none lies above the largest key.
+    """Like `next_key`, but the SQL yields NULL if no reservation exceeds the largest key.
 
-    NULL lets SQLite choose, which leaves no gap for a skipped row.
+    NULL lets SQLite generate the key, so a skipped row leaves no gap.
     """
     return f"nullif({next_key(table)}, {_largest_key(table)} + 1)"
 
 
 def last_keys(table: Table, *, has_reservations: bool = True) -> str:
-    """Return the query for the largest key of a table, and the last reserved one or NULL."""
+    """Return a query for a table's largest key and its last reserved key (NULL if none)."""
     if table.autoincrement:
         reserved = f"SELECT seq FROM {SEQUENCES} WHERE name = {quote_string(table.name)}"
     elif has_reservations:
@@ -321,9 +328,9 @@ def _largest_key(table: Table) -> str:
 
 
 def reservation(table: Table, count: int, after: int) -> list[WireStatement]:
-    """Return the statements that reserve `count` keys above `after`. The last one returns the next free key.
+    """Return statements that reserve `count` keys above `after` and select the next free key.
 
-    A retry does no harm: keys that are reserved but never used are only gaps.
+    Retrying is safe, because unused reservations only leave gaps.
     """
     last = f"max({_largest_key(table)}, ?2)"
     if table.autoincrement:  # SQLite's own sequence, which all clients respect
@@ -349,5 +356,5 @@ def reservation(table: Table, count: int, after: int) -> list[WireStatement]:
     ]
 
 
-# Run after a change of the schema, so that a new table with an old name begins with the key 1 again.
+# Run after schema changes, so that a dropped and recreated table starts again at key 1.
 FORGET_ROW_KEYS = f"DELETE FROM {ROW_KEYS}"

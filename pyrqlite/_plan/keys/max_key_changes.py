@@ -1,10 +1,11 @@
 """Find how a write changes the largest key of each table.
 
-SQLite gives a new row the key after the largest one. A transaction that chooses keys itself has to follow its
-own earlier writes: one may have inserted a larger key, or deleted the row with the largest. Without this module,
-it would choose a key that is taken, or one that SQLite would not have chosen.
+SQLite assigns a new row the largest existing key plus one. A transaction that assigns keys itself
+must account for its earlier writes, which may have inserted a larger key or deleted the largest.
+Otherwise it could choose a key that is in use, or that SQLite would not have chosen.
 
-Where the effect is not known, the table is reported as `unknown`, and the caller forgets its largest key.
+If the effect cannot be determined, the table is listed in `unknown` and the caller discards its
+cached largest key.
 """
 
 from __future__ import annotations
@@ -24,12 +25,12 @@ from pyrqlite.types import Value
 
 
 class KeyChanges(NamedTuple):
-    """The effect of one write on the largest keys. The names of tables are folded."""
+    """A write's effect on each table's largest key. Table names are folded."""
 
-    unknown: frozenset[str] = frozenset()  # the tables that may get any key; or WRITES_ALL
+    unknown: frozenset[str] = frozenset()  # tables that may receive any key, or WRITES_ALL
     reduced: frozenset[str] = frozenset()  # the tables that may lose rows, or skip new ones
     table: str | None = None  # the target of an INSERT
-    largest: int = 0  # the largest key that it inserts into `table`
+    largest: int = 0  # the largest key inserted into `table`
 
 
 NO_CHANGES = KeyChanges()
@@ -37,13 +38,13 @@ ANY_KEYS = KeyChanges(unknown=frozenset({WRITES_ALL}))
 
 
 class KeyChangesPlan(NamedTuple):
-    """The effect of a write on the largest keys, as far as it is known without the parameters."""
+    """The parameter-independent part of a write's `KeyChanges`."""
 
     changes: KeyChanges
-    cells: Sequence[tree.Expression] = ()  # the key of each new row, if the text has them
+    cells: Sequence[tree.Expression] = ()  # each new row's key expression, if explicit
 
     def bind(self, rows: Sequence[Sequence[Value]], given: range | None) -> KeyChanges:
-        """Return the effect for these rows of parameters. `given` are any keys that the driver has passed."""
+        """Return the effect for these parameter rows. `given` holds any driver-assigned keys."""
         changes = self.changes
         if changes.table is None:
             return changes
@@ -57,7 +58,7 @@ class KeyChangesPlan(NamedTuple):
 
 
 def plan_key_changes(statement: Statement, schema: Schema | None) -> KeyChangesPlan:
-    """Return what a statement does to keys, with its triggers and foreign keys."""
+    """Analyze a statement's effect on keys, including triggers and foreign key actions."""
     if statement.kind is not StatementKind.WRITE:
         return KeyChangesPlan(NO_CHANGES)
     node = statement.tree
@@ -74,7 +75,7 @@ def plan_key_changes(statement: Statement, schema: Schema | None) -> KeyChangesP
         has_changes = found.rekeyed or reduced
         return KeyChangesPlan(KeyChanges(found.rekeyed, reduced) if has_changes else NO_CHANGES)
     if table.rowid_column is None and not (found.rekeyed or reduced or node.upserts):
-        return KeyChangesPlan(NO_CHANGES)  # the driver gives no keys to such a table
+        return KeyChangesPlan(NO_CHANGES)  # the driver assigns no keys in this table
     changes = KeyChanges(
         found.rekeyed, found.written if node.upserts else reduced, fold(table.name)
     )

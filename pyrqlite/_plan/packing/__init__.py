@@ -1,12 +1,14 @@
-"""Rewrite statements so that many values travel as one JSON text, which SQLite itself writes or reads.
+"""Rewrite statements to transfer many values as one JSON string, built or parsed by SQLite.
 
-This is called packing. It bypasses rqlite's own conversion of values, which is slower and not always exact.
+This is called *packing*. It bypasses rqlite's own value conversion, which is slower and can be
+lossy.
 
-    module            packs                      without it
-    packed_query      the rows of a query        values could change on their way, and reads would be slower
-    packed_returning  the rows of a RETURNING    rqlite would drop them if its parser does not know the statement
-    bulk_insert       the rows of executemany    each row would be a statement of its own
+    module            packs                    without it
+    packed_query      query results            reads would be slower and could alter values
+    packed_returning  RETURNING results        rqlite would drop rows for SQL it cannot parse
+    bulk_insert       executemany parameters   each row would need a separate statement
 
-The SQL expressions that pack a single value are in `_plan/binding/result_columns.py`.
-`row_window` lets a cursor fetch from a large result that stays packed.
+The expressions that pack a single value are in `_plan/binding/result_columns.py`.
+`captured_returning` stores RETURNING rows on the server, and `row_window` lets a cursor fetch from
+a large result without unpacking all of it.
 """

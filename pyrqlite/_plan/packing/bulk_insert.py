@@ -1,10 +1,14 @@
-"""Bulk inserts: `executemany` of an INSERT is sent as one statement with one parameter, the rows as JSON.
+"""Bulk inserts: send `executemany` rows as a JSON parameter to INSERT ... SELECT.
 
-    INSERT INTO t(a,b) VALUES (?,?)     becomes
-    INSERT INTO t(a,b) SELECT (value->>0), (value->>1) FROM temp.json_each(?)
+>>> insert = parse("INSERT INTO t(a, b) VALUES (?, ?)")
+>>> [[sql, rows]] = pack(insert, [(1, "x"), (2, "y")], limit=1000)
+>>> print(sql)
+INSERT INTO t(a, b) SELECT (value->>0), (value->>1) FROM temp.json_each(?) WHERE true
+>>> print(rows)
+[[1,"x"],[2,"y"]]
 
-With `temp.`, it is SQLite's json_each even if the database has a table of this name.
-Only statements that mean the same in this form are packed. For all others, one statement is sent for each row.
+The `temp.` prefix selects SQLite's json_each even if a table has the same name. If the rewrite
+would change the statement's meaning, the driver sends one statement per row instead.
 """
 
 from __future__ import annotations
@@ -34,15 +38,17 @@ from pyrqlite._sql.text_edits import Edit, splice
 from pyrqlite.errors import DataError
 from pyrqlite.types import Value
 
-# For wider rows one statement for each row is faster: ->> searches the row from its start for each column.
+# For wider rows, one statement per row is faster, because ->> rescans the row for each column.
 _MAX_COLUMNS = 40
-_CHUNK_ROWS = 1000  # measured: the server takes a tenth less time than for 4000 and more
-# Not jsonb_each, which is faster: a node before 9.3.7 that joins later would replay the log without these rows.
+_CHUNK_ROWS = 1000  # measured as 10% faster on the server than chunks of 4000 or more
+# jsonb_each is faster, but a node older than 9.3.7 that joins later would lose these rows when it
+# replays the log.
 _ROWS = "temp.json_each(?)"
-# json_each prints a row anew for each use of `value`. This prints it once: OFFSET keeps SQLite from flattening it.
+# json_each serializes the row for every use of `value`. This subquery does so once; OFFSET prevents
+# SQLite from flattening it.
 _WIDE_ROWS = f"(SELECT key, value FROM {_ROWS} LIMIT -1 OFFSET 0)"
-_WIDE_COLUMNS = 3  # measured: for fewer, the subquery costs what it saves
-# Not json(): on the way from a SELECT to a trigger, its result becomes a plain text.
+_WIDE_COLUMNS = 3  # the measured break-even point for the subquery
+# json() is excluded because its result loses the JSON subtype between a SELECT and a trigger.
 _FUNCTIONS = frozenset(
     {"abs", "char", "coalesce", "hex", "ifnull", "iif", "instr", "length", "lower", "ltrim",
      "nullif", "replace", "round", "rtrim", "sign", "substr", "trim", "typeof", "unhex", "upper"}
@@ -51,7 +57,7 @@ _OPERATORS = frozenset({"+", "-", "*", "/", "%", "||"})
 
 
 def is_packable(statement: Statement) -> bool:
-    """Return whether the syntax of a statement allows packing. `has_independent_rows` must hold too."""
+    """Return whether a statement's syntax allows packing. See also `has_independent_rows`."""
     match statement.tree:
         case tree.Insert(
             with_=None, source=tree.Query(with_=None), rows=[row], upserts=upserts, returning=None
@@ -65,11 +71,12 @@ def is_packable(statement: Statement) -> bool:
 
 
 def has_independent_rows(statement: Statement, schema: Schema | None) -> bool:
-    """Return whether the rows of an INSERT may share one statement in this schema.
+    """Return whether the schema allows separate INSERTs to be combined into one statement.
 
-    SQLite checks foreign keys and updates sqlite_sequence only at the end of a statement, not after each row.
+    SQLite checks foreign keys and updates sqlite_sequence only at the end of a statement, not after
+    each row.
     """
-    if schema is None:  # the user may not read it
+    if schema is None:  # the user lacks permission to read the schema
         return False
     insert = statement.tree
     assert isinstance(insert, tree.Insert)
@@ -94,7 +101,7 @@ def has_independent_rows(statement: Statement, schema: Schema | None) -> bool:
 def _only_aborts(
     code: Sequence[tree.AstNode], changes: Sequence[TableChange], schema: Schema
 ) -> bool:
-    """Return whether all errors resolve by ABORT, as a foreign key violation does. Then any may come first."""
+    """Return whether all errors use ABORT, like foreign key errors, so their order is harmless."""
     tables = filter(None, (schema.tables.get(change.table) for change in changes))
     return not any(table.resolves_conflicts for table in tables) and not any(
         node.resolution in ("ROLLBACK", "FAIL")
@@ -112,10 +119,10 @@ def _keeps_orphans(
     *,
     only_aborts: bool,
 ) -> bool:
-    """Return whether a violation of this foreign key by one row is sure to remain until after the last row.
+    """Return whether a violation of this foreign key is certain to persist to the last row.
 
-    SQLite checks at the end of a statement. If a later row could mend the violation, the packed INSERT would
-    succeed where separate INSERTs fail.
+    SQLite checks foreign keys at the end of a statement. If a later row could repair the violation,
+    the packed INSERT would succeed where separate INSERTs fail.
     """
     if any(may_remove_parent(schema, key, change) for change in changes):
         return False
@@ -132,15 +139,18 @@ def _keeps_orphans(
 
 
 def _runs_for_each_row(upsert: tree.Upsert) -> bool:
-    """Return whether a packed upsert runs anew for each row. SQLite runs a subquery once in a statement."""
+    """Return whether an upsert can be packed: it has no parameters and no subqueries.
+
+    SQLite may evaluate a subquery once per statement instead of once per row.
+    """
     return not any(map(upsert.has, (tree.Parameter, tree.Subquery, tree.TableRef)))
 
 
 def _is_self_contained(node: tree.AstNode) -> bool:
-    """Return whether a part of a row has the same value in a SELECT.
+    """Return whether an expression keeps its meaning when moved from VALUES to SELECT.
 
-    There a name could mean a column of json_each, a subquery would miss the earlier rows, and an aggregate would
-    join all rows.
+    In the SELECT, a name could resolve to a json_each column, a subquery would not see earlier
+    rows, and an aggregate would combine all rows.
     """
     match node:
         case tree.Literal() | tree.Parameter() | tree.Parentheses():
@@ -153,7 +163,7 @@ def _is_self_contained(node: tree.AstNode) -> bool:
 
 
 class NotPackable(Exception):
-    """A value cannot be packed: an infinity, or a float that the server may not read exactly."""
+    """A value cannot be packed: it is infinite, or a float that the server might round."""
 
 
 def pack(
@@ -164,17 +174,19 @@ def pack(
     unkeyed: UnkeyedInsert | None = None,
     packs_reals: bool = True,
 ) -> list[list[Any]]:
-    """Return the statements that insert `rows`, each with its one parameter. With RETURNING there is only one.
+    """Return [SQL, JSON parameter] pairs that insert `rows` in chunks.
 
-    If the INSERT is `unkeyed`, its keys count up from the next one that is not reserved. `packs_reals` says whether
-    the server reads a REAL in JSON exactly.
+    A statement with RETURNING is never split into chunks. If `unkeyed` is given, keys count up from
+    the first unreserved key. `packs_reals` indicates whether the server parses REAL values in JSON
+    exactly.
 
-    Raises what binding the rows one by one would raise, NotPackable, and DataError for more than `limit` bytes.
+    Raises NotPackable if JSON cannot represent a value, and DataError if the data exceeds `limit`
+    bytes. Invalid values raise the same errors as normal binding.
     """
     first = later = statement
     if unkeyed is not None:
         first = with_key(statement, unkeyed.place, _counting_up(key_past_reserved(unkeyed.table)))
-        # Once a row is above the reserved keys, SQLite's own keys are too.
+        # Once a row's key exceeds the reserved keys, the keys that SQLite generates do too.
         later = first if unkeyed.may_skip_rows else statement
     statements: list[list[Any]] = []
     size = 0
@@ -197,7 +209,7 @@ def too_large(limit: int) -> DataError:
 
 
 def _as_select(statement: Statement, cells: Sequence[str]) -> str:
-    """Return the INSERT with a SELECT in place of VALUES, and these cells in place of the placeholders."""
+    """Convert INSERT ... VALUES to INSERT ... SELECT, replacing placeholders with `cells`."""
     insert = statement.tree
     assert isinstance(insert, tree.Insert)
     [row] = insert.rows
@@ -212,7 +224,7 @@ def _as_select(statement: Statement, cells: Sequence[str]) -> str:
 
 
 def to_json(rows: Sequence[Sequence[Value]], packs_reals: bool) -> tuple[str, list[str]]:
-    """Return the rows as JSON, and for each column the SQL that reads it from json_each. Raises NotPackable."""
+    """Return the rows as JSON, and the SQL that extracts each column. May raise NotPackable."""
     values: list[Any] = []
     for row in rows:  # zip(*rows) takes longer: it makes an iterator for each row
         values += row
@@ -227,15 +239,15 @@ def to_json(rows: Sequence[Sequence[Value]], packs_reals: bool) -> tuple[str, li
             has_blobs = True
             columns[index], cell = _to_hex(column, types, index)
         elif column is columns[-1] and types == {int} and _counts_up(column):
-            # Reserved keys are here, where ->> takes longest to find them.
+            # Reserved keys are in the last column, where ->> is slowest, so compute them instead.
             cell = _counting_up(str(column[0]))
         cells.append(cell)
     return dumps(list(zip(*columns, strict=True)) if has_blobs else rows).decode(), cells
 
 
 def _checked_types(column: Sequence[Any], packs_reals: bool) -> set[type]:
-    """Return the types in a column, after checking its numbers."""
-    # Most columns have only texts or only integers. These calls prove it much faster than a look at each value.
+    """Validate a column's numbers, and return the set of Python types in the column."""
+    # Fast path for all-string and all-integer columns, which avoids checking each value in Python.
     with suppress(TypeError, struct.error):
         if type(column[0]) is str:
             "".join(column)
@@ -261,7 +273,7 @@ def _check_integers(numbers: Sequence[int]) -> None:
 
 
 def _check_reals(numbers: Sequence[float], packs_reals: bool) -> None:
-    # A sum is finite only if all numbers are, and it is much faster than a look at each.
+    # A finite sum implies that all numbers are finite, and is much faster to check.
     is_finite = math.isfinite(sum(numbers)) or all(map(math.isfinite, numbers))
     if not is_finite and any(map(math.isnan, numbers)):
         raise DataError("SQLite cannot store NaN: bind None for NULL")
@@ -270,7 +282,10 @@ def _check_reals(numbers: Sequence[float], packs_reals: bool) -> None:
 
 
 def _to_hex(column: Sequence[Any], types: set[type], index: int) -> tuple[list[Any], str]:
-    """Return a column with its blobs in hex, and the SQL that reads it. Among other values, a blob is an array."""
+    """Hex-encode a column's blobs, and return the column with the SQL that decodes it.
+
+    In a mixed-type column, each blob is wrapped in an array to distinguish it from strings.
+    """
     cell = f"(value->>{index})"
     if types <= {bytes, type(None)}:
         return [None if value is None else value.hex() for value in column], f"unhex({cell})"
@@ -285,4 +300,4 @@ def _counts_up(numbers: list[int]) -> bool:
 
 
 def _counting_up(first: str) -> str:
-    return f"({first} + key)"  # the key of json_each is the row's place
+    return f"({first} + key)"  # json_each's `key` is the row index

@@ -1,19 +1,26 @@
-"""Capture the rows of a RETURNING on the server, so that they can be stored with the idempotency key of the write.
+"""Capture RETURNING rows on the server, to store them with the write's idempotency key.
 
-SQL cannot use the result of a RETURNING. So the write goes without that clause, and a TEMP trigger collects what
-it would have shown. The trigger is made and dropped in the transaction of the write: no other request meets it.
+SQL cannot consume the output of RETURNING. The driver therefore removes the clause and collects the
+same rows with a TEMP trigger. The trigger is created and dropped inside the write's transaction, so
+other requests never see it.
 
-    rule                                                without it
-    only plain columns                                  in an expression, NEW.x lacks the affinity of its column
-    only ordinary tables                                views and virtual tables have no AFTER trigger
-    no trigger or foreign key makes the same change     their rows would be captured too
-    collect rows in a table, and join them once         appending to one text takes quadratic time
-    abort beyond MAX_BYTES                             a huge result would stay in the database
-    measure the values, not their JSON                  versions of SQLite print a REAL differently, so only some
-                                                        nodes might abort
+>>> schema = make_schema("CREATE TABLE t(id INTEGER PRIMARY KEY, a)")
+>>> capture = plan_capture(parse("UPDATE t SET a = 1 RETURNING id"), schema)
+>>> print(capture.begin(packing="{0}"))
+CREATE TEMP TRIGGER _pyrqlite_UPDATE AFTER UPDATE ON main."t"
+BEGIN INSERT INTO _pyrqlite_slots SELECT ..., json_array(NEW."id") FROM ...; END
 
-The rows wait in the table of idempotency keys, in negative slots, which no key has. There, `counts` is a packed
-row, and `sequence` is the size of all rows so far.
+    rule                                  reason
+    only plain columns                    in an expression, NEW.x loses its column's affinity
+    only ordinary tables                  views and virtual tables cannot have AFTER triggers
+    no nested change of the same kind     rows from triggers and foreign keys would be captured too
+    collect rows, then concatenate once   appending to a string takes quadratic time
+    abort above MAX_BYTES                 a huge result would stay in the database
+    measure the values, not their JSON    SQLite versions format REALs differently, so only some
+                                          nodes might abort
+
+Captured rows are staged in the idempotency key table, in otherwise unused negative slots. In these
+slots, `counts` holds a packed row and `sequence` holds the cumulative size.
 """
 
 from __future__ import annotations
@@ -32,10 +39,11 @@ from pyrqlite._sql.statement import Statement
 
 MAX_BYTES = 256 * 1024
 TOO_LARGE = "pyrqlite: the rows of RETURNING are too large to keep"
-_BYTES_PER_VALUE = 8  # besides those of a text or blob
+_BYTES_PER_VALUE = 8  # fixed overhead, added to the length of a string or blob
 
 _ROWS = f"FROM {IDEMPOTENCY_KEYS} WHERE slot < 0"
-# SQL for all captured rows as one text. JSON has neither a raw tab nor a raw line break.
+# SQL that joins all captured rows into one string. Tabs and newlines are safe separators, because
+# JSON escapes them.
 CAPTURED_TEXT = (
     "(SELECT ifnull(group_concat(counts, char(9)), '')"
     f" FROM (SELECT counts {_ROWS} ORDER BY slot DESC))"
@@ -43,19 +51,19 @@ CAPTURED_TEXT = (
 
 
 def captured_rows(text: str) -> list[list[str]]:
-    """Return the rows in a value of CAPTURED_TEXT, in the form that `PackedReturning.rows` takes."""
+    """Split the result of CAPTURED_TEXT into the input for `PackedReturning.rows`."""
     return [row.split("\n") for row in text.split("\t") if row]
 
 
 class Capture(NamedTuple):
-    """The triggers that see exactly the rows of a RETURNING."""
+    """The TEMP triggers that capture a write's RETURNING rows."""
 
     table: str  # quoted
     events: tuple[str, ...]  # an upsert has two
     packed: PackedReturning  # its values are columns of NEW or OLD
 
     def begin(self, packing: str) -> str:
-        """Return the statements that make the triggers, with a packing of `_plan/binding/result_columns.py`."""
+        """Return the SQL that creates the triggers. `packing` is a `result_columns` template."""
         values = self.packed.values
         size = f"{_BYTES_PER_VALUE * len(values)}+" + join_terms(
             "+",
@@ -65,7 +73,7 @@ class Capture(NamedTuple):
             ),
         )
         row = "||char(10)||".join(self.packed.arrays(packing))
-        # Beside min(), `sequence` is that of the same row: the last one that was captured.
+        # With min(), SQLite takes the bare column `sequence` from the same row: the latest capture.
         body = (
             f"INSERT INTO {IDEMPOTENCY_KEYS} SELECT n, 0,"
             f" iif(size > {MAX_BYTES}, RAISE(ABORT, '{TOO_LARGE}'), size), {row}"
@@ -77,13 +85,13 @@ class Capture(NamedTuple):
         )
 
     def end(self) -> str:
-        """Return the statements that remove the triggers, and the rows that they have collected."""
+        """Return the SQL that drops the triggers and deletes the captured rows."""
         drops = (f"DROP TRIGGER temp.{INTERNAL_PREFIX}{event}" for event in self.events)
         return "; ".join([*drops, f"DELETE {_ROWS}"])
 
 
 def plan_capture(statement: Statement, schema: Schema | None) -> Capture | None:
-    """Return how to capture the rows of a write with RETURNING; None if triggers might see other rows or values."""
+    """Plan the capture of RETURNING rows, or return None if triggers cannot reproduce them."""
     write, table = statement.tree, written_table(statement, schema)
     if schema is None or table is None or not isinstance(write, tree.Write):
         return None
@@ -100,7 +108,7 @@ def plan_capture(statement: Statement, schema: Schema | None) -> Capture | None:
 
 
 def _may_be_nested(write: tree.Write, schema: Schema) -> bool:
-    """Return whether a trigger or a foreign key may make the same kind of change to the table as the write."""
+    """Return whether a trigger or foreign key may apply the same operation to the same table."""
     own = [*changes_of(write)]
     others = [each for change in own for each in side_effects(schema, change)]
     triggers = (each for change in own + others for each in fired_by(schema, change))

@@ -1,24 +1,24 @@
-"""Pack the rows of a query: SQLite itself writes them as JSON, one text for each column.
+"""Rewrite a query so that SQLite returns each column as a single JSON array.
 
-That keeps every value exact, and is several times faster than rqlite's own encoding of rows. For a query Q of n
-columns, the request holds
+This preserves every value exactly, and is several times faster than rqlite's own row encoding:
 
-    WITH _pyrqlite_q(c1, ..., cn) AS (SELECT * FROM (Q) WHERE 1 OR changes() LIMIT -1)
-      SELECT json_group_array(e(c1)), ..., json_group_array(e(cn)) FROM _pyrqlite_q
+>>> print(columns_query(parse("SELECT a, b FROM t"), ("e({0})", "e({0})")))
+WITH _pyrqlite_q(c1,c2) AS (SELECT * FROM (SELECT a, b FROM t) WHERE 1 OR changes() LIMIT -1)
+SELECT json_group_array(e(c1)) AS p,json_group_array(e(c2)) AS p FROM _pyrqlite_q
 
-where e() is one of the expressions in `_plan/binding/result_columns.py`. If Q has ORDER BY or LIMIT, the
-common table is Q itself.
+Here e() stands for an encoding expression from `_plan/binding/result_columns.py`. A query with
+ORDER BY or LIMIT is used as the CTE directly.
 
-This hides the names and declared types of Q's columns. If the driver takes them from its cached schema, the query
-also returns the schema version, to detect a stale cache. If it cannot derive them, two statements precede the
-query in the same snapshot:
+The rewrite hides the original column names and declared types. If the driver derives them from its
+cached schema, the query also returns the schema version to detect a stale cache. Otherwise, two
+statements run first, in the same snapshot:
 
-    SELECT 1 FROM sqlite_schema LIMIT 0     a pooled connection with an old schema reloads it here
-    Q LIMIT 0                               names and declared types
+    SELECT 1 FROM sqlite_schema LIMIT 0     makes a pooled connection reload a stale schema
+    <original query> LIMIT 0                returns the names and declared types
 
-SQLite passes the LIMIT of a simple query to a virtual table, which may give it a meaning: for sqlite-vec it is the
-number of neighbors. It does not if it has a condition left to test itself. So wherever the driver adds a LIMIT, it
-also adds a condition that is always true.
+SQLite passes a simple query's LIMIT down to virtual tables, which may interpret it: sqlite-vec uses
+it as the number of neighbors. A remaining WHERE condition prevents this, so the driver adds an
+always-true condition wherever it adds a LIMIT.
 """
 
 from __future__ import annotations
@@ -48,12 +48,14 @@ from pyrqlite.errors import DataError, NotSupportedError, OperationalError
 from pyrqlite.types import Value
 
 RELOAD_SCHEMA = "SELECT 1 FROM sqlite_schema LIMIT 0"
-# SQLite pushes a plain 1 down into an aggregate, which then scans for min(), max() and count(*). It pushes no
-# condition with a volatile function. This one is never called, so it costs nothing and is the same on all nodes.
+# SQLite would push a plain `1` down into an aggregate, forcing a scan for min(), max() and
+# count(*). It never pushes down volatile functions. The OR short-circuits, so changes() is never
+# called.
 _OUTER_TRUE = "1 OR changes()"
-# By the bytes of the letter "a".
+# Maps hex('a') to the database encoding.
 _ENCODINGS = {"61": "utf-8", "6100": "utf-16-le", "0061": "utf-16-be"}
-# A result with more rows stays packed, and is decoded in chunks of `_CHUNK_LENGTH` characters per column.
+# A result with more rows stays packed, and is decoded in chunks of `_CHUNK_LENGTH` characters per
+# column.
 _MAX_EAGER_ROWS = 20_000
 _CHUNK_LENGTH = 1 << 15
 _OF_COMPOUNDS = frozenset({"UNION", "EXCEPT", "INTERSECT", "VALUES"})
@@ -61,10 +63,10 @@ _WRONG_WIDTH = re.compile(r"has \d+ values for \d+ columns|table _pyrqlite_q has
 
 
 class WrongForm(Exception):
-    """The query must be sent again with this `width` (number of columns) and `packing` (SQL for each value).
+    """The query must be resent with a different `width` (column count) or `packing` (encoding).
 
-    The packing HEX is needed if a text holds U+FFFD. Only the bytes show whether that character is in the data, or
-    the server has put it in place of invalid UTF-8.
+    The HEX packing is needed when a string contains U+FFFD. Only the raw bytes show whether that
+    character is real data or the server's replacement for invalid UTF-8.
     """
 
     def __init__(self, width: int, packing: str) -> None:
@@ -74,14 +76,15 @@ class WrongForm(Exception):
 
 
 class OldSchema(Exception):
-    """The cached schema, from which the columns were derived, is not the one of the node."""
+    """The result columns were derived from a cached schema that differs from the node's."""
 
 
 class PackedRead:
-    """The form in which a query of `width` columns travels; if `width` is None, only their names are asked for.
+    """A packed query, with the information needed to decode its result.
 
-    If `columns` is None, the server tells them, and `packing` is the SQL that packs the values of each.
-    `long_reals` is for servers whose JSON functions round a REAL.
+    If `columns` is None, the server reports the column metadata and every column uses `packing`. If
+    `width` (the column count) is also None, only the metadata is requested. Set `long_reals` if the
+    server's JSON functions round REAL values.
     """
 
     def __init__(
@@ -104,7 +107,8 @@ class PackedRead:
         self.is_by_column = by_key is None and bool(packings)
         self.described = [] if columns is None else columns.described
         self._version = None if columns is None else columns.schema_version
-        # The form that merges concurrent lookups by key. It fits only if binding has not rewritten the text.
+        # The template for merging concurrent key lookups. Valid only if binding left the SQL
+        # unchanged.
         self.many = by_key.many if by_key and query.statement is query.original else None
         # The query for the rows.
         self.text = ""
@@ -115,7 +119,7 @@ class PackedRead:
             self.text = columns_query(query.statement, packings, with_version=with_version)
 
     def wire_statements(self, values: Sequence[Value]) -> list[WireStatement]:
-        """Return the statements to send, in one snapshot."""
+        """Return the statements to send. They must run in the same snapshot."""
         wire_statements = (
             [] if self._names is None else [RELOAD_SCHEMA, wire_statement(self._names, values)]
         )
@@ -126,9 +130,10 @@ class PackedRead:
     def unpack_results(
         self, results: Sequence[WireResult], errors: str = "strict"
     ) -> tuple[list[tuple[str, str]], Sequence[tuple[Any, ...]]]:
-        """Return names and declared types, and the rows, from the results of `wire_statements`.
+        """Decode the results of `wire_statements` into (name, declared type) pairs and rows.
 
-        `errors` is for invalid UTF-8, as in `bytes.decode`. Raises the query's error, WrongForm and OldSchema.
+        `errors` controls the handling of invalid UTF-8, as in `bytes.decode`. Raises the query's
+        own error, WrongForm or OldSchema.
         """
         packed = results[-1]
         if self.columns is not None:
@@ -152,13 +157,13 @@ class PackedRead:
         rows = unpack_spooled(texts, described, errors)
         if type(rows) is SpooledRows:
             if self.packing == HEX:
-                deque(rows, 0)  # invalid UTF-8 fails the statement, as it does for few rows
+                deque(rows, 0)  # raise for invalid UTF-8 now, as for a small result
             elif rows.may_have_replacement:
                 raise WrongForm(len(described), HEX)
         return described, rows
 
     def rows_by_key(self, result: WireResult) -> Rows:
-        """Return the rows of the form `ByKey`. Raises as `unpack_results` does."""
+        """Decode the result of a `ByKey` query. Raises the same errors as `unpack_results`."""
         if result.error is not None:
             raise self._error(result.error)
         arrays = iter(result.values)
@@ -178,7 +183,7 @@ class PackedRead:
 
     def _error(self, text: str) -> Exception:
         if self.columns is not None and "JSON cannot hold BLOB" in text:
-            return OldSchema()  # the rowid is not a number any more
+            return OldSchema()  # the column is no longer a rowid
         if "too many terms in compound SELECT" in text:
             return NotSupportedError(
                 "too many terms in compound SELECT: the driver adds one to read exact values, so use at most 499"
@@ -192,23 +197,24 @@ class PackedRead:
 
 
 def names_query(statement: Statement, width: int | None) -> str:
-    """Return a query with the same names and declared types; if its syntax is known, one without rows."""
+    """Return a query with the same column metadata and, if it could be parsed, no rows."""
     query, text = statement.tree, statement.text
     if not isinstance(query, tree.Query):
-        return text  # so an error is about what the user wrote
+        return text  # errors then refer to the original SQL
     if query.limit is not None:
         return f"{text[: query.limit.start]}LIMIT 0"
     text = splice(text, _true_conditions(query))
     if isinstance(query.cores[-1], tree.Select):
         return f"{text} LIMIT 0"
-    # VALUES takes no LIMIT. A subquery changes names that occur twice, so another SELECT is better.
+    # VALUES cannot take a LIMIT. Prefer appending a SELECT, because a subquery renames duplicate
+    # columns.
     if isinstance(query.cores[0], tree.Values) or width is None:
         return f"SELECT * FROM ({text}) LIMIT 0"
     return f"{text} UNION ALL SELECT {','.join(['NULL'] * width)} WHERE 0 LIMIT 0"
 
 
 def _true_conditions(query: tree.Query) -> Iterator[Edit]:
-    """Yield edits that add the condition 1 to each SELECT, which keeps a LIMIT from virtual tables."""
+    """Yield edits that add a true condition to each SELECT, to block LIMIT pushdown."""
     for core in query.cores:
         match core:
             case tree.Select(where=tree.Expression() as where):
@@ -220,12 +226,13 @@ def _true_conditions(query: tree.Query) -> Iterator[Edit]:
 def columns_query(
     statement: Statement, packings: tuple[str, ...], *, with_version: bool = False
 ) -> str:
-    """Return a query of one row: for each column of `statement` the JSON array of its values.
+    """Wrap a query so that it returns one row, containing a JSON array for each column.
 
-    `packings` holds for each column the SQL that packs a value. The version of the schema may follow.
+    `packings` holds each column's encoding template. `with_version` appends the schema version as
+    an extra column.
     """
     names = [f"c{number}" for number in range(1, len(packings) + 1)]
-    # The server sends the names back, so they are short.
+    # Use short aliases, because the response repeats them.
     arrays = [
         f"json_group_array({packing.format(name)}) AS p"
         for packing, name in zip(packings, names, strict=True)
@@ -234,31 +241,32 @@ def columns_query(
         arrays.append(f"{SCHEMA_VERSION} AS v")
     query = _co_routine(statement, len(packings))
     if any(map(_is_collated_set, statement.tree.walk(tree.Query))):
-        # Inside of a common table, SQLite 3.53 and older lose rows of it. So an empty SELECT names the columns.
+        # SQLite 3.53 and older lose rows from such a query inside a CTE. Name the columns with an
+        # empty SELECT instead.
         empty = ",".join(f"CAST(NULL AS TEXT) AS {name}" for name in names)
         return f"SELECT {','.join(arrays)} FROM (SELECT {empty} WHERE 0 UNION ALL SELECT * FROM ({query}))"
     return f"WITH _pyrqlite_q({','.join(names)}) AS ({query}) SELECT {','.join(arrays)} FROM _pyrqlite_q"
 
 
 def _co_routine(statement: Statement, width: int) -> str:
-    """Return the query in a form that SQLite runs as it is: not flattened, with no affinity of columns."""
+    """Prepare a query for use as a subquery, preventing flattening and affinity conversion."""
     query, text = statement.tree, _without_affinity(statement, width)
-    # Either clause keeps SQLite from flattening it into an aggregate. Flattened into the SELECT below, it would
-    # compute a column once more to sort by it.
+    # Either clause already prevents flattening into an aggregate. Wrapping the query further would
+    # make SQLite compute sort columns twice.
     if isinstance(query, tree.Query) and (query.order or query.limit is not None):
         return text
-    # Without a LIMIT, SQLite would compute a value anew for each use in its packing.
+    # Without a LIMIT, SQLite would recompute a value for each use in its packing.
     return f"SELECT * FROM ({text}) WHERE {_OUTER_TRUE} LIMIT -1"
 
 
 def _is_collated_set(query: tree.Query) -> bool:
-    """Return whether it is a UNION, EXCEPT or INTERSECT whose ORDER BY has a COLLATE."""
+    """Return whether a query is a UNION, EXCEPT or INTERSECT with COLLATE in its ORDER BY."""
     is_set = any(operator != "UNION ALL" for operator in query.operators)
     return is_set and any(term.has(tree.Collate) for term in query.order)
 
 
 def _selects_constants(query: tree.Query) -> bool:
-    """Return whether all parts of a query select only literals and parameters, which have no affinity."""
+    """Return whether a query selects only literals and parameters, which have no affinity."""
     return all(
         isinstance(core, tree.Select)
         and all(
@@ -271,9 +279,10 @@ def _selects_constants(query: tree.Query) -> bool:
 
 
 def _without_affinity(statement: Statement, width: int) -> str:
-    """Add an empty SELECT of texts to a compound query or a VALUES.
+    """Add an empty SELECT with TEXT columns to a compound query or VALUES list.
 
-    As a subquery, it would else have the affinity of its first part, and turn the integers of others into REALs.
+    Otherwise, as a subquery, the compound would take its first SELECT's affinity and could convert
+    the other SELECTs' integers to REAL.
     """
     text = statement.text
     empty = f"SELECT {','.join(['CAST(NULL AS TEXT)'] * width)} WHERE 0"
@@ -282,10 +291,10 @@ def _without_affinity(statement: Statement, width: int) -> str:
             return text  # SQLite itself runs it as a subquery
         case tree.Query(select=None) as query if not _selects_constants(query):
             if any(isinstance(core, tree.Values) for core in query.cores):
-                # Each row of a leading VALUES may count as a part of the compound, and only 500 are allowed.
+                # Each row of a leading VALUES may count toward the limit of 500 compound terms.
                 start = query.cores[0].start
                 return f"{text[:start]}{empty} UNION ALL {text[start:]}"
-            # At the start, it would cost steps for each row that UNION, EXCEPT or INTERSECT drops.
+            # Append it: prepending adds work for each row that UNION, EXCEPT or INTERSECT drops.
             end = query.cores[-1].stop
             # SQLite has a shortcut for LIMIT 1 after a UNION.
             is_cut = query.operators[-1:] == ("UNION",) and query.limit and not query.order
@@ -299,9 +308,10 @@ def _without_affinity(statement: Statement, width: int) -> str:
 def unpack_columns(
     texts: Sequence[str], columns: Sequence[tuple[str, str]], errors: str = "strict"
 ) -> Rows:
-    """Return the rows, given a JSON array for each of the `columns` (names and declared types).
+    """Decode one JSON array per column into rows. `columns` holds (name, declared type) pairs.
 
-    Raises WrongForm if only HEX can tell what a text is, and OperationalError for invalid UTF-8 in HEX.
+    Raises WrongForm if a string needs the HEX packing, and OperationalError if a HEX-packed string
+    is invalid UTF-8.
     """
     packed = f"[{','.join(texts)}]"
     if "\ufffd" in packed:
@@ -315,17 +325,14 @@ def unpack_columns(
 
 
 def _has_marks(array: str) -> bool:
-    # JSON escapes quotes inside strings, so these can only begin a list, which marks a value.
+    # JSON escapes quotes inside strings, so these patterns indicate a list-encoded value.
     return ',["' in array or array.startswith('[["')
 
 
 def unpack_spooled(
     texts: Sequence[Any], columns: Sequence[tuple[str, str]], errors: str = "strict"
 ) -> Sequence[tuple[Any, ...]]:
-    """Return the rows, given a JSON array for each column. Decode lazily if they are many or in a file.
-
-    Otherwise this is `unpack_columns`, and raises its errors.
-    """
+    """Like `unpack_columns`, but decode lazily if the result is large or spooled to a file."""
     if LongString in map(type, texts) or (
         len(texts[0]) > _MAX_EAGER_ROWS and _has_many_rows(texts)
     ):
@@ -334,7 +341,7 @@ def unpack_spooled(
 
 
 def _count_without_decoding(texts: Iterable[str | LongString]) -> int | None:
-    """Return the number of rows if a column has only numbers and NULLs, so that every comma is a separator."""
+    """Count rows by counting commas in a column without strings. Return None if there is none."""
     for text in texts:
         if isinstance(text, str) and '"' not in text:
             return 0 if text == "[]" else text.count(",") + 1
@@ -342,7 +349,7 @@ def _count_without_decoding(texts: Iterable[str | LongString]) -> int | None:
 
 
 def _has_many_rows(texts: Sequence[str]) -> bool:
-    """Estimate whether a result exceeds `_MAX_EAGER_ROWS`. A wrong guess only costs time or memory."""
+    """Estimate whether a result exceeds `_MAX_EAGER_ROWS`. Errors only cost time or memory."""
     count = _count_without_decoding(texts)
     if count is None:
         count = sum(map(min(texts, key=len).count, (',"', ',["', ",null")))
@@ -350,7 +357,7 @@ def _has_many_rows(texts: Sequence[str]) -> bool:
 
 
 class SpooledRows(Sequence[tuple[Any, ...]]):
-    """Rows that stay packed, in memory or in a temporary file. Each iteration decodes them again, in chunks."""
+    """Packed rows, in memory or a temporary file, that are decoded in chunks on each iteration."""
 
     def __init__(
         self, texts: Sequence[str | LongString], names: Sequence[str], errors: str = "strict"
@@ -381,7 +388,7 @@ class SpooledRows(Sequence[tuple[Any, ...]]):
 
 
 def _values(text: str | LongString, column: str, errors: str) -> Iterator[list[Any]]:
-    """Yield the values of a packed column, some at a time."""
+    """Yield a packed column's values in chunks."""
     starts = range(0, len(text), _CHUNK_LENGTH)
     chunks = (
         (text[n : n + _CHUNK_LENGTH] for n in starts) if isinstance(text, str) else text.chunks()
@@ -396,11 +403,11 @@ def _values(text: str | LongString, column: str, errors: str) -> Iterator[list[A
 
 
 def _split_array(chunks: Iterable[str]) -> Iterator[str]:
-    """Yield short JSON arrays with the values of a long one."""
+    """Split a long JSON array, read in chunks, into short JSON arrays."""
     text, searched = "", 0
     for chunk in chunks:
         text += chunk
-        if len(text) < 2 * searched:  # else a value of many pieces takes quadratic time
+        if len(text) < 2 * searched:  # avoids quadratic time when a value spans many chunks
             continue
         if (comma := _last_separator(text)) >= 0:
             yield f"{text[:comma]}]"
@@ -410,7 +417,7 @@ def _split_array(chunks: Iterable[str]) -> Iterator[str]:
 
 
 def _last_separator(text: str) -> int:
-    """Return the place of the last comma between two values, in the start of a packed column; or -1."""
+    """Return the index of the last top-level comma in a partial JSON array, or -1."""
     if "\\" in text:
         text = text.replace("\\\\", "..").replace('\\"', "..")
     end = len(text)
@@ -418,7 +425,7 @@ def _last_separator(text: str) -> int:
         if text.count('"', 0, comma) % 2:  # inside a string
             end = text.rfind('"', 0, comma)
             continue
-        # The only comma of a list follows the string with which it begins.
+        # Skip a comma inside a nested list. It always follows the list's leading string.
         end = text.rfind('"', 0, comma - 1) if text[comma - 1] == '"' else 0
         if end < 2 or text[end - 1] != "[":
             break
@@ -426,7 +433,7 @@ def _last_separator(text: str) -> int:
 
 
 def unpack_rows(texts: Iterable[str], errors: str = "strict") -> Rows:
-    """Return the rows, given a JSON array for each. Invalid UTF-8 shows as U+FFFD, except in HEX."""
+    """Decode one JSON array per row. Invalid UTF-8 appears as U+FFFD unless packed as HEX."""
     rows = loads(f"[{','.join(texts)}]")
     return [
         tuple(
@@ -449,7 +456,7 @@ def _decode_marked(value: Any, column: str, errors: str) -> Any:
 
 
 def check_strings(rows: Iterable[Sequence[Any]], names: Iterable[str] = ()) -> None:
-    """Raise OperationalError if a text has bytes that `surrogateescape` has let through."""
+    """Raise OperationalError if a string contains surrogate-escaped invalid UTF-8."""
     for row in rows:
         for value, name in zip(row, chain(names, repeat("")), strict=False):
             if isinstance(value, str) and not value.isascii():

@@ -1,15 +1,17 @@
-"""Pack the rows of a RETURNING: each is a JSON array of exact values, with the rowid of an inserted row.
+"""Rewrite RETURNING to produce a lossless JSON array per row, including any inserted rowid.
 
-    UPDATE t SET a = 1 RETURNING a, b
+>>> schema = make_schema("CREATE TABLE t(a, b)")
+>>> packed = pack_returning(parse("UPDATE t SET a = 1 RETURNING a, b"), schema)
+>>> print(packed.text("e({0})"))
+DELETE FROM _pyrqlite_versions WHERE 0 RETURNING 1;UPDATE t SET a = 1
+RETURNING json_array(e("t"."a"),e("t"."b"))
 
-is sent as one text of two statements, where e() is an expression of `_plan/binding/result_columns.py`:
+Here e() stands for an encoding expression from `_plan/binding/result_columns.py`.
 
-    DELETE FROM _pyrqlite_versions WHERE 0 RETURNING 1;
-    UPDATE t SET a = 1 RETURNING json_array(e(a), e(b))
-
-rqlite returns the rows of a write only if its own parser finds a RETURNING, and that parser knows just a part of
-SQLite's syntax. But it reads only the first statement of a text, and the rows are those of the last one. So it
-never sees the user's statement, and can neither overlook nor rewrite it. The first statement changes nothing.
+The leading DELETE changes nothing. rqlite returns a write's rows only if its own parser finds
+RETURNING, and that parser supports only part of SQLite's syntax. However, rqlite parses only the
+first statement in a string and returns the last statement's rows. The DELETE therefore keeps rqlite
+from misreading or rewriting the application's statement.
 """
 
 from __future__ import annotations
@@ -35,29 +37,29 @@ PREAMBLE = f"DELETE FROM {VERSIONS} WHERE 0 RETURNING 1;"
 
 @dataclass(frozen=True)
 class PackedReturning:
-    """A statement whose RETURNING shows each row as a JSON array, or as several if the row is wide."""
+    """A write whose RETURNING clause emits one JSON array per row, or several for wide rows."""
 
-    # The statement before its RETURNING.
+    # The SQL before RETURNING.
     head: str
-    # ORDER BY and LIMIT, which follow it.
+    # The ORDER BY and LIMIT clauses after RETURNING.
     tail: str
-    # The SQL of each value; only that of a plain column begins with the quoted table and a dot.
-    # If `with_rowid`, the last one is the rowid.
+    # Each value's SQL. Only plain columns start with the quoted table name and a dot. If
+    # `with_rowid` is set, the last value is the rowid.
     values: tuple[str, ...]
     # Names and declared types.
     columns: tuple[tuple[str, str], ...]
     with_rowid: bool
 
     def text(self, packing: str) -> str:
-        """Return the statement to send, with a packing of `_plan/binding/result_columns.py`."""
+        """Return the SQL to send. `packing` is a template from `result_columns`."""
         return f"{PREAMBLE}{self.head}RETURNING {','.join(self.arrays(packing))}{self.tail}"
 
     def arrays(self, packing: str) -> Sequence[str]:
-        """Return the SQL of the arrays of a row."""
+        """Return the json_array() expressions for one row."""
         return _arrays(self.values, len(self.columns), packing)
 
     def rows(self, packed: Sequence[Sequence[str]]) -> tuple[Rows, int | None]:
-        """Return the rows in the server's result, and the rowid of the last one."""
+        """Decode the server's result. Return the rows and the last row's rowid, if available."""
         parts = (unpack_rows(part, "surrogateescape") for part in zip(*packed, strict=True))
         rows: Rows = [sum(row, ()) for row in zip(*parts, strict=True)]
         if not self.with_rowid:
@@ -75,9 +77,9 @@ def _arrays(values: tuple[str, ...], shown: int, packing: str) -> Sequence[str]:
 
 
 def pack_returning(statement: Statement, schema: Schema | None) -> PackedReturning:
-    """Return how to pack the RETURNING of a write whose syntax is known.
+    """Rewrite a parsed write's RETURNING clause.
 
-    Raises a DatabaseError for a `*` whose columns are not known.
+    Raises DatabaseError if a `*` cannot be expanded.
     """
     view = view_returned(statement, schema) if schema else None
     table = schema.described.get(view) if schema and view else written_table(statement, schema)
@@ -98,7 +100,7 @@ def pack_returning(statement: Statement, schema: Schema | None) -> PackedReturni
 
 
 def returns_only_key(statement: Statement, schema: Schema | None) -> bool:
-    """Return whether the RETURNING of an INSERT shows nothing but the INTEGER PRIMARY KEY of its table."""
+    """Return whether an INSERT returns only its table's INTEGER PRIMARY KEY."""
     insert, table = statement.tree, written_table(statement, schema)
     if not isinstance(insert, tree.Insert) or insert.returning is None:
         return False
@@ -112,7 +114,10 @@ def returns_only_key(statement: Statement, schema: Schema | None) -> bool:
 
 
 def view_returned(statement: Statement, schema: Schema) -> View | Table | None:
-    """Return the view or virtual table that a RETURNING shows. The schema lacks their columns."""
+    """Return the target of a write with RETURNING, if it is a view or virtual table.
+
+    The schema does not include the columns of these objects.
+    """
     write = statement.tree
     if not isinstance(write, tree.Write) or write.returning is None:
         return None
@@ -123,7 +128,7 @@ def view_returned(statement: Statement, schema: Schema) -> View | Table | None:
 
 
 def makes_rowid(statement: Statement, schema: Schema | None) -> bool:
-    """Return whether the last rowid that the server reports after this statement is its own."""
+    """Return whether the last rowid reported by the server belongs to this statement."""
     match statement.tree:
         case tree.Insert() as insert if not (insert.upserts and insert.has_update):
             name = insert.target.name.folded
@@ -140,7 +145,7 @@ def makes_rowid(statement: Statement, schema: Schema | None) -> bool:
 
 
 def makes_key(statement: Statement, schema: Schema | None) -> bool:
-    """Return whether the rowid of an inserted row is its INTEGER PRIMARY KEY. VACUUM may change other rowids."""
+    """Return whether the inserted rowid is an INTEGER PRIMARY KEY, and so survives VACUUM."""
     table = _inserted_table(statement, schema)
     return table is not None and table.rowid_column is not None
 
@@ -155,17 +160,17 @@ def _inserted_table(statement: Statement, schema: Schema | None) -> Table | None
 
 
 class _OutputColumn(NamedTuple):
-    """A column of a RETURNING."""
+    """A column in a RETURNING clause."""
 
     name: str
     declared_type: str  # in lower case; empty for an expression
-    sql: str  # its value, in a form that can be repeated
+    sql: str  # the value's expression, which is safe to repeat
 
 
 def _output_columns(
     statement: Statement, clause: tree.Returning, table: Table | None
 ) -> Iterator[_OutputColumn]:
-    """Yield the columns of a RETURNING. `table` is None if its columns are not known."""
+    """Yield the RETURNING columns. `table` is None if the target's columns are unknown."""
     for entry in clause.columns:
         if isinstance(entry, tree.ResultColumn):
             output = _output_column(statement, entry, table)
@@ -186,8 +191,8 @@ def _output_columns(
 def _output_column(
     statement: Statement, entry: tree.ResultColumn, table: Table | None
 ) -> _OutputColumn:
-    # Its packing evaluates it twice, with the same value: clocks and random numbers are frozen.
-    # CASE serves as parentheses, in which a column named `with` would begin a query.
+    # The packing evaluates the expression twice, which is safe because volatile calls are frozen.
+    # Use CASE instead of parentheses, where a column named `with` would start a subquery.
     sql = f"CASE WHEN 1 THEN {statement.numbered(entry.value.start, entry.value.stop)} END"
     value = tree.unwrap(entry.value)
     if isinstance(value, tree.Reference) and value.schema is None:
@@ -208,5 +213,5 @@ def _table_output_column(table: Table, column: Column) -> _OutputColumn:
 
 
 def _qualify(table: Table, column: str) -> str:
-    # If the column is gone, this is an error; its name alone in quotes would be a text.
+    # Qualify the name, so that a dropped column is an error instead of a string literal.
     return f"{quote_name(table.name)}.{quote_name(column)}"

@@ -1,4 +1,4 @@
-"""Indexed access to a large result that is decoded lazily, for a cursor that reads it from start to end."""
+"""Indexed access to a large, lazily decoded result, optimized for sequential reads."""
 
 from __future__ import annotations
 
@@ -12,8 +12,8 @@ _WINDOW_ROWS = 500
 class RowWindow(Sequence[tuple[Any, ...]]):
     """A view of `rows` that keeps only the rows near the last index in memory.
 
-    Packed rows can only be decoded forwards. The first access before the window therefore decodes and keeps all
-    rows, so that scrolling does not take quadratic time. Slices must not have a step.
+    Packed rows can only be decoded forwards. The first access before the window therefore decodes
+    and keeps all rows, so that scrolling does not take quadratic time. Slices must not have a step.
     """
 
     def __init__(self, rows: Sequence[tuple[Any, ...]]) -> None:
@@ -43,7 +43,7 @@ class RowWindow(Sequence[tuple[Any, ...]]):
 
     def _move(self, start: int, stop: int) -> None:
         """Make the window include the rows from `start` up to `stop`."""
-        # An interrupt leaves the iterator at an unknown row, so it is only put back on success.
+        # An interrupt leaves the iterator at an unknown row, so restore it only on success.
         rest, self._rest = self._rest, None
         if start < self._start:
             start, window, rest = 0, [*self._rows], None

@@ -1,13 +1,14 @@
-"""Decide whether the sandbox, the client's private SQLite, can run a statement, and which rows it needs.
+"""Decide whether a statement can run in the sandbox, and which rows it needs.
 
-A check that fails raises NeedsServer: the statement then runs on the server.
+The sandbox is the client's private SQLite database. A failed check raises NeedsServer, and the
+statement then runs on the server.
 
-| module | the question that it answers |
+| module | determines |
 |---|---|
-| `sandbox_plan` | how does the statement run, and what does its result depend on? |
-| `scans` | which rows can it touch? |
-| `first_rows` | after which rows does a query stop? |
-| `supported_sql` | do the client's and the server's SQLite agree on its syntax and functions? |
-| `supported_writes` | does a write have the same effect on some of the rows as on all? |
-| `old_sqlite` | would a server with an older SQLite give another result? |
+| `sandbox_plan` | how a statement runs, and what its result depends on |
+| `scans` | which rows a statement can touch |
+| `first_rows` | which rows are enough for a query that stops early |
+| `supported_sql` | whether the client and server agree on the syntax and functions used |
+| `supported_writes` | whether a write behaves the same on a subset of the rows |
+| `old_sqlite` | whether a server with an older SQLite would return a different result |
 """

@@ -1,11 +1,15 @@
-"""Fetch only the first rows of a table for a query that stops after them: LIMIT, EXISTS, min and max.
+"""Fetch only the leading rows for a query that stops early: LIMIT, EXISTS, min() or max().
 
 | rule | without it |
 |---|---|
-| one more row comes for each that the transaction has changed | a row that has moved up would be missing |
-| all rows that tie with the last one come too | the plan of the fetch would decide which of them is shown |
-| if fewer rows come than were asked for, they count as the whole set | each query on a small set would fetch |
-| a set that may have narrow regions is asked for in full | the commit would validate the whole table |
+| fetch one extra row per locally changed row | a row that moved up in the order would be missing |
+| fetch all rows that tie with the last row | the fetch's query plan would decide the tie |
+| treat a short result as the complete set | every query on a small set would fetch again |
+| fetch a set in full if its ranges may be narrow | the commit would validate the whole table |
+
+>>> first = FirstRows("id", "FROM job WHERE ready", "ORDER BY id", "", [], [])
+>>> print(first.condition(3))
+WHERE (id) IN (SELECT * FROM (SELECT id FROM job WHERE ready ORDER BY id LIMIT 3))
 """
 
 from __future__ import annotations
@@ -27,36 +31,36 @@ _MAX_LIMIT = 1 << 32
 class Prefix(Predicate):
     """A predicate for the first `length` rows of a set."""
 
-    whole: Predicate | None  # the set, if one predicate has exactly its rows
+    whole: Predicate | None  # the predicate for the complete set, if there is one
     length: int
 
 
 class FirstRows(NamedTuple):
-    """The parts of a query that choose its rows, as SQL."""
+    """The SQL fragments that determine which rows a query selects."""
 
     key: str  # the columns that identify a row
     source: str  # FROM and WHERE
     order: str  # ORDER BY
-    tied: str  # the values of the order, unless they are unique
-    arguments: Sequence[Operand]  # of these texts
+    tied: str  # the sort expressions; empty if they are unique
+    arguments: Sequence[Operand]  # the parameters for these fragments
     limits: Sequence[Operand]  # LIMIT and OFFSET
 
     def needed(self, values: Row) -> int | None:
-        """Return after how many rows the query stops; None if that is not known."""
+        """Return LIMIT plus OFFSET for these parameters, or None if unknown."""
         limits = [each.value(values) for each in self.limits]
         known = [each for each in limits if type(each) is int and 0 <= each < _MAX_LIMIT]
         return sum(known) if len(known) == len(limits) else None
 
     def condition(self, length: int) -> str:
-        """Return the condition of a predicate for so many rows."""
+        """Return a predicate condition that selects the first `length` rows, plus ties."""
         key, source, order, tied, *_ = self
-        # As a value, the LIMIT could not share a statement with other predicates.
+        # Inline the LIMIT: as a parameter, it would prevent batching with other predicates.
         keys = f"SELECT {key} {source} {order} LIMIT {length}"
         if tied:
             last = f"SELECT {tied} {source} {order} LIMIT 1 OFFSET {length - 1}"
             ties = f"SELECT {key} {source} AND ({tied}) IS ({last})"
             keys = f"SELECT * FROM ({keys}) UNION ALL {ties}"
-        # Without the outer SELECT, SQLite may scan the table for a key of several columns.
+        # Without the outer SELECT, SQLite may scan the table when the key is composite.
         return f"WHERE ({key}) IN (SELECT * FROM ({keys}))"
 
 
@@ -69,7 +73,7 @@ def first_rows(
     is_in_exists: bool,
     is_in_from: bool,
 ) -> FirstRows | None:
-    """Return how a query of one table, that of `scope`, chooses its rows; None if it may need all of them."""
+    """Describe the leading rows a single-table query needs, or return None if it may need all."""
     select, [entry] = query.select, scope.sources
     if select is None or select.is_distinct or select.group or select.having:
         return None
@@ -93,8 +97,8 @@ def first_rows(
                 )
                 for each in query.order
             ]
-            # Without an order, the index that SQLite takes decides which rows are shown.
-            # In FROM, SQLite may also apply the order of the outer query before this LIMIT.
+            # Without ORDER BY, SQLite's choice of index decides which rows are returned. For a
+            # subquery in FROM, SQLite may also apply the outer ORDER BY before this LIMIT.
             may_be_reordered = layout.table.indexes or is_in_from
             if may_be_reordered and not (order or is_in_exists or _shows_only(select)):
                 return None
@@ -146,7 +150,7 @@ def is_row_local(
 
 
 def excerpt(value: tree.Expression, text: str, arguments: list[Operand]) -> str:
-    """Return an expression for another statement. Its placeholders are appended to `arguments`, and numbered so."""
+    """Return an expression's SQL, renumbering its placeholders and adding them to `arguments`."""
     edits = []
     for each in value.walk(tree.Parameter):
         arguments.append(Operand(each.number))
@@ -155,7 +159,7 @@ def excerpt(value: tree.Expression, text: str, arguments: list[Operand]) -> str:
 
 
 def _shows_only(select: tree.Select, *values: tree.Expression) -> bool:
-    """Return whether the result has no columns of the table outside of these expressions."""
+    """Return whether every column reference in the select list is inside one of `values`."""
     allowed = {each for value in values for each in value.walk(tree.Reference)}
     return all(
         isinstance(each, tree.ResultColumn) and allowed.issuperset(each.walk(tree.Reference))
@@ -164,7 +168,7 @@ def _shows_only(select: tree.Select, *values: tree.Expression) -> bool:
 
 
 def _ordered_value(term: tree.OrderingTerm, select: tree.Select) -> tree.Expression:
-    """Return the result column whose number or alias a term of ORDER BY is; else the term's own value."""
+    """Resolve an ORDER BY term, which may be a result column's number or alias."""
     for number, each in enumerate(select.columns, 1):
         if isinstance(each, tree.Star):
             break
@@ -179,7 +183,7 @@ def _ordered_value(term: tree.OrderingTerm, select: tree.Select) -> tree.Express
 
 
 def _is_sortable(value: tree.Expression, scope: Scope) -> bool:
-    """Return whether a value of an order means the same with other result columns."""
+    """Return whether a sort expression depends only on the row, and not on the select list."""
     references = [*value.walk(tree.Reference)]
     may_be_alias = any(not each.table and each.name.folded in scope.aliases for each in references)
     return bool(references) and not may_be_alias and is_row_local(value, scope.sources[0], scope)

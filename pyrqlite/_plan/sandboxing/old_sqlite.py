@@ -1,8 +1,8 @@
-"""Keep a statement out of the client's sandbox if a server with SQLite before 3.53 would give another result.
+"""Keep statements out of the sandbox if SQLite before 3.53 would return a different result.
 
-Above all, such a server converts a REAL to text with 15 digits, not 17. Without this check the program would see
-one text, and the commit would store another. Storing, adding and comparing REALs is the same in both versions, so
-only a statement in which a REAL may become a text needs the server.
+The main difference is that older servers convert a REAL to text with 15 digits instead of 17, so
+the application would see one string while the commit stored another. Storage, arithmetic and
+comparison are unaffected, so a REAL needs the server only if it may be converted to text.
 """
 
 from __future__ import annotations
@@ -35,16 +35,20 @@ _REASON = "the server's SQLite writes a REAL as another text"
 def check_for_old_server(
     statement: Statement, schema: Schema, names: frozenset[str], rows: Sequence[Row]
 ) -> None:
-    """Raise NeedsServer if a statement, which uses these tables and views, may differ for these values."""
+    """Raise NeedsServer if an old server's result may differ for these parameter rows.
+
+    `names` lists the tables and views that the statement uses.
+    """
     numbers = schema.keep(_Conversions, statement, schema, names).parameters
     if any(type(row[number - 1]) is float for number in numbers for row in rows):
         raise NeedsServer(_REASON)
 
 
 class _Conversions:
-    """Finds the parameters that may become texts. Raises NeedsServer if any other REAL may.
+    """Finds the parameters that a statement may convert to text.
 
-    A name stands for all columns that have it, in any table of the statement.
+    Raises NeedsServer if a REAL from any other source may be converted. Columns are matched by name
+    alone, across all of the statement's tables.
     """
 
     def __init__(self, statement: Statement, schema: Schema, names: frozenset[str]) -> None:
@@ -68,7 +72,7 @@ class _Conversions:
                 self._check(value)
 
     def _computed_strings(self, node: tree.AstNode) -> Iterator[tree.AstNode]:
-        """Yield the expressions that a node may turn into texts."""
+        """Yield the expressions that a node may convert to text."""
         match node:
             case tree.Binary(operator="||") | tree.Like():
                 yield from node.children()
@@ -138,7 +142,7 @@ class _Conversions:
 
 
 def _new_names(node: tree.AstNode) -> Sequence[str]:
-    """Return the names that a node gives to other things than columns of that name."""
+    """Return the column names that a node introduces, such as aliases and CTE columns."""
     match node:
         case tree.ResultColumn(value, tree.Name(folded=alias)):
             is_same = isinstance(value, tree.Reference) and value.name.folded == alias
@@ -154,12 +158,12 @@ def _is_newer(node: tree.AstNode) -> bool:
     match node:
         case tree.FunctionCall(
             "concat_ws" | "json_group_object"
-        ):  # for an empty text, and for NULL
+        ):  # versions differ on empty strings and NULL, respectively
             return True
         case tree.FunctionCall(function, arguments=arguments):
             return len(arguments) != 3 if function == "iif" else len(arguments) > _MAX_ARGUMENTS
         case tree.Binary(_, "->" | "->>", tree.Unary("-")):
             return True
-        case tree.Literal(float(number)):  # it may be read as its neighbor
+        case tree.Literal(float(number)):  # may be parsed as an adjacent float
             return number != 0 and not 1e-18 < number < 1e18
     return False

@@ -1,11 +1,10 @@
-"""Plan how a statement runs in the sandbox, the client's private SQLite with some of the server's rows.
+"""Plan how a statement runs in the sandbox, the client's partial copy of the database.
 
-A plan lists the rows to fetch first (`scans`), the tables that are written, and what the result depends on
-(`ResultScope`). The commit validates only that: claiming too little would hide a conflict, and
-claiming too much would
-make two increments of one counter conflict.
+A plan lists the rows to fetch first (`scans`), the written tables, and what the result depends on
+(`ResultScope`). The commit validates only those dependencies. Too few would hide conflicts; too
+many would make two increments of the same counter conflict.
 
-`plan_cached_read` tells how the result of a query can supply rows to the sandbox, which saves a later fetch.
+`plan_cached_read` lets a query's result supply rows to the sandbox, which saves a later fetch.
 """
 
 from __future__ import annotations
@@ -45,10 +44,10 @@ from pyrqlite._sql.statement import Statement
 
 
 class ResultScope(enum.Enum):
-    """What the result of a successful statement depends on. The commit validates no more than that."""
+    """The data that a successful statement's result depends on, and that the commit validates."""
 
-    NOTHING = enum.auto()  # an INSERT of values: it has this result, or the commit fails
-    EXISTENCE = enum.auto()  # an UPDATE by key or an upsert, if it has found its row
+    NOTHING = enum.auto()  # INSERT ... VALUES: either the result holds or the commit fails
+    EXISTENCE = enum.auto()  # an UPDATE by key or an upsert that found its row
     ROWS = enum.auto()
 
 
@@ -61,20 +60,20 @@ class SandboxPlan:
     scans: Sequence[Scan]
     shows: ResultScope = ResultScope.ROWS
     target: TableLayout | None = None  # None for a query
-    written: Sequence[TableLayout] = ()  # also by triggers and foreign keys
+    written: Sequence[TableLayout] = ()  # includes writes by triggers and foreign keys
     may_replace: bool = False  # a conflict may delete a row
     is_direct: bool = True  # it fires no trigger
-    # Its triggers update rows. If it finds several rows itself, their order may decide what is stored.
+    # Triggers update rows, so the effect may depend on row order if several rows match.
     allows_one_row: bool = False
-    # The rows of an INSERT that can fail only for a NULL or for its key.
+    # The rows of an INSERT that can violate only NOT NULL or its primary key.
     plain_rows: Sequence[Cells] = ()
-    # Its count of all changes is the server's, and is validated.
+    # The sandbox's total change count matches the server's, and is validated.
     counts_all: bool = False
     changed: Scan | None = None  # the rows of an UPDATE or DELETE
-    only_inserts: bool = False  # it changes no row that exists, nor do its triggers
-    # The names and declared types of its result, from its first run on.
+    only_inserts: bool = False  # neither the statement nor its triggers change existing rows
+    # Result column names and declared types, filled in by the first execution.
     described: list[list[tuple[str, str]]] = field(default_factory=list)
-    # The tables that the sandbox needs for it, each with whether it is written.
+    # (table, is_written) for each table that the sandbox needs.
     uses: frozenset[tuple[str, bool]] = field(init=False)
 
     def __post_init__(self) -> None:
@@ -83,11 +82,11 @@ class SandboxPlan:
 
     @property
     def has_links(self) -> bool:
-        """Whether the rows of one scan decide which rows another one needs."""
+        """Whether any scan depends on the rows of another scan."""
         return any(scan.links for scan in self.scans)
 
     def accepts_all(self, rows: Sequence[Row]) -> bool:
-        """Return whether it is an INSERT that succeeds for these values if its keys are free."""
+        """Return whether this INSERT must succeed for `rows`, provided that its keys are unused."""
         if self.target is None or not self.plain_rows:
             return False
         required = [fold(each.name) for each in self.target.table.columns if each.not_null]
@@ -96,7 +95,7 @@ class SandboxPlan:
 
 
 def plan_sandbox(statement: Statement, schema: Schema, written: frozenset[str]) -> SandboxPlan:
-    """Return the plan of a query, or of a write to these tables. Raises NeedsServer if there is none."""
+    """Plan a query or write for the sandbox. Raises NeedsServer if it cannot run there."""
     node, layouts = statement.tree, layouts_of(schema)
     try:
         scans = Scans(node, statement.text, schema, layouts.__getitem__, narrows=True)
@@ -156,7 +155,7 @@ def _plan_write(
 
 
 def _trigger_writes(triggers: Iterable[Trigger], schema: Schema) -> list[tree.Write]:
-    """Return the writes in these triggers, except those to full-text indexes, which the sandbox skips."""
+    """Return the triggers' writes, except writes to full-text indexes, which the sandbox skips."""
     return [
         step
         for trigger in triggers
@@ -170,9 +169,10 @@ def _may_skip_rows(resolutions: Container[str], triggers: Iterable[Trigger]) -> 
 
 
 def plan_on_new_tables(statement: Statement, schema: Schema) -> SandboxPlan:
-    """Return the plan of a statement all of whose tables the transaction has made. Raises NeedsServer.
+    """Plan a statement that uses only tables created in the current transaction.
 
-    Both SQLites have all their rows, the same rowids and no statistics. So it may depend on the order of rows.
+    The sandbox and server then have the same rows and rowids and no statistics, so the statement
+    may depend on row order. Raises NeedsServer if it cannot run in the sandbox.
     """
     node, layouts, found = statement.tree, layouts_of(schema), used_tables(statement, schema)
     check_supported(node)
@@ -217,9 +217,10 @@ def _shows(write: tree.Write, table: Table, scans: Scans) -> ResultScope:
 
 
 def _has_certain_keys(write: tree.Write, target: TableLayout, found: UsedTables | None) -> bool:
-    """Return whether the unique values that a write leaves in its table do not depend on other columns.
+    """Return whether the table's unique values after a write are independent of other columns.
 
-    Else a trigger might delete the row before it is counted, or `SET id = n` move it away from a later UPDATE.
+    If not, a trigger might delete the row before it is counted, or `SET id = n` might move the row
+    out of a later UPDATE's reach.
     """
     if found is None or target.table.resolves_conflicts:
         return False
@@ -232,12 +233,12 @@ def _has_certain_keys(write: tree.Write, target: TableLayout, found: UsedTables 
 
 
 def _updates_by_values(insert: tree.Insert, upsert: tree.Upsert, table: Table) -> bool:
-    """Return whether an upsert of one row updates any row in its way, which its own values determine."""
+    """Return whether a single-row upsert always updates the row that its values conflict with."""
     if not upsert.assignments or upsert.where:
         return False
     if table.without_rowid and len(table.unique_indexes) > 1:
-        return False  # nothing tells whether it has inserted the row, with its other unique values
-    # The driver guards a reserved key by a query. That does not matter to a conflict in other columns.
+        return False  # there is no way to know whether it inserted the other unique values
+    # The subquery that guards a reserved key does not affect conflicts on other columns.
     cells = zip(inserted_columns(insert, table), insert.rows[0].items, strict=False)
     queried = [table.column(name) for name, value in cells if has_subquery(value)]
     if not queried:
@@ -278,7 +279,7 @@ def _plain_rows(write: tree.Write, table: Table, schema: Schema) -> Sequence[Cel
 def changed_columns(
     node: tree.AstNode, schema: Schema, written: frozenset[str]
 ) -> dict[str, frozenset[str] | None]:
-    """Return the tables of a write that only the server runs, with the columns that it may set; None for all."""
+    """Map each table in a server-run write to the columns that may be set. None means all."""
     if WRITES_ALL in written:
         return dict.fromkeys(schema.tables)
     if isinstance(node, tree.Update | tree.Delete) and len(written) == 1:
@@ -292,21 +293,21 @@ def changed_columns(
 
 
 class CachedRead(NamedTuple):
-    """How the result of a query of one table maps to that table's rows, so that they need no second fetch."""
+    """Maps a single-table query's result to table rows, so that they need not be fetched again."""
 
     scan: Scan
-    # Takes the columns of the layout from its result; None if it lacks one.
+    # Extracts a full table row from a result row. None if a column is missing.
     row: Picker | None
-    key: Picker | None  # takes the table's first unique key from its result
-    is_only_by_key: bool  # without a row, it shows that there is none with this key
-    # Takes the columns of its result from a fetched row, if the query does no more than show these.
+    key: Picker | None  # extracts the table's first unique key from a result row
+    is_only_by_key: bool  # an empty result proves that the key does not exist
+    # Builds a result row from a fetched row, if the query is a plain projection.
     shown: Picker | None = None
-    # What the whole row gives, if that is fetched with the query.
+    # The mapping to use when the full row is fetched along with the query.
     of_fetch: CachedRead | None = None
 
 
 def plan_cached_read(statement: Statement, plan: SandboxPlan) -> CachedRead | None:
-    """Return how the result of a query can supply rows to the sandbox; None unless it reads one table."""
+    """Plan how a query's result can fill the row cache. Return None unless it reads one table."""
     query = statement.tree
     match query, plan.scans:
         case tree.Query(

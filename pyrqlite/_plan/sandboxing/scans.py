@@ -1,8 +1,8 @@
 """Find the rows that a statement can touch: one scan for each use of a table.
 
-These rows are fetched into the sandbox, the client's private SQLite, before the statement runs there. A scan may
-have too many rows, never too few: a missing row would silently give a wrong result. Extra rows do no harm, since
-SQLite applies the statement's own conditions. So a condition that is not understood is simply left out.
+These rows are fetched into the sandbox, the client's private SQLite database, before the statement
+runs there. A missing row would silently produce a wrong result. Extra rows are harmless, because
+SQLite still applies the statement's conditions, so scans ignore any condition they cannot analyze.
 """
 
 from __future__ import annotations
@@ -50,12 +50,12 @@ from pyrqlite._sql.schema import ROWID_NAMES, Schema, Table
 from pyrqlite._sql.volatile_functions import JSON_TABLES, sources_of
 
 _UNORDERED_AGGREGATES = ("count", "min", "max", "sum", "total", "avg")
-# The reason for a dry run that a split of the write can save.
+# The fallback reason for which splitting the write can avoid a dry run.
 ORDER_OF_ROWS = "its effect may depend on the order of rows"
 
 
 class Link(NamedTuple):
-    """The values that the rows of an earlier scan have in a column."""
+    """A join dependency: the values of `column` in an earlier scan's rows."""
 
     scan: Scan
     column: str  # folded
@@ -63,24 +63,24 @@ class Link(NamedTuple):
 
 @dataclass(eq=False)
 class Scan:
-    """The rows of a table in which each column of `terms` has one of the values of its term."""
+    """The rows that a statement needs from one table. `terms` maps columns to allowed values."""
 
     layout: TableLayout
     terms: dict[str, Sequence[Operand] | Link] = field(default_factory=dict)
-    condition: str = ""  # as in a `Predicate`, if it may select fewer rows than the terms
-    arguments: Sequence[Operand] = ()  # of the condition
-    is_followed: bool = False  # it is of a subquery that chooses the rows of another scan
-    has_only_terms: bool = False  # its WHERE has no other condition
-    first: FirstRows | None = None  # if the statement stops after some of its rows
+    condition: str = ""  # a `Predicate` condition, if it may be more selective than the terms
+    arguments: Sequence[Operand] = ()  # the condition's parameters
+    is_followed: bool = False  # belongs to a subquery that selects another scan's rows
+    has_only_terms: bool = False  # WHERE has no conditions besides the terms
+    first: FirstRows | None = None  # set if the statement stops early
 
     @property
     def key(self) -> tuple[str, ...] | None:
-        """A unique key among the columns of its terms."""
+        """A unique key covered by the scan's terms, or None."""
         return next((key for key in self.layout.keys if self.terms.keys() >= {*key}), None)
 
     @property
     def is_single(self) -> bool:
-        """Whether it has at most one row."""
+        """Whether the scan matches at most one row."""
         terms = (self.terms[name] for name in self.key or ())
         return self.key is not None and all(
             term.scan.is_single if isinstance(term, Link) else len(term) <= 1 for term in terms
@@ -88,21 +88,21 @@ class Scan:
 
     @property
     def is_partial(self) -> bool:
-        """Whether it leaves out rows of its table."""
+        """Whether the scan may cover less than the whole table."""
         return bool(self.terms or self.condition or self.first)
 
-    # The cached properties are for runs. All terms are known by then.
+    # The cached properties are used only at execution time, when `terms` is final.
 
     @cached_property
     def columns(self) -> tuple[str, ...]:
-        """The columns of its predicates."""
+        """The constrained columns, sorted."""
         return tuple(sorted(self.terms))
 
     @cached_property
     def pick(self) -> Picker:
-        """A function from the statement's values to those of the scan's predicate.
+        """A function that maps the statement's parameters to the scan's predicate values.
 
-        It gives no values unless each term has exactly one operand.
+        The function returns no values unless every term has exactly one operand.
         """
         terms = map(self.terms.__getitem__, self.columns)
         operands = [term[0] for term in terms if not isinstance(term, Link) and len(term) == 1]
@@ -110,21 +110,21 @@ class Scan:
 
     @cached_property
     def has_text(self) -> bool:
-        """Whether one of its columns turns numbers into texts."""
+        """Whether any constrained column has TEXT affinity."""
         return any(map(self.layout.is_text, self.columns))
 
     @cached_property
     def is_by_key(self) -> bool:
-        """Whether its terms are those of a key, and no others."""
+        """Whether the constrained columns are exactly a unique key."""
         return self.columns in self.layout.keys
 
     @property
     def links(self) -> list[Link]:
-        """Its terms that are links."""
+        """The terms that depend on other scans."""
         return [term for term in self.terms.values() if isinstance(term, Link)]
 
     def only_predicate(self, values: Row) -> Predicate | None:
-        """Return its predicate if these values of the statement give one key; else None."""
+        """Return the scan's predicate if the parameters select a single key, otherwise None."""
         if self.is_by_key and (found := tuple(self.pick(values))):
             for value in found:
                 if value is None or type(value) is float:
@@ -134,12 +134,12 @@ class Scan:
 
 
 class Scans:
-    """The scans of a statement, or of a part of a trigger. Raises NeedsServer if it cannot run locally.
+    """The scans for a statement or trigger step. Raises NeedsServer if it cannot run locally.
 
-    `text` is what the spans of `node` refer to. `fired_on` is the table of the trigger.
+    `text` is the SQL that `node` was parsed from. `fired_on` is the trigger's table.
 
-    With `narrows`, joins and subqueries get conditions too, and scans may have `first` rows. That is for a whole
-    statement of a transaction, whose clocks are constants.
+    With `narrows`, joins and subqueries also get conditions, and scans may be limited to their
+    `first` rows. Use it only for a transaction's top-level statements, whose clocks are frozen.
     """
 
     def __init__(
@@ -153,20 +153,20 @@ class Scans:
         narrows: bool = False,
     ) -> None:
         self._schema, self._layout, self._text = schema, layout, text
-        # Each one comes after those that it has links to.
+        # In dependency order: each scan follows the scans it links to.
         self.all: list[Scan] = []
-        # In a trigger the operands are not parameters, but these columns of NEW and OLD, as SQL.
+        # In a trigger, operands refer to these NEW and OLD columns instead of parameters.
         self.arguments: list[str] = []
         # The scan of the rows that an UPDATE or DELETE changes.
         self.target: Scan | None = None
-        # A subquery may have another result if the rows are found in another order.
+        # True if a subquery's result may depend on row order.
         self.depends_on_order = False
-        # It is an UPDATE ... FROM of constants, whose rows any SQLite changes in the order of the table.
+        # True for UPDATE ... FROM with constant rows, which SQLite applies in table order.
         self.has_one_order = False
         self._root = node
         self._narrows = narrows
         self._scopes: dict[tree.Select, Scope] = {}
-        self._queries: set[tree.Query] = set()  # that have their scans
+        self._queries: set[tree.Query] = set()  # already visited
         self._scan_of: dict[ScopeEntry, Scan] = {}
         self._cte_names = {each.name.folded for each in node.walk(tree.CTE)}
         self._check(node)
@@ -178,7 +178,7 @@ class Scans:
         check_supported(node)
 
     def _visit(self, root: tree.AstNode, scope: Scope | None) -> None:
-        """Add the scans of a node and of all inside it."""
+        """Add the scans for a node and its descendants."""
         waiting = [root]
         while waiting:
             match node := waiting.pop():
@@ -197,7 +197,7 @@ class Scans:
                     self._join([self._source(node, None)])
                     waiting += node.children()
                 case tree.With() | tree.Upsert() | tree.Returning() if scope is not None:
-                    self._visit(node, None)  # their names do not mean the rows of this scope
+                    self._visit(node, None)  # their names do not refer to this scope's rows
                 case _:
                     waiting += node.children()
 
@@ -210,7 +210,7 @@ class Scans:
         may_limit: bool = False,
         is_in_from: bool = False,
     ) -> None:
-        """Add a query. If it `is_set`, its user does not see the order of its rows."""
+        """Add a query's scans. `is_set` means that its consumer ignores row order."""
         if query in self._queries:
             return
         self._queries.add(query)
@@ -252,7 +252,8 @@ class Scans:
         if isinstance(self._root, tree.Query) and select is self._root.select and len(sources) == 1:
             self._add_condition(sources[0], select.where, scope)
         elif self._narrows and sources and sources[0] in scope.sources:
-            # Only the first table: a LEFT JOIN puts NULLs in place of the missing rows of another.
+            # Filter only the first table: a LEFT JOIN would turn other tables' missing rows into
+            # NULLs.
             self._add_own_parts(sources[0], select.where, scope)
         for node in select.children():
             if node is not select.from_:
@@ -262,7 +263,7 @@ class Scans:
                 entry.relation.arguments if isinstance(entry.relation, tree.TableRef) else None
             )
             for node in filter(None, (entry.on, arguments)):
-                # Inside of parentheses, names may mean other columns.
+                # Inside a parenthesized join, names may resolve differently.
                 self._visit(node, scope if entry in entries else None)
         return sources
 
@@ -285,7 +286,7 @@ class Scans:
         self, relation: tree.TableRef | tree.Subquery | tree.From, alias: tree.Name | None
     ) -> ScopeEntry:
         if isinstance(relation, tree.From):
-            return ScopeEntry(alias.folded if alias else "")  # its tables are entries of their own
+            return ScopeEntry(alias.folded if alias else "")  # its tables are separate entries
         if isinstance(relation, tree.Subquery):
             self._query(relation.query, None, is_set=True, is_in_from=True)
             return ScopeEntry(alias.folded if alias else "", constants=_constants(relation.query))
@@ -299,11 +300,12 @@ class Scans:
             return opaque
         scan = Scan(self._layout(name))
         if opaque.alias == TAKEN_KEYS and isinstance(self._root, tree.Insert):
-            # A scan for each key: a range, or one term with thousands of values, would fetch the whole table.
+            # Use one scan per key. A range, or a term with thousands of values, would fetch the
+            # whole table.
             keys, (column,) = key_placeholders(self._root, scan.layout.table), scan.layout.keys[0]
             self.all += (Scan(scan.layout, {column: [Operand(each.number)]}) for each in keys)
             return opaque
-        if name in self._cte_names:  # either may be meant
+        if name in self._cte_names:  # may be either the CTE or the table
             self.all.append(scan)
             return opaque
         return self._entry(opaque.alias, scan)
@@ -322,7 +324,7 @@ class Scans:
             for scan, terms in waiting.items():
                 for term in terms:
                     self._add_term(scan, term)
-            # The narrowest table leads to the rows of the others.
+            # Start with the most selective table, and join the others to it.
             best = max(waiting, key=lambda scan: (scan.key is not None, len(scan.terms)))
             if (key := best.key) is not None:
                 best.terms = {name: best.terms[name] for name in key}
@@ -347,7 +349,7 @@ class Scans:
     def _link_to_subquery(
         self, source: ScopeEntry, where: tree.Expression | None, scope: Scope
     ) -> None:
-        """Follow `indexed columns IN (SELECT columns ...)` as a join, if the subquery has only some rows."""
+        """Treat `indexed_columns IN (SELECT ...)` as a join, if the subquery is selective."""
         scan = self._scan_of.get(source)
         known = {term.name for term in source.terms if term.operands is not None or term.partner}
         if not self._narrows or scan is None or any(map(known.issuperset, scan.layout.keys)):
@@ -369,7 +371,7 @@ class Scans:
     def _links(
         self, subject: tree.Expression, select: tree.Select, source: ScopeEntry, scope: Scope
     ) -> dict[str, Link]:
-        """Return the links from the columns in `subject` to the result columns that they are compared with."""
+        """Link each column in `subject` to the subquery column it is compared with."""
         links = {}
         subjects = subject.items if isinstance(subject, tree.Parentheses) else [subject]
         for value, shown in zip(subjects, select.columns, strict=False):
@@ -391,7 +393,7 @@ class Scans:
     def _add_condition(
         self, source: ScopeEntry, where: tree.Expression | None, scope: Scope
     ) -> None:
-        """Let the server apply the WHERE clause of a statement with one table."""
+        """Push a single-table statement's WHERE clause down to the server."""
         if scope.outer is None:
             self._add_own_parts(
                 source, where, scope, beside_terms=not (where and has_subquery(where))
@@ -405,16 +407,17 @@ class Scans:
         *,
         beside_terms: bool = False,
     ) -> None:
-        """Let the server apply the parts of WHERE that use only this table.
+        """Push down the WHERE conjuncts that use only this table.
 
-        If the scan has terms, that needs `beside_terms`: only they give narrow regions.
+        Scans that have terms are skipped unless `beside_terms` is set, because only terms produce
+        narrow conflict ranges.
         """
         if (scan := self._scan_of.get(source)) is None or scan.key:
             return
         parts = [*tree.conjuncts(where)]
         scan.has_only_terms = len(parts) == len(scan.terms)
         own = [each for each in parts if is_row_local(each, source, scope)]
-        if not self._narrows:  # the clock of a view would move on after the fetch
+        if not self._narrows:  # a view's clock is not frozen, and would advance after the fetch
             own = [each for each in own if not sources_of(each)]
         if len(own) > len(scan.terms) and (beside_terms or not scan.terms):
             arguments: list[Operand] = []
@@ -425,7 +428,7 @@ class Scans:
             )
 
     def _check_rowids(self, node: tree.AstNode, fired_on: Table | None) -> None:
-        """Refuse a rowid that is not a column: the server gives new rows other ones."""
+        """Reject implicit rowids, because the server may assign different rowids to new rows."""
         names = {each.folded for each in node.walk(tree.Name)}.intersection(ROWID_NAMES)
         tables = [fired_on, *(scan.layout.table for scan in self.all)]
         if isinstance(node, tree.Insert):
@@ -436,7 +439,7 @@ class Scans:
 
 
 def _is_self_contained(query: tree.Query, schema: Schema) -> bool:
-    """Return whether all names in a subquery are certainly those of its own tables."""
+    """Return whether a subquery is certainly uncorrelated."""
     scope = Scope(own_entries(query, schema))
     return all(
         any(is_row_local(each, entry, scope) for entry in scope.sources)
@@ -445,7 +448,7 @@ def _is_self_contained(query: tree.Query, schema: Schema) -> bool:
 
 
 def _constant_keys(write: tree.Update | tree.Delete) -> dict[str, Sequence[Operand] | Link]:
-    """Return the terms of a write of constants whose keys are in a VALUES; none for any other."""
+    """Return the key terms of a split write that lists its rows in VALUES, otherwise {}."""
     match constant_rows(write):
         case tree.Query(cores=[tree.Values(rows)]) if write.where:
             references = write.where.walk(tree.Reference)
@@ -466,7 +469,7 @@ def _constants(query: tree.Query) -> dict[str, Operand] | None:
 
 
 def _is_aggregate(select: tree.Select) -> bool:
-    """Return whether a SELECT has one value, of all its rows in any order."""
+    """Return whether a SELECT returns a single order-independent aggregate."""
     match select:
         case tree.Select(columns=[tree.ResultColumn(value)], group=[], having=None):
             return _is_of_all_rows(value)

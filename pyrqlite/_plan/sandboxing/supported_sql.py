@@ -1,8 +1,9 @@
-"""The SQL for which the client's SQLite and the server's give the same result.
+"""The SQL subset for which the client's and server's SQLite produce the same results.
 
-A transaction shows the program results from the client's SQLite (the sandbox), and the commit runs its writes on
-the server, which may have another version and other build options. If the two differed, the program would see one
-thing and store another. So functions are on an allowlist, and known differences raise NeedsServer.
+Inside a transaction, results come from the client's SQLite (the sandbox). The commit reruns the
+writes on the server, which may have a different version or build options. Any difference would make
+the stored data disagree with what the application saw. Functions must therefore be on an allowlist,
+and known differences raise NeedsServer.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from pyrqlite._sql.schema import Column, Schema, Table
 from pyrqlite._sql.volatile_functions import CURRENT_TIME, DATE_FUNCTIONS, meaning_of
 from pyrqlite.types import Value
 
-# All supported servers have these. Their results depend neither on the connection nor on chance.
+# Available on all supported servers, and independent of connection state and randomness.
 FUNCTIONS = words(
     """
     abs char coalesce concat concat_ws format glob hex ifnull iif instr length like likelihood likely lower ltrim
@@ -34,8 +35,8 @@ FUNCTIONS = words(
 
 
 def is_supported_ddl(node: tree.AstNode) -> bool:
-    """Return whether the two SQLites do the same for the text of DDL, given the same rows."""
-    # The sandbox's date functions accept 'now' in an index or a generated column; SQLite's do not.
+    """Return whether DDL has the same effect on the client and server, given the same rows."""
+    # Unlike SQLite's, the sandbox's date functions accept 'now' in indexes and generated columns.
     if isinstance(node, tree.CreateIndex | tree.AlterTable) and any(
         call.function in DATE_FUNCTIONS for call in node.walk(tree.FunctionCall)
     ):
@@ -49,7 +50,7 @@ def is_supported_ddl(node: tree.AstNode) -> bool:
             return (
                 functions <= {"coalesce", "count", "ifnull", "max", "min", "nullif"}
                 and not (node.has(tree.Like) or node.has(tree.Parameter))
-                # Older servers write a REAL as another text.
+                # Older servers convert REAL to text differently.
                 and not node.has(tree.Cast)
                 and all(each.operator != "||" for each in node.walk(tree.Binary))
                 and not any(name.startswith(("sqlite_", "pragma_", "dbstat")) for name in names)
@@ -58,7 +59,7 @@ def is_supported_ddl(node: tree.AstNode) -> bool:
 
 
 def check_supported(node: tree.AstNode) -> None:
-    """Raise NeedsServer if the two SQLites may differ in a statement."""
+    """Raise NeedsServer if the client and server may evaluate a statement differently."""
     for each in node.walk(tree.AstNode):
         match each:
             case tree.Unknown():
@@ -92,9 +93,9 @@ def _is_row_in_table(node: tree.In) -> bool:
 
 
 def check_parent_keys(write: tree.Write, schema: Schema) -> None:
-    """Raise NeedsServer if a write updates a referenced key in a way that SQLite 3.53 may refuse, and 3.55 not.
+    """Raise NeedsServer for parent key updates that SQLite 3.53 may reject but 3.55 accepts.
 
-    The versions differ for a table that refers to itself, and with REPLACE.
+    The versions differ for self-referencing tables, and under REPLACE.
     """
     if not (schema.enforces_foreign_keys and schema.references):
         return
@@ -104,11 +105,12 @@ def check_parent_keys(write: tree.Write, schema: Schema) -> None:
                 raise NeedsServer(f"versions of SQLite differ in a new key of {change.table}")
 
 
-# Functions on which the two SQLites agree for most values
+# Functions on which the client and server agree for most arguments
 
 CLOCK_KEYWORDS = words("current_date current_time current_timestamp")
 GUARDED_FUNCTIONS = frozenset(DATE_FUNCTIONS) | words("format glob like printf substr substring")
-# Not `localtime` and `utc`, which use the zone of the machine; nor `end of` and `weekday -1` of SQLite 3.55.
+# Excludes `localtime` and `utc`, which use the machine's time zone, and `end of` and `weekday -1`,
+# which need SQLite 3.55.
 _MODIFIER = re.compile(
     r"[-+\d].*|start of (day|month|year)|weekday \d|unixepoch|julianday|auto|subsec(ond)?|ceiling|floor",
     re.IGNORECASE,
@@ -127,7 +129,7 @@ def reads_clock(function: str, arguments: Sequence[Value]) -> bool:
 
 
 def is_supported_call(function: str, arguments: Sequence[Value], result: Value) -> bool:
-    """Return whether the server would have the same result for one of the GUARDED_FUNCTIONS."""
+    """Return whether the server would return the same result for this GUARDED_FUNCTIONS call."""
     if bytes in map(type, arguments):  # in apsw's build no pattern matches a blob
         return False
     if function in ("format", "printf"):  # before 3.55, an empty result may be NULL
@@ -161,9 +163,12 @@ def compared(node: tree.AstNode) -> Sequence[tree.Expression]:
 
 
 def check_upsert(upsert: tree.Upsert, table: Table) -> None:
-    """Raise NeedsServer if it matters that `excluded.x` has an affinity and a collation only since SQLite 3.55."""
+    """Raise NeedsServer if an upsert depends on the affinity or collation of `excluded.x`.
+
+    These columns have an affinity and collation only in SQLite 3.55 and later.
+    """
     parents = {child: node for node in upsert.walk(tree.AstNode) for child in node.children()}
-    # Before, a conflict of the rowid is even found before the new values are converted.
+    # Older versions also detect rowid conflicts before applying affinity to the new values.
     targets = [name.folded for term in upsert.index for name in term.walk(tree.Name)]
     is_converted = table.rowid_column is None or any(
         table.column(name) not in (None, table.rowid_column) for name in targets
@@ -181,7 +186,7 @@ def check_upsert(upsert: tree.Upsert, table: Table) -> None:
 def _meets_own_column(
     node: tree.AstNode, parents: Mapping[tree.AstNode, tree.AstNode], column: Column
 ) -> bool:
-    """Return whether a value is only compared with its column or stored in it, which converts it anyway."""
+    """Return whether a value is only compared with or stored in its column, which converts it."""
     name, is_text = fold(column.name), column.affinity == "TEXT"
     match parents[node]:
         case tree.Binary(tree.Reference() as left, operator, tree.Reference() as right):
@@ -208,7 +213,7 @@ def _meets_own_column(
 
 
 def _ignores_column(value: tree.AstNode, user: tree.AstNode, column: Column, table: Table) -> bool:
-    """Return whether the user of a value does the same without the affinity and the collation of its column."""
+    """Return whether the parent node `user` is unaffected by the column's affinity or collation."""
     if not (operands := compared(user)):
         return isinstance(user, tree.Assignment | tree.Binary | tree.FunctionCall | tree.Like)
     kinds = str if column.affinity == "TEXT" else (int, float)

@@ -1,15 +1,17 @@
-"""Decide whether a write has the same effect on a part of the rows as on all of them.
+"""Decide whether a write has the same effect on the fetched rows as on the full database.
 
-The sandbox, the client's private SQLite, has only the fetched rows and none of the server's statistics.
+The sandbox, the client's private SQLite database, holds only the fetched rows, and its query plans
+may differ from the server's.
 
 | a write goes to the server if | without this rule |
 |---|---|
-| its effect may depend on the order of rows | the commit could change other rows than the program saw |
+| its effect may depend on row order | the commit could change different rows |
 | it resolves conflicts by ROLLBACK or FAIL | an error would undo more or less than the statement |
-| it sets a rowid | no trigger would ask for the row that has the new key |
-| it has a join, and a subquery in RETURNING or an upsert | the join could lead to rows that were not fetched |
+| it sets a rowid | no sandbox trigger would fetch the row with the new key |
+| it has a join, and a subquery in RETURNING or an upsert | the join could reach unfetched rows |
 
-`keeps_rows` and `redefined_table` tell whether the server's rows can still be loaded after uncommitted DDL.
+`keeps_rows` and `redefined_table` determine whether the server's rows can still be loaded after
+uncommitted DDL.
 """
 
 from __future__ import annotations
@@ -22,14 +24,14 @@ from pyrqlite._plan.sandboxing.supported_sql import check_upsert
 from pyrqlite._sql import tree
 from pyrqlite._sql.schema import ROWID_NAMES, Table, affinity_of
 
-# After such an error, more or less than the statement is undone.
+# ROLLBACK undoes more than the failed statement, and FAIL undoes less.
 PARTIAL_RESOLUTIONS = ("ROLLBACK", "FAIL")
 
 _SEARCH_MODULES = ("fts3", "fts4", "fts5")
 
 
 def is_search_index(table: Table | None) -> bool:
-    """Return whether this is a table for full-text search."""
+    """Return whether this is a full-text search table."""
     definition = table and table.definition
     return (
         isinstance(definition, tree.CreateVirtualTable)
@@ -42,11 +44,11 @@ def check_write(write: tree.Write, layout: TableLayout, scans: Scans) -> None:
     table = layout.table
     check_resolutions(write, table)
     assigned = {name.folded for each in write.walk(tree.Assignment) for name in each.columns}
-    if any(map(table.is_rowid, assigned)):  # no trigger for UPDATE OF would notice
+    if any(map(table.is_rowid, assigned)):  # UPDATE OF triggers would not fire
         raise NeedsServer("it sets a rowid")
     for upsert in write.walk(tree.Upsert):
         check_upsert(upsert, table)
-    # Links are followed before the write, and these clauses run after a part of it.
+    # Joined rows are fetched before the write, but these clauses run after it has changed rows.
     has_late_query = any(map(has_subquery, (*write.walk(tree.Returning), *write.walk(tree.Upsert))))
     if has_late_query and any(scan.links for scan in scans.all):
         raise NeedsServer("it joins rows that it may have changed")
@@ -55,15 +57,15 @@ def check_write(write: tree.Write, layout: TableLayout, scans: Scans) -> None:
 
 
 def check_resolutions(write: tree.Write, table: Table) -> None:
-    """Raise NeedsServer if an error may undo more or less than the write."""
+    """Raise NeedsServer if the write or its table resolves conflicts with ROLLBACK or FAIL."""
     if not {write.resolution, *resolutions_of(table)}.isdisjoint(PARTIAL_RESOLUTIONS):
         raise NeedsServer("it resolves conflicts by ROLLBACK or FAIL")
 
 
 def depends_on_order(table: Table, assigned: set[str], scans: Scans) -> bool:
-    """Return whether the order of rows may matter. The server has statistics, and may choose another plan.
+    """Return whether a write may depend on row order, which can differ on the server.
 
-    Else "claim a job" would tell one job here, and take another one at the commit.
+    For example, "claim a job" could report one job in the sandbox and take another at commit.
     """
     if scans.depends_on_order:
         return True
@@ -74,7 +76,7 @@ def depends_on_order(table: Table, assigned: set[str], scans: Scans) -> bool:
 
 
 def keeps_rows(ddl: tree.AstNode) -> bool:
-    """Return whether the rows that the server has without this DDL can still be loaded after it."""
+    """Return whether the server's rows can still be loaded after this uncommitted DDL."""
     match ddl:
         case tree.AlterTable(action="ADD COLUMN", new=tree.ColumnDefinition() as column):
             return _has_one_default(column) and all(
@@ -86,7 +88,10 @@ def keeps_rows(ddl: tree.AstNode) -> bool:
 
 
 def _has_one_default(column: tree.ColumnDefinition) -> bool:
-    """Return whether old rows get the same DEFAULT as new ones. `TEXT DEFAULT 1.50` may give '1.50' and '1.5'."""
+    """Return whether an added column's DEFAULT is the same for existing and new rows.
+
+    For example, `TEXT DEFAULT 1.50` may produce both '1.50' and '1.5'.
+    """
     if affinity_of(column.type.words if column.type else "") not in ("TEXT", "BLOB"):
         return True
     return all(
@@ -96,7 +101,7 @@ def _has_one_default(column: tree.ColumnDefinition) -> bool:
 
 
 def redefined_table(ddl: tree.AstNode) -> str | None:
-    """Return the table, folded, whose rows on the server are of no use after this DDL."""
+    """Return the folded name of the table whose server rows this DDL makes unusable, or None."""
     return (
         ddl.name.folded
         if isinstance(ddl, tree.AlterTable | tree.Drop) and not keeps_rows(ddl)
@@ -105,7 +110,7 @@ def redefined_table(ddl: tree.AstNode) -> str | None:
 
 
 def resolutions_of(table: Table) -> set[str]:
-    """Return the words after ON CONFLICT in the constraints of a table."""
+    """Return the ON CONFLICT resolutions declared by a table's constraints."""
     if not table.resolves_conflicts:
         return set()
     return {
