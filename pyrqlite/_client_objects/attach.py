@@ -48,13 +48,15 @@ def attach(
 def _check_file(client: ClientState, name: str) -> None:
     if name.lower().startswith(("http://", "https://")) or client.is_redirected(name):
         raise NotSupportedError(
-            "only a local file can be attached, and this name stands for a cluster: open a connection to it"
+            "only local files can be attached, but this name refers to a cluster: open a separate "
+            "connection to it"
         )
     path = os.path.realpath(unquote(urlsplit(name).path) if name.startswith("file:") else name)
     # Two SQLite libraries in one process ignore each other's locks and may delete each other's WAL.
     if all(path not in each.files.values() for each in [*_with_files]) and _is_open(f"{path}-shm"):
         raise NotSupportedError(
-            f"{name} is in WAL mode, and another connection of this process has it open: close that one first"
+            f"cannot attach {name} because it is in WAL mode and is already open in this process: "
+            "close the other connection first"
         )
 
 

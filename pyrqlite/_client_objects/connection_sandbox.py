@@ -240,7 +240,7 @@ class ConnectionSandbox(Sandbox):
                 for layout, rows in found:
                     if any(each.name == layout.table.name for each in self.copy.missing):
                         raise NeedsServer(
-                            f"the client's SQLite cannot read the definition of {layout.name}"
+                            f"the client's SQLite cannot parse the definition of {layout.name}"
                         )
                     self.load(layout, rows)
         finally:

@@ -126,7 +126,8 @@ class _ClientRun:
         session = self._session
         if self._options.queue:
             raise ClientRunError(
-                f"the server cannot {cause}, so the statement cannot be queued: leave out `queue`"
+                f"the statement cannot be queued because the server cannot {cause}: run it without "
+                "`queue`"
             )
         if (transaction := session.drop_refused()) is not None:
             transaction.check_usable()
@@ -136,7 +137,8 @@ class _ClientRun:
             yield from self._raise_own_error(statement)
             raise ClientRunError(
                 f"the server cannot {cause}, and the client cannot run the statement: {reason}. "
-                "Read the rows with a narrower query, compute in the program, and bind the results"
+                "Fetch the rows with a simpler query, compute the values in Python, and pass them "
+                "as parameters"
             ) from None
 
     def _raise_own_error(self, statement: Statement) -> Flow[None]:
@@ -156,10 +158,12 @@ class _ClientRun:
     def _run(self, statement: Statement, rows: Rows) -> Flow[CursorResult]:
         session, root = self._session, statement.tree
         if isinstance(root, tree.Unknown):
-            raise NeedsServer("the driver cannot read its syntax")
+            raise NeedsServer("the driver cannot parse the statement")
         placement = yield from place(session, self._client, statement)
         if self._is_nested and (placement.private or statement.kind is StatementKind.ATTACHMENT):
-            raise NeedsServer("a function runs it during another statement")
+            raise NeedsServer(
+                "a user-defined function cannot access TEMP objects or attached files"
+            )
         if len(rows) == 1:
             bind_stored(rows[0])  # only to validate the values
         if statement.kind is StatementKind.ATTACHMENT:
@@ -172,7 +176,7 @@ class _ClientRun:
         if isinstance(root, tree.CreateTableAs):
             return (yield from self._as_one(lambda: self._create_shared(statement, rows[0])))
         if statement.kind is StatementKind.DDL:
-            raise NeedsServer("each node has to compute it for each later write")
+            raise NeedsServer("every node must be able to evaluate the expressions in the schema")
         return (yield from self._query(statement, [*rows[0]]))
 
     def _run_part(self, statement: Statement, rows: Rows) -> Flow[CursorResult]:
@@ -181,7 +185,10 @@ class _ClientRun:
         if cause is None:
             return (yield from self._server(self._session, statement, rows, self._options))
         if statement.kind is not StatementKind.READ:
-            raise NeedsServer("a trigger, a definition, ON CONFLICT or RETURNING needs that")
+            raise NeedsServer(
+                "client-side functions and tables cannot be used in a trigger, a table "
+                "definition, ON CONFLICT or RETURNING"
+            )
         return (yield from self._query(statement, [*rows[0]]))
 
     def _send(
@@ -250,7 +257,7 @@ class _ClientRun:
         if schema is None or statement.kind in (StatementKind.PRAGMA, StatementKind.EXPLAIN):
             return []
         if name := min(unknown & session.database.capabilities.overridden, default=None):
-            raise NeedsServer(f"an extension of the server has replaced {name}")
+            raise NeedsServer(f"a server extension has replaced {name}")
         # The server cannot filter on columns that an authorizer hides or only the client computes.
         is_narrow = self._client.authorizer is None and names.isdisjoint(
             operations_of_columns(roots, schema)
@@ -287,7 +294,10 @@ class _ClientRun:
         )
         with nullcontext() if schema is None else sandbox.with_tables(schema, names, keeps=keeps):
             if schema is not None and placement.shows_schema and sandbox.copy.missing:
-                raise NeedsServer(f"the client's SQLite cannot read {sandbox.copy.missing[0].name}")
+                raise NeedsServer(
+                    "the client's SQLite cannot parse the definition of "
+                    f"{sandbox.copy.missing[0].name}"
+                )
             if found:
                 sandbox.load_all(found)
                 if statistics := self._session.database.schema_cache.statistics:
@@ -375,7 +385,8 @@ class _ClientRun:
         self._check_writable(write, placement, sandbox)
         if isinstance(write.tree, tree.CreateTrigger) and placement.shared:
             raise NeedsServer(
-                f"a TEMP trigger cannot use {min(placement.shared)}, which is not private"
+                f"a TEMP trigger cannot use {min(placement.shared)}, which is not a TEMP or "
+                "attached table"
             )
         if write.kind is StatementKind.MAINTENANCE:
             with sandbox.opening_files():
@@ -414,8 +425,8 @@ class _ClientRun:
         if path and ("attached", path) not in session.database.warned:
             session.database.warned.add(("attached", path))
             warn(
-                f"{path} is an attached file, so what is written there is not replicated: keep it in the main "
-                "database, or back up that file",
+                f"writes to the attached file {path} are not replicated: store the data in the "
+                "main database, or back up the file separately",
                 NotReplicatedWarning,
             )
 

@@ -131,7 +131,7 @@ def _scans(
             statement.tree, statement.text, schema, layouts_of(schema).__getitem__
         ).all
     except RecursionError:
-        raise NeedsServer("its queries are nested too deeply") from None
+        raise NeedsServer("the subqueries are nested too deeply") from None
     return [scan for scan in scans if not isinstance(scan, _PrivateScan)]
 
 
@@ -246,7 +246,7 @@ class _QueryScans(Scans):
 
     def _check(self, node: tree.AstNode) -> None:
         if isinstance(node, tree.Unknown):
-            raise NeedsServer("the driver cannot read its syntax")
+            raise NeedsServer("the driver cannot parse the statement")
 
     def _check_rowids(self, node: tree.AstNode, fired_on: Table | None) -> None:
         """Allow implicit rowids: all rows of the cluster are fetched with the server's rowids."""

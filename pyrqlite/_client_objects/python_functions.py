@@ -49,9 +49,13 @@ class Functions:
         name.encode()  # raises for lone surrogates, as in `sqlite3`
         if count is not None and not -1 <= count <= _MAX_ARGUMENTS:
             error = statement_error if function.kind != "window" else ProgrammingError
-            raise error(f"a function has -1 to {_MAX_ARGUMENTS} arguments, not {count}")
+            raise error(
+                f"the number of arguments must be between -1 and {_MAX_ARGUMENTS}, not {count}"
+            )
         if count is None and fold(name) == "binary":
-            raise NotSupportedError("BINARY is in nearly all statements: choose another name")
+            raise NotSupportedError(
+                "cannot override the default collation BINARY: choose another name"
+            )
         found = {**self._all, (fold(name), count): function}
         return Functions({key: each for key, each in found.items() if each.callback is not None})
 

@@ -37,7 +37,9 @@ def schema_of(session: EngineSession, *, is_confirmed: bool = False) -> Flow[Sch
         session.database.schema_cache.mark_possibly_stale()
     schema = yield from schema_if_allowed(session)
     if schema is None:
-        raise NotSupportedError("this needs the schema, and so the permission query")
+        raise NotSupportedError(
+            "this statement needs to read the schema: grant the user the 'query' permission"
+        )
     return schema
 
 
@@ -90,7 +92,9 @@ def client_cause(
         return None
     if name := (yield from _used_function(session, client.names, statement, options)):
         is_defined = name in client.functions.names
-        return f"call {name}, which {'this program has defined in Python' if is_defined else 'only the client has'}"
+        return (
+            f"call {name}, which {'is defined in Python' if is_defined else 'only the client has'}"
+        )
     return None
 
 

@@ -47,7 +47,8 @@ def write_split(
     """
     if options.queue:
         raise NotSupportedError(
-            "this write needs a query before it is sent, so it cannot be queued: leave out `queue`"
+            "this write cannot be queued because the driver must run a query first: run it "
+            "without `queue`"
         )
     session.drop_refused()
     split = yield from _split_of(session, statement)
@@ -64,7 +65,7 @@ def write_split(
         now = yield from _split_of(session, statement)
         if now.key != used.key or now.allows_one_row > used.allows_one_row:
             error = SerializationError(
-                "another client has changed the definition of this table: run the transaction again"
+                "another client has changed this table's definition: run the transaction again"
             )
             yield from transaction.abort(error)
             raise error
@@ -95,7 +96,7 @@ def _split_of(session: EngineSession, statement: Statement) -> Flow[SplitWrite]:
     if RECURSION in session.state.settings:
         schema = with_recursion(schema)
     if schema is None:
-        raise NeedsServer("the user may not read the schema")
+        raise NeedsServer("the user does not have permission to read the schema")
     sandbox = state_of(session).sandbox
     views = tuple(filter(None, sandbox.temporary.values())) if sandbox else ()
     if not statement.recurs:

@@ -60,7 +60,8 @@ def _leave(session: EngineSession) -> None:
         if (batches := reference()) is not None and batches.may_see(None):
             batches.fail(
                 OperationalError(
-                    "the name of the cluster has moved to another one: run the query again"
+                    "the DNS name has moved to another cluster since this stream began: run the query "
+                    "again"
                 )
             )
     # The new cluster cannot confirm whether an interrupted write was applied on the old cluster.

@@ -389,7 +389,7 @@ def _execute_other(
         return CursorResult()
     if options.queue:
         raise ProgrammingError(
-            "only INSERT, REPLACE, UPDATE and DELETE can be queued: leave out `queue`"
+            "only INSERT, REPLACE, UPDATE and DELETE can be queued: run this without `queue`"
         )
     is_like_sqlite3 = (
         session.compatibility.keys_start_off or session.mode.locking_policy.begins_at_first_write
@@ -398,7 +398,7 @@ def _execute_other(
         return defer_keys_early(session, statement)
     if kind is StatementKind.PRAGMA and pragma_kind(statement) is PragmaKind.TRANSACTION:
         raise ProgrammingError(
-            f"PRAGMA {pragma_name(statement)} is for a transaction, and none is open: begin one first"
+            f"PRAGMA {pragma_name(statement)} requires an open transaction: begin one first"
         )
     if kind is StatementKind.EXPLAIN or (
         kind is StatementKind.PRAGMA and pragma_kind(statement) is PragmaKind.READ

@@ -58,7 +58,7 @@ def in_own_transaction(
         except (Error, NeedsServer):
             yield from release_locks(session)
             raise
-    raise AssertionError("a policy ends with an attempt or with an error")
+    raise AssertionError("the retry policy ended without raising an error")
 
 
 def _after_lock(

@@ -123,7 +123,8 @@ def configure_foreign_keys(session: EngineSession, is_on: bool, options: CallOpt
     log = None if session.transaction is None else session.transaction.log
     if log is not None and (log.writes or FOREIGN_KEYS_OFF in log.pragmas):
         raise NotSupportedError(
-            "foreign keys are on or off for all writes of a transaction: commit or roll back first"
+            "cannot enable or disable foreign keys after a transaction has written: commit or "
+            "roll back first"
         )
     statement = parse("PRAGMA foreign_keys = ON")
     if is_on and not (yield from _holds(session, statement, options)):

@@ -247,7 +247,10 @@ def _check_allowed(statements: Sequence[Statement]) -> None:
     in_transaction = False
     for statement in statements:
         if statement.placeholders.count:
-            raise ProgrammingError("a script takes no parameters: use execute() for each statement")
+            raise ProgrammingError(
+                "executescript() takes no parameters: use execute() for statements with "
+                "placeholders"
+            )
         if statement.verb == "BEGIN" and in_transaction:
             raise OperationalError("cannot start a transaction within a transaction")
         if statement.verb in ("BEGIN", "COMMIT", "END"):
@@ -256,7 +259,8 @@ def _check_allowed(statements: Sequence[Statement]) -> None:
             raise OperationalError("cannot VACUUM from within a transaction")
         elif statement.kind is StatementKind.CONTROL:
             raise NotSupportedError(
-                f"{statement.verb} cannot be part of a script, which is one transaction: execute it alone"
+                f"{statement.verb} cannot be used in a script, which runs as one transaction: run "
+                "it with execute()"
             )
 
 

@@ -217,7 +217,8 @@ class Batches:
         """Close the stream. There are no server resources to release."""
         self.fail(
             ProgrammingError(
-                "the cursor of this stream was closed, or has run another statement: use a cursor for each"
+                "this stream's cursor was closed or has run another statement: use a separate cursor "
+                "for each stream"
             )
         )
 
@@ -332,7 +333,8 @@ class _Pager:
             batch_result = yield from send_read(session, options, [pages.schema_check()])
             if not batch_result.results[0].check().values[0][0]:
                 raise OperationalError(
-                    "another client has altered a table while this stream read it: run the query again"
+                    "another client altered a table while it was being streamed: run the query "
+                    "again"
                 )
         return cursor_result, size
 

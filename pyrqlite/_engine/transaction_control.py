@@ -141,7 +141,7 @@ def lock_name(session: EngineSession, name: str, *, wait: bool = True) -> Flow[b
     """Acquire a named lock for the current transaction. Return whether it was acquired."""
     transaction = session.for_statement()
     if transaction is None:
-        raise ProgrammingError("a lock ends with its transaction: begin one first")
+        raise ProgrammingError("lock() requires an open transaction: begin one first")
     return (yield from transaction.lock_name(name, wait=wait))
 
 
@@ -149,7 +149,7 @@ def lock_name(session: EngineSession, name: str, *, wait: bool = True) -> Flow[b
 def pipelining(session: EngineSession) -> Iterator[None]:
     """Enter pipeline mode, in which writes return no results and are deferred until commit."""
     if session.for_statement() is None:
-        raise ProgrammingError("a pipeline is a part of a transaction: begin one first")
+        raise ProgrammingError("a pipeline requires an open transaction: begin one first")
     session.pipelines += 1
     try:
         yield

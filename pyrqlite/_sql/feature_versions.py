@@ -68,11 +68,11 @@ def _feature_of(node: tree.AstNode, text: str) -> Feature | None:
         case tree.Maintenance("REINDEX", name) if name and name.folded == "expressions":
             return Feature(_SQLITE_3_53, "REINDEX EXPRESSIONS")
         case tree.CreateTrigger() if any(target.alias for target in node.walk(tree.Target)):
-            return Feature(_SQLITE_3_53, "AS after the table that a trigger writes")
+            return Feature(_SQLITE_3_53, "an alias for the target table in a trigger")
         case tree.Raise() if not isinstance(node.message, tree.Literal | tree.Reference | None):
             return Feature(_SQLITE_3_49, "RAISE with an expression")
         case tree.CreateVirtualTable(module=tree.Name(folded="fts5")):
             for option, since in _FTS5_OPTIONS.items():
                 if re.search(rf"\b{option}\s*=", text, re.IGNORECASE):
-                    return Feature(since, f"the option {option} of FTS5")
+                    return Feature(since, f"the FTS5 option {option}")
     return None

@@ -72,7 +72,8 @@ def _edits(node: tree.AstNode) -> list[Edit]:
             ]
         case tree.Unknown(reason, names) if any(name.folded == "like" for name in names):
             raise NotSupportedError(
-                f"with PRAGMA case_sensitive_like the driver must rewrite LIKE, but cannot read this: {reason}"
+                "cannot emulate PRAGMA case_sensitive_like because the driver cannot parse this "
+                f"statement: {reason}"
             )
     return []
 
@@ -85,7 +86,8 @@ def _around_pattern(escape: tree.Expression | None) -> tuple[str, str]:
             signs = _with_escape(character, signs)
         case tree.Expression():
             raise NotSupportedError(
-                "with PRAGMA case_sensitive_like, ESCAPE needs a text such as '\\': write it into the statement"
+                "with PRAGMA case_sensitive_like, ESCAPE must be a string literal such as '\\', "
+                "not a parameter or expression"
             )
     return "replace(" * len(signs), "".join(f", {sign}, {other})" for sign, other in signs)
 

@@ -127,7 +127,7 @@ class Placeholders:
     def _by_numbers(self, parameters: Sequence[object]) -> list[object]:
         numbers = [int(name or "0") for name in self.names]
         if min(numbers) < 1:
-            raise ProgrammingError("numbered placeholders begin with :1")
+            raise ProgrammingError("numbered placeholders must start at :1")
         wanted = max(numbers)
         if wanted != len(parameters):
             raise _wrong_count(wanted, len(parameters), self._sql)
@@ -137,8 +137,8 @@ class Placeholders:
 def _as_sequence(parameters: object) -> Sequence[object]:
     if isinstance(parameters, (str, bytes)):
         raise ProgrammingError(
-            f"parameters are a {type(parameters).__name__}, not a sequence or mapping of values: "
-            "write (value,) for a single one"
+            f"parameters must be a sequence or mapping, not {type(parameters).__name__}: write "
+            "(value,) to pass a single parameter"
         )
     if not hasattr(parameters, "__len__") or not hasattr(parameters, "__getitem__"):
         raise ProgrammingError(

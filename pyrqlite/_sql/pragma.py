@@ -191,8 +191,9 @@ def refuse(statement: Statement) -> None:
     """Raise NotSupportedError if the statement's effect would be local to a connection or node."""
     if statement.kind is StatementKind.ATTACHMENT:
         raise NotSupportedError(
-            "ATTACH and DETACH change one connection of a node, and rqlite has one database: "
-            "use a cluster of its own for each database, or attach a local file with pyrqlite.sqlite3"
+            "ATTACH and DETACH are not supported because an rqlite cluster has only one database: "
+            "use a separate cluster for each database, or attach a local file with "
+            "pyrqlite.sqlite3"
         )
     if (
         statement.verb == "VACUUM"
@@ -200,21 +201,24 @@ def refuse(statement: Statement) -> None:
         and statement.tree.into is not None
     ):
         raise NotSupportedError(
-            "VACUUM INTO would write a file on each node, and none here: use connection.admin.backup()"
+            "VACUUM INTO is not supported because it would write the file on every node instead "
+            "of on the client: use connection.admin.backup()"
         )
     if statement.is_temporary:
         raise NotSupportedError(
-            "TEMP objects belong to one connection, so a node cannot have them: run this with execute()"
+            "TEMP objects exist only in the client, so this statement cannot be sent to the "
+            "server: run it with execute()"
         )
     if statement.kind is StatementKind.PRAGMA and pragma_kind(statement) is PragmaKind.CONNECTION:
         name = pragma_name(statement)
         if name == "foreign_keys":
             raise NotSupportedError(
-                "PRAGMA foreign_keys cannot be set over rqlite: it would reach one of the server's connections "
-                "and be lost. To enforce foreign keys on every node, start rqlited with -fk, and a server in this "
-                "process by embedded={'fk': True}."
+                "PRAGMA foreign_keys cannot be set over rqlite because enforcement is a server "
+                "setting. To enforce foreign keys, start rqlited with -fk on every node. For an "
+                "embedded server, pass embedded={'fk': True}."
             )
         raise NotSupportedError(
-            f"PRAGMA {name} cannot be set over rqlite: it would change one of the server's connections, on one "
-            "node, until that is closed. Use rqlited's flags for settings that shall last."
+            f"PRAGMA {name} cannot be set over rqlite: it would affect only one server connection "
+            "on one node, and would not persist. Configure the server with rqlited's flags "
+            "instead."
         )

@@ -108,7 +108,9 @@ def check_script(file: BinaryIO, name: str) -> ScriptFile:
     """
     with _mapped(file) as text:
         if text.find(b"\0") >= 0:
-            raise ProgrammingError(f"{name} is neither an SQLite file nor SQL: it has a zero byte")
+            raise ProgrammingError(
+                f"{name} is neither an SQLite file nor SQL: it contains a NUL byte"
+            )
         _check_encoding(text, name)
         return _check_statements(text, name)
 
@@ -176,8 +178,8 @@ def _check_statements(text: mmap.mmap, name: str) -> ScriptFile:
             is_outside = True
     if opened:
         raise ProgrammingError(
-            f"{name} begins a transaction and does not end it, perhaps because the file was cut. The transaction "
-            "would stay open on every node, so nothing was sent."
+            f"{name} begins a transaction but does not end it; the file may be truncated. Nothing "
+            "was sent, because the transaction would stay open on every node."
         )
     script.has_transactions = transactions > 0
     script.is_one_transaction = transactions == 1 and not is_outside
@@ -238,7 +240,8 @@ def _part_end(text: mmap.mmap, start: int, name: str) -> int:
         if parts.end() == end:
             opening = text[end : end + 20].decode(errors="replace")
             raise ProgrammingError(
-                f"{name} is not complete: what begins at byte {end} never ends: {opening!r}; nothing was sent"
+                f"{name} is incomplete: unterminated string or quoted name at byte {end} "
+                f"({opening!r}). Nothing was sent."
             )
         end = parts.end()
         if parts.group(1) is not None:

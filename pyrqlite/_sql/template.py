@@ -41,9 +41,11 @@ def bind_template(template: Template, parameters: object = None) -> tuple[str, l
             `parameters` is not None.
     """
     if not is_template(template):
-        raise TypeError(f"a statement is a str, not {type(template).__name__}")
+        raise TypeError(f"the statement must be a str, not {type(template).__name__}")
     if parameters is not None:
-        raise ProgrammingError("a template has its values in braces: pass no parameters")
+        raise ProgrammingError(
+            "a template string takes no parameters: put the values in braces instead"
+        )
     fragments: list[str] = []
     inserted: list[tuple[int, str]] = []
     expressions: list[str] = []
@@ -60,10 +62,10 @@ def bind_template(template: Template, parameters: object = None) -> tuple[str, l
     misplaced = _first_misplaced(sql, tuple(inserted))
     if misplaced is not None:
         raise ProgrammingError(
-            f"{{{expressions[misplaced]}}} is in quotes, in a comment, or part of a longer word: write it alone; "
-            "the driver adds the quotes"
+            f"{{{expressions[misplaced]}}} cannot appear in quotes, in a comment, or as part of a "
+            "longer word: write it on its own, without quotes"
             if misplaced < len(expressions)
-            else "a template has its values in braces: it cannot have placeholders too"
+            else "a template string cannot contain SQL placeholders: put the values in braces"
         )
     return sql, values
 
@@ -76,18 +78,20 @@ def _fragments(template: Template) -> Iterator[tuple[str, str | None, list[objec
         value, written = each.value, f"{{{each.expression}:{each.format_spec}}}"
         if each.conversion is not None:
             raise ProgrammingError(
-                f"{{{each.expression}!{each.conversion}}}: a statement has no conversions; convert the value before"
+                f"{{{each.expression}!{each.conversion}}}: conversions are not supported in SQL "
+                "templates; convert the value first"
             )
         if each.format_spec == "q" and is_template(value):
             yield from _fragments(value)
         elif each.format_spec == "q" or is_template(value):
             raise ProgrammingError(
-                f"{written}: the format q is for a template string, and no other is"
+                f"{written}: a nested template string requires the format q, and q cannot be used "
+                "for other values"
             )
         elif each.format_spec == "i":
             if not isinstance(value, str):
                 raise ProgrammingError(
-                    f"{written}: an identifier is a str, not {type(value).__name__}"
+                    f"{written}: an identifier must be a str, not {type(value).__name__}"
                 )
             # Use backticks: SQLite treats an unknown double-quoted column name as a string.
             yield f"`{value.replace('`', '``')}`", each.expression, []
@@ -95,7 +99,8 @@ def _fragments(template: Template) -> Iterator[tuple[str, str | None, list[objec
             yield "?", each.expression, [value]
         else:
             raise ProgrammingError(
-                f"{written}: the formats are i for an identifier and q for a template; a value has none"
+                f"{written}: unknown format; use i for an identifier, q for a nested template, or "
+                "no format for a value"
             )
         yield text, None, []
 

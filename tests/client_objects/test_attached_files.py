@@ -97,7 +97,7 @@ def test_a_file_may_be_read_only(connection: sqlite3.Connection, file: str) -> N
 def test_two_copies_of_sqlite_do_not_share_a_wal(connection: sqlite3.Connection, file: str) -> None:
     with closing(standard.connect(file)) as other:
         other.executescript("PRAGMA journal_mode = WAL; INSERT INTO line VALUES (3)")
-        with pytest.raises(sqlite3.NotSupportedError, match="close that one first"):
+        with pytest.raises(sqlite3.NotSupportedError, match="close the other connection first"):
             connection.execute("ATTACH ? AS part", (file,))
     for name in ("part", "again"):
         connection.execute(f"ATTACH ? AS {name}", (file,))
@@ -108,7 +108,7 @@ def test_a_cluster_cannot_be_attached(server: RunningServer, tmp_path: Path, fil
     path = str(tmp_path / "app.db")
     with redirect(path, server.url), closing(standard.connect(path)) as connection:
         for name in (path, f"file:{path}?mode=ro", server.url):
-            with pytest.raises(sqlite3.NotSupportedError, match="stands for a cluster"):
+            with pytest.raises(sqlite3.NotSupportedError, match="refers to a cluster"):
                 connection.execute("ATTACH ? AS other", (name,))
         connection.execute("ATTACH ? AS part", (file,))
         listed = {name: path for _, name, path in connection.execute("PRAGMA database_list")}

@@ -79,7 +79,7 @@ def test_open_transactions(tmp_path: Path, text: str) -> None:
     "text", ["INSERT INTO t VALUES ('it", 'BEGIN; SELECT "x; COMMIT;', "'", ";'", "SELECT [a; END;"]
 )
 def test_open_texts(tmp_path: Path, text: str) -> None:
-    with pytest.raises(ProgrammingError, match="never ends"):
+    with pytest.raises(ProgrammingError, match="unterminated"):
         check(tmp_path, text)
 
 
@@ -100,7 +100,7 @@ def test_every_cut_of_a_dump_is_noticed(tmp_path: Path) -> None:
     assert check(tmp_path, dump)
     begun = dump.index("BEGIN TRANSACTION") + len("BEGIN")
     for end in range(begun, len(dump) - len("COMMIT;") + 1):
-        with pytest.raises(ProgrammingError, match=r"never ends|does not end it"):
+        with pytest.raises(ProgrammingError, match=r"unterminated|does not end it"):
             check(tmp_path, dump[:end])
 
 

@@ -30,7 +30,7 @@ from pyrqlite.errors import InvalidStatementError, NotSupportedError
     ],
 )
 def test_refused(sql: str) -> None:
-    with pytest.raises(NotSupportedError, match=r"connection"):
+    with pytest.raises(NotSupportedError, match=r"one database|only in the client|over rqlite"):
         refuse(parse(sql))
 
 
