@@ -80,7 +80,8 @@ class AsyncAdmin:
 
         Args:
             key: A dotted path, such as `store.raft.state`, that selects part of the status.
-            node: The node to contact, as a URL or a :class:`NodeInfo`. Defaults to any node.
+            node: The node to contact, as a URL or a `~pyrqlite.admin.NodeInfo`. Defaults to any
+                node.
             timeout: The request timeout in seconds. Defaults to the connection's timeout.
 
         Returns:
@@ -105,7 +106,8 @@ class AsyncAdmin:
 
         Args:
             sync: Also require the node to have applied everything the leader had committed.
-            node: The node to contact, as a URL or a :class:`NodeInfo`. Defaults to any node.
+            node: The node to contact, as a URL or a `~pyrqlite.admin.NodeInfo`. Defaults to any
+                node.
             wait: Seconds that the node may wait for the leader or to catch up.
             timeout: The request timeout in seconds. Defaults to the connection's timeout.
 
@@ -160,7 +162,8 @@ class AsyncAdmin:
 
         Args:
             trailing_logs: The number of Raft log entries to keep. 0 uses the server's default.
-            node: The node to contact, as a URL or a :class:`NodeInfo`. Defaults to any node.
+            node: The node to contact, as a URL or a `~pyrqlite.admin.NodeInfo`. Defaults to any
+                node.
             timeout: The request timeout in seconds. Defaults to the connection's timeout.
 
         Returns:

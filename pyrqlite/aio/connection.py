@@ -315,10 +315,11 @@ class AsyncConnection(BaseConnection[R]):
         call `rollback()` before the next statement.
 
         Raises:
-            SerializationError: Another client changed data that this transaction read. Nothing was
-                applied, so retry the whole transaction.
+            ~pyrqlite.SerializationError: Another client changed data that this transaction read.
+                Nothing was applied, so retry the whole transaction.
             IntegrityError: A deferred foreign key constraint was violated.
-            OutcomeUnknownError: The response was lost, so the commit may have been applied.
+            ~pyrqlite.OutcomeUnknownError: The response was lost, so the commit may have been
+                applied.
         """
         await self._run(commit_open(self._session))
 
@@ -359,7 +360,7 @@ class AsyncConnection(BaseConnection[R]):
         Raises:
             ProgrammingError: The connection is in autocommit mode with no open transaction.
             OperationalError: The wait exceeded `lock_timeout` seconds.
-            SerializationError: The driver detected a probable deadlock.
+            ~pyrqlite.SerializationError: The driver detected a probable deadlock.
         """
         return await self._run(lock_name(self._session, name, wait=wait))
 
@@ -645,7 +646,7 @@ async def run_transaction(
         The function's return value from the attempt that committed.
 
     Raises:
-        SerializationError: The last attempt also conflicted.
+        ~pyrqlite.SerializationError: The last attempt also conflicted.
         ProgrammingError: The connection already has an open transaction.
     """
     attempts = Attempts()

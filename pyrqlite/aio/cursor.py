@@ -62,8 +62,10 @@ class AsyncCursor(BaseCursor[R]):
                 the placeholders. Nothing was sent.
             InvalidStatementError: The SQL has a syntax error or refers to an unknown object.
             IntegrityError: The statement violated a constraint.
-            SerializationError: The transaction conflicted with another client and must be retried.
-            OutcomeUnknownError: The response to a write was lost, so it may have been applied.
+            ~pyrqlite.SerializationError: The transaction conflicted with another client and must be
+                retried.
+            ~pyrqlite.OutcomeUnknownError: The response to a write was lost, so it may have been
+                applied.
             DatabaseError: The statement failed for another reason. See :doc:`errors`.
         """
         connection = self._connection
@@ -137,7 +139,8 @@ class AsyncCursor(BaseCursor[R]):
 
         Raises:
             DatabaseError: A statement failed. The exception describes the first failure.
-            OutcomeUnknownError: The response was lost, so the script may have been applied.
+            ~pyrqlite.OutcomeUnknownError: The response was lost, so the script may have been
+                applied.
         """
         return await self._connection._run(self._executescript(sql_script))
 
