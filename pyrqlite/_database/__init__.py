@@ -1,11 +1,12 @@
-"""Send statements to one database. The transactions of connections are built on this package.
+"""Send statements to one database. Transactions are built on top of this package.
 
-state/           what connections share, and the session of each
-system_tables/   the SQL for the driver's own tables
-delivery/        requests that are applied exactly once, and dry runs
-reads/, writes/  from a statement to its request, and from the results to rows and counts
-prepare          replaces clocks and random numbers by constants
+state/           per-process and per-connection state
+system_tables/   SQL for the driver's own tables
+delivery/        exactly-once writes and dry runs
+reads/, writes/  convert statements to requests, and results to rows and row counts
+prepare          replaces time and random functions with constants
 schema_loader    fills the schema cache
 group_commit     merges concurrent requests
-leases           the database lock
+leases           acquires and releases locks
+try_lock         non-blocking lock acquisition
 """

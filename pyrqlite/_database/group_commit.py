@@ -1,24 +1,27 @@
-"""Group commit: requests that arrive while one of their kind is in flight are sent together in the next one.
+"""Group commit: merge the requests that arrive while a similar request is in flight.
 
-Without it, each concurrent write would pay for a request and a Raft entry of its own. Lookups by key, and
-identical requests such as loads of the schema, are merged in the same way.
+Without it, every concurrent write would need its own HTTP request and Raft entry. Key lookups and
+identical requests, such as schema loads, are merged in the same way.
 
-A request that may be merged has a `MergeablePart`, which knows how to merge requests and split the
-response. A runner passes
-it to this module in place of its transport, and gets a response or a TransportError as if it had gone alone. So
-each member of a group has its own failover, retries, deadline and events.
+A mergeable request carries a `MergeablePart`, which merges requests and splits the response. The
+runner passes the request to this module instead of the transport, and receives a response or
+TransportError as if the request had been sent alone. Each member of a group therefore keeps its own
+failover, retries, deadline and events.
 
-Requests of one kind to one node form a *queue*, and whoever has the queue's turn sends:
+There is one queue per request kind and node, and only the queue's owner sends. When the owner
+finishes:
 
-    who waits when the turn is free  what happens
-    nobody                           the next request is sent at once, by its own thread or task
-    one request                      it is sent by its own thread or task
-    several                          a *flusher* sends them as one request, and then those that wait by then
+    waiting requests  what happens
+    none              the next request is sent immediately by its own thread or task
+    one               the request is sent by its own thread or task
+    several           a *flusher* sends them as one request, and repeats until the queue is empty
 
-A flusher is a thread or a task of its own, so a cancellation or a deadline ends only the member that has it.
-In an event loop, a read waits for no request: a flusher takes all that have come in the same round of the loop.
-A slow request loses the turn after MAX_WAIT_SECONDS. Threads share their queues, and each event loop has its own
-(`aio/_group_commit.py`): a blocking call must never wait for a loop that it may have stopped.
+The flusher is a separate thread or task, so one member's cancellation or deadline does not affect
+the others. A slow request loses ownership after MAX_WAIT_SECONDS. Under asyncio, reads never wait
+for an earlier request: a flusher merges the reads issued in the same event loop iteration.
+
+All threads share one set of queues. Each event loop has its own (`aio/_group_commit.py`), because a
+blocking call must never wait for a loop that it may be blocking.
 """
 
 from __future__ import annotations
@@ -36,29 +39,31 @@ from pyrqlite._transport import reason
 from pyrqlite._transport.sans_io import NotSent, Request, Response, ResponseLost, ResponseSplitter
 from pyrqlite.node import Node
 
-# A request keeps the turn for at most this many seconds. After that, the next group goes while it is still under
-# way.
+# After this long, the next group is sent even if the previous request is still in flight.
 MAX_WAIT_SECONDS = 0.1
-# A request with less time than this cannot afford to wait.
+# Requests with a shorter timeout, in seconds, bypass the queue.
 _MIN_TIMEOUT = 1.0
 MAX_MEMBERS = 32
-# A larger request goes alone, and nobody waits for it.
+# Larger requests bypass the queue.
 _MAX_MEMBER_BYTES = 1 << 15
 _MAX_BYTES = 1 << 17
 
 
 class GroupMember:
-    """A queued request. Its thread or task sleeps until `wake` is called, or for `seconds_to_wait`."""
+    """A queued request.
 
-    # Sends a request to the node; an event loop awaits the result.
+    Its thread or task sleeps until `wake` is called or `seconds_to_wait` has elapsed.
+    """
+
+    # Sends a request to the node. Under asyncio, it returns an awaitable.
     send: Callable[[Node, Request], Any]
     wake: Callable[[], object] = bool
-    # A flusher has taken it, so it may reach the node.
+    # A flusher has taken the request, so it may reach the node.
     is_taken = False
-    # Its wait is over. Without an outcome it has to send its request itself.
+    # The wait is over. If `outcome` is None, the member must send the request itself.
     is_done = False
     outcome: Response | Exception | None = None
-    # When it gives up the wait for its group, by monotonic(), if that is before the flusher does.
+    # The monotonic() time at which the member times out, if that is earlier than its group.
     end = inf
 
     def __init__(self, node: Node, request: Request, send: Callable[[Node, Request], Any]) -> None:
@@ -67,13 +72,16 @@ class GroupMember:
         self.queue_key = (request.part.kind, node, request.target, request.addresses)
 
     def finish(self, outcome: Response | Exception | None) -> None:
-        """Store the outcome and wake the member, unless its wait is over. With None it sends its request itself."""
+        """Store the outcome and wake the member, if it is still waiting.
+
+        An outcome of None tells the member to send its own request.
+        """
         if not self.is_done:
             self.outcome, self.is_done = outcome, True
             self.wake()
 
     def alone(self) -> Request:
-        """Return the member's own request, with its timeout cut to what is left before its deadline."""
+        """Return the member's own request, with the timeout capped at its deadline."""
         request = self.request
         if request.until is None or request.timeout is None:
             return request
@@ -82,7 +90,7 @@ class GroupMember:
 
 
 def may_wait(request: Request) -> bool:
-    """Return whether a request may wait for a group: it is small, has time, and has no cancellation callback."""
+    """Return whether a request is eligible to wait for a group."""
     return (
         (request.timeout is None or request.timeout >= _MIN_TIMEOUT)
         and len(request.body or b"") <= _MAX_MEMBER_BYTES
@@ -91,7 +99,7 @@ def may_wait(request: Request) -> bool:
 
 
 class Coalesced:
-    """The `MergeablePart` of identical requests: only one is sent, and all get its response."""
+    """A `MergeablePart` for identical requests: one is sent, and all share its response."""
 
     def __init__(self, *kind: Hashable) -> None:
         self.kind: Hashable = kind
@@ -99,7 +107,7 @@ class Coalesced:
     def merge(
         self, parts: Sequence[Coalesced], request: Request
     ) -> tuple[Request, ResponseSplitter]:
-        """Return the first member's request, and a function that gives its response to every member."""
+        """Return the first request, and a function that passes its response to every member."""
         return request, lambda response: [response] * len(parts)
 
 
@@ -120,7 +128,7 @@ class Group:
                 member.end = min(now + timeout, until)
 
     def request(self, watch: Callable[[], Any]) -> Request:
-        """Return the merged request for all members, with the longest of their timeouts and deadlines."""
+        """Return the merged request, using the longest timeout and deadline of any member."""
         request = self.members[0].request
         if len(self.members) > 1:
             parts: list[Any] = [each.request.part for each in self.members]
@@ -132,7 +140,7 @@ class Group:
         )
 
     def watcher(self) -> GroupMember | None:
-        """Return the member whose `watch` decides for all; None if all have left."""
+        """Return the member whose watchdog monitors the group, or None if no member is waiting."""
         waiting = [each for each in self.members if not each.is_done]
         return max(waiting, key=lambda each: each.end, default=None)
 
@@ -146,7 +154,7 @@ class Group:
             member.finish(share)
 
     def fail(self, error: BaseException) -> None:
-        """Give each member that still waits its own copy of the error that has ended the request."""
+        """Fail every waiting member with its own copy of `error`."""
         if not isinstance(error, Exception):  # only the flusher was cancelled
             kind = NotSent if isinstance(error.__cause__, NotSent) else ResponseLost
             error = kind(f"the request of a group has ended: {reason(error)}")
@@ -158,27 +166,30 @@ class Group:
 
 
 class _Queue:
-    """Who has the turn, since when, and who waits."""
+    """The current owner and the waiting members for one request kind and node."""
 
     __slots__ = ("is_exclusive", "owner", "since", "waiting")
 
     def __init__(self, owner: object, *, is_exclusive: bool = True) -> None:
         self.owner, self.since = owner, monotonic()
-        # A group keeps the turn while it is under way.
+        # If true, a group keeps ownership while its request is in flight.
         self.is_exclusive = is_exclusive
         self.waiting: list[GroupMember] = []
 
     def is_slow(self) -> bool:
-        """Return whether the request that has the turn has to give it up."""
+        """Return whether the owner has held the queue for MAX_WAIT_SECONDS."""
         return monotonic() >= self.since + MAX_WAIT_SECONDS
 
 
-# Returns the next group of a flusher, or None if it has to end.
+# Returns a flusher's next group, or None when the flusher should exit.
 NextGroup = Callable[[], Group | None]
 
 
 class GroupQueues:
-    """The queues that are in use. `start` starts a flusher, and returns whether that was possible. Thread safe."""
+    """A thread-safe collection of active queues.
+
+    The `start` callback starts a flusher and returns whether it succeeded.
+    """
 
     _lock: Any
 
@@ -188,7 +199,7 @@ class GroupQueues:
         with_lock(self, lambda queues: queues._queues.clear())
 
     def join(self, member: GroupMember) -> bool:
-        """Return True if the member has the turn; else it waits. `leave` has to follow in any case."""
+        """Enqueue `member` and return whether it owns the queue. Always call `leave` afterwards."""
         with self._lock:
             queue = self._queues.get(member.queue_key)
             if queue is None:
@@ -198,7 +209,10 @@ class GroupQueues:
             return False
 
     def collect(self, member: GroupMember) -> None:
-        """Have a flusher take the member as soon as it starts, whatever is under way. `leave` has to follow."""
+        """Enqueue `member` for a flusher that does not wait for requests in flight.
+
+        Always call `leave` afterwards.
+        """
         with self._lock:
             queue = self._queues.get(member.queue_key)
             if queue is None:
@@ -210,7 +224,10 @@ class GroupQueues:
             queue.waiting.append(member)
 
     def seconds_to_wait(self, member: GroupMember) -> float | None:
-        """Return for how long a member may sleep; None if its wait is over. A slow request loses the turn here."""
+        """Return how long `member` may sleep, or None if its wait is over.
+
+        As a side effect, take the queue away from a slow owner.
+        """
         flusher = None
         with self._lock:
             now = monotonic()
@@ -232,7 +249,7 @@ class GroupQueues:
         return None if member.is_done else min(seconds, threading.TIMEOUT_MAX)
 
     def leave(self, member: GroupMember) -> None:
-        """Take a member out of its queue, and pass the turn on if it has that."""
+        """Remove `member` from its queue. If it was the owner, pass ownership on."""
         if member.is_taken and member.is_done:
             return
         with self._lock:
@@ -246,7 +263,7 @@ class GroupQueues:
         self._start_flusher(flusher)
 
     def _hand_over(self, key: Hashable, queue: _Queue) -> NextGroup | None:
-        """Give the turn to the waiting members. Return the argument for `_start_flusher`."""
+        """Pass ownership to the waiting members. Return the argument for `_start_flusher`."""
         if not queue.waiting:
             del self._queues[key]
             return None
@@ -258,7 +275,8 @@ class GroupQueues:
         return partial(self._next_group, key, queue.owner)
 
     def _start_flusher(self, next_group: NextGroup | None) -> None:
-        # Not under the lock: the start waits for the new thread, in which a finalizer may send a request first.
+        # Call this without the lock. Starting a thread waits for that thread, where a finalizer may
+        # run first and send a request.
         if next_group is not None and not self._start(next_group):
             dismiss(next_group)
 
@@ -277,7 +295,7 @@ class GroupQueues:
             group = Group(queue.waiting[:count])
             del queue.waiting[:count]
             queue.since = monotonic()
-            # A full group need not wait for the one before.
+            # The members that did not fit into this group need not wait for it.
             is_passed = bool(queue.waiting) or not queue.is_exclusive
             flusher = self._hand_over(key, queue) if is_passed else None
         self._start_flusher(flusher)
@@ -285,7 +303,7 @@ class GroupQueues:
 
 
 def dismiss(next_group: NextGroup) -> None:
-    """Let the members of a flusher that does not run send their requests themselves."""
+    """Tell the members to send their own requests because their flusher will not run."""
     while group := next_group():
         for member in group.members:
             member.finish(None)
@@ -295,7 +313,8 @@ def dismiss(next_group: NextGroup) -> None:
 
 
 class _QueueThreadState(threading.local):
-    # A signal handler or a finalizer may send a request meanwhile. It must not wait for what it has interrupted.
+    # Reentrancy guard: a request from a signal handler or finalizer must not wait for the request
+    # that it interrupted.
     is_in_queue = False
 
 
@@ -305,7 +324,7 @@ _thread = _QueueThreadState()
 def send_in_group(
     node: Node, request: Request, send: Callable[[Node, Request], Response]
 ) -> Response:
-    """Send a request with `send` and return its response. It may be merged with requests of other threads."""
+    """Send a request using `send`, possibly merged with requests from other threads."""
     if _thread.is_in_queue or not may_wait(request) or sys.is_finalizing():
         return send(node, request)
     member = GroupMember(node, request, send)
@@ -334,7 +353,10 @@ def send_in_group(
 
 
 def raise_interruption(queues: GroupQueues, member: GroupMember, error: BaseException) -> NoReturn:
-    """Raise the error that has ended the wait of a member; from NotSent if its request will never be sent."""
+    """Re-raise the error that interrupted a member's wait.
+
+    The error is chained from NotSent if the request will never be sent.
+    """
     queues.leave(member)
     if member.is_taken:
         raise error
@@ -360,7 +382,7 @@ def _watch(group: Group) -> bool:
         return member is not None
     return (
         bool(member.request.watch()) or member.is_done
-    )  # its deadline may have cut the watch short
+    )  # the member's own deadline may have ended the check early
 
 
 _queues = GroupQueues(_start_thread)

@@ -1,8 +1,9 @@
-"""Prepare a statement for sending, so that it means the same on every node and at every replay.
+"""Make a statement deterministic, so that it has the same effect on every node and replay.
 
-rqlite replicates SQL, and each node runs it by itself. A call of the clock or of `random()`, also in a column's
-DEFAULT, could store another value on each node. So such DEFAULTs are written into the INSERT, and the calls are
-replaced by constants ("frozen"). Parameters are adapted to SQLite's types first, and only once.
+rqlite replicates SQL text, which each node executes independently. A time function or `random()`,
+even in a column DEFAULT, could store a different value on each node. The driver therefore writes
+such DEFAULTs into the INSERT and *freezes* the calls, replacing them with constants (see
+`_plan/determinism/freeze.py`). Parameters are adapted to SQLite types beforehand, exactly once.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ from pyrqlite._sql.statement import Statement, StatementKind, parse, parse_once
 from pyrqlite.errors import DeterminismWarning, NotSupportedError, warn
 from pyrqlite.types import NATIVE_TYPES, Value, adapt
 
-# The values for each run of a statement, in the order of their numbers. `execute` has one row.
+# One parameter set per execution, in placeholder order. `execute` has a single set.
 Rows = Sequence[Sequence[Value]]
 _SHORT_TEXT = 128  # characters
 _MIXED_REALS = (
@@ -42,13 +43,13 @@ _MIXED_REALS = (
 
 
 class PlainRow(tuple[Value, ...]):
-    """Parameters that need no encoding: 64-bit integers, short ASCII texts without `'`, and None."""
+    """Parameters that need no encoding: 64-bit integers, short ASCII strings without `'`, None."""
 
     __slots__ = ()
 
 
 def adapt_row(statement: Statement, parameters: Parameters | None) -> Sequence[Value]:
-    """Return a copy of the parameters as SQLite's values. No later step calls an adapter again."""
+    """Return a copy of the parameters, adapted to SQLite types. Adapters are not called again."""
     values: Sequence[Any] = statement.placeholders.arrange(parameters)
     for value in values:
         if type(value) is int:
@@ -64,9 +65,9 @@ def adapt_row(statement: Statement, parameters: Parameters | None) -> Sequence[V
 
 
 def adapt_rows(statement: Statement, rows: Iterable[Parameters]) -> Rows:
-    """Adapt each row before the next one is made: a generator may reuse its dict, or a buffer in it."""
+    """Adapt each parameter set before fetching the next, as a generator may reuse its objects."""
     placeholders = statement.placeholders
-    if type(rows) is list:  # no row can change any more, and one pass over all values is faster
+    if type(rows) is list:  # already materialized, so use a faster single pass
         arranged: Sequence[Any] = placeholders.arrange_all(rows)
         if NATIVE_TYPES.issuperset(map(type, chain.from_iterable(arranged))):
             return list(map(tuple, arranged))
@@ -78,7 +79,7 @@ def adapt_rows(statement: Statement, rows: Iterable[Parameters]) -> Rows:
             for value in row:
                 if type(value) not in NATIVE_TYPES:
                     break
-            else:  # nothing in it can change, and a copy would double the time of the driver
+            else:  # the row is immutable, and copying it would double the driver's CPU time
                 adapted.append(row)
                 continue
         adapted.append(_adapt(placeholders.arrange(row)))
@@ -90,9 +91,13 @@ def _adapt(values: Sequence[Any]) -> Sequence[Value]:
 
 
 def drop_returning(statement: Statement, rows: Rows) -> tuple[Statement, Rows]:
-    """Remove a RETURNING clause whose rows nobody reads, and its parameters.
+    """Remove an unused RETURNING clause and its parameters.
 
     With the clause, the server would report the row count of the previous write.
+
+    >>> statement, rows = drop_returning(parse("DELETE FROM job WHERE id = ? RETURNING ?"), [(7, 0)])
+    >>> statement.text.strip(), rows
+    ('DELETE FROM job WHERE id = ?', [(7,)])
     """
     if not ends_with_returning(statement):
         return statement, rows
@@ -102,16 +107,16 @@ def drop_returning(statement: Statement, rows: Rows) -> tuple[Statement, Rows]:
 
 @dataclass(slots=True)
 class Prepared:
-    """A statement and its values after each step of the preparation."""
+    """A statement and its parameters at each stage of preparation."""
 
     original: Statement
     schema: Schema | None  # the schema that the statement was prepared for
-    completed: Plan  # with DEFAULTs; its text is the same every time
+    completed: Plan  # with DEFAULTs written out; the SQL is the same for every execution
     given: Rows  # the values for `completed`
-    frozen: Statement  # with constants in place of clocks and random numbers
+    frozen: Statement  # with time and random functions replaced by constants
     rows: Rows  # the values for `frozen`
-    statement: Statement  # as it is sent for the first row, which is usually the only one
-    values: Sequence[Value]  # as they are sent with `statement`
+    statement: Statement  # as sent for the first (usually the only) parameter set
+    values: Sequence[Value]  # the parameters sent with `statement`
 
     @property
     def is_single(self) -> bool:
@@ -128,9 +133,10 @@ def prepare(
     constant: bool = False,
     state: ConnectionValues | None = None,
 ) -> Prepared:
-    """Complete an INSERT, and replace clocks and random numbers by constants.
+    """Write out an INSERT's volatile DEFAULTs, and replace volatile calls with constants.
 
-    There has to be a row. With `constant` the clocks of queries are replaced too. A script has its own `state`.
+    `rows` must not be empty. If `constant` is true, time functions in queries are replaced too.
+    Scripts pass `state` to override the connection's change counters and last rowid.
     """
     statement, schema = plan.statement, plan.schema
     frozen, completed, given = statement, plan, rows
@@ -159,7 +165,7 @@ def prepare(
 def _needs_freezing(plan: Plan, constant: bool) -> bool:
     """Return whether a statement calls a function that has to be replaced by a value."""
     calls = plan.constants.calls
-    # A query may read the clock of its node. Only functions that depend on the connection have to be replaced.
+    # A query may use the node's clock. Only connection-dependent functions must be replaced.
     is_read = plan.statement.kind is StatementKind.READ and not constant
     return bool(calls.uses_state or (calls.all and not is_read))
 
@@ -167,7 +173,7 @@ def _needs_freezing(plan: Plan, constant: bool) -> bool:
 def _freeze_calls(
     session: Session, plan: Plan, completed: Plan, rows: Rows, state: ConnectionValues | None
 ) -> tuple[Statement, Rows]:
-    """Return the `completed` statement and its rows, with a value in place of each volatile call."""
+    """Return the `completed` statement and its parameters with volatile calls frozen."""
     statement, calls = plan.statement, plan.constants.calls
     sources = context(session, plan.schema)
     if state is not None:
@@ -189,11 +195,11 @@ def _refuse_changing_state(plan: WritePlan, runs: int) -> None:
 
 
 def _check(session: Session, constants: StaticRewrite, options: CallOptions) -> None:
-    """Issue a DeterminismWarning for what freezing cannot fix, once for each cause and database.
+    """Warn about nondeterminism that freezing cannot fix, once per cause and database.
 
-    Raises NotSupportedError for a queued write that needs the server to check its number of rows.
+    Raises NotSupportedError for a queued write that needs a server-side row count check.
     """
-    if constants.counts_rows and options.queue:  # nobody would hear that the server has refused it
+    if constants.counts_rows and options.queue:  # a failed check would go unnoticed
         raise NotSupportedError(f"a queued write cannot count its rows, and {MANY_ROWS}")
     warned = session.database.warned
     for cause in constants.causes:
@@ -203,7 +209,7 @@ def _check(session: Session, constants: StaticRewrite, options: CallOptions) -> 
 
 
 def _warn_of_reals(session: Session, plan: Plan, rows: Rows) -> None:
-    """Warn once if a write may store a REAL as a text, whose digits depend on the version of a node."""
+    """Warn once if a write may convert a REAL to text, which varies between server versions."""
     statement, warned = plan.statement, session.database.warned
     stores = statement.is_dml or isinstance(statement.tree, tree.CreateTableAs)
     if not stores or (_MIXED_REALS,) in warned:
@@ -213,7 +219,7 @@ def _warn_of_reals(session: Session, plan: Plan, rows: Rows) -> None:
             check_for_old_server(statement, plan.schema, plan.used_names, rows)
             return
     warn(_MIXED_REALS, DeterminismWarning)
-    warned.add((_MIXED_REALS,))  # if a filter has made it an error, the next write raises it too
+    warned.add((_MIXED_REALS,))  # after warn(), so that an "error" filter rejects every such write
 
 
 def _now(session: Session) -> datetime:
@@ -221,7 +227,7 @@ def _now(session: Session) -> datetime:
 
 
 def context(session: Session, schema: Schema | None) -> Context:
-    """Return the sources of frozen values: the client's clock, random bytes, the connection's last counts."""
+    """Return the inputs for freezing: the client's time, a random source and change counters."""
     state = session.state
     return Context(
         _now(session),

@@ -1,7 +1,7 @@
-"""Load the schema into the cache that the connections of a process share, and reload it when it may be stale.
+"""Load the schema into the process-wide cache, and reload it when it may be stale.
 
-Plans depend on the schema, and a load usually costs a Raft entry, so it cannot precede each statement. A load
-also renews the triggers of tracked tables: without them, writes of other programs would go unnoticed.
+Plans depend on the schema, but a load usually costs a Raft entry, which is too expensive for every
+statement. A load also renews the triggers on tracked tables, which detect writes by other drivers.
 """
 
 from __future__ import annotations
@@ -36,10 +36,10 @@ from pyrqlite._sql.schema_queries import SCHEMA_QUERIES, SchemaDiffQuery, descri
 from pyrqlite._transport.sans_io import Flow
 from pyrqlite.errors import AccessDeniedError, DatabaseError, OperationalError
 
-# A connection of the server with an old schema would report old columns. Any read reloads its schema.
+# A server connection with a stale schema would report outdated columns. Any read refreshes it.
 _RELOAD_SCHEMA = "SELECT count(*) FROM main.sqlite_schema"
-# ANALYZE alone leaves the schema version as it is. So a node's open read connections, and other clients, would keep
-# the old statistics while the node's write connection uses the new ones.
+# ANALYZE does not change the schema version. Without a bump, other clients and a node's read
+# connections would keep the old statistics while its write connection uses the new statistics.
 _BUMP_SCHEMA_VERSION = (
     version_table.TAKE_LOCK,
     f"CREATE VIEW {INTERNAL_PREFIX}analyzed AS SELECT 1",
@@ -50,10 +50,11 @@ _MAX_RENEWALS = 10
 
 
 def current_schema(session: Session) -> Flow[Schema | None]:
-    """Return the schema as it was at most a minute ago; None if the user may not read it.
+    """Return a schema at most one minute old, or None if the user lacks read permission.
 
-    It is read at the level strong: at any other level, a node that has just started may show an older one.
-    The first load after DDL of this process uses the level weak, which shows all writes of the process.
+    The schema is read at level `strong`, because at other levels a node that has just started may
+    return an older schema. The first load after this process's own DDL uses level `weak`, where the
+    driver guarantees read-your-writes.
     """
     cache = session.database.schema_cache
     if cache.is_fresh():
@@ -63,13 +64,16 @@ def current_schema(session: Session) -> Flow[Schema | None]:
         return stored
     if (yield from _confirm(session)):
         return cache.schema
-    # If the triggers cannot be renewed (the user may only read), the next load tries again.
+    # If the triggers cannot be renewed (e.g. by a read-only user), the next load retries.
     yield from _load_and_renew(session)
     return cache.schema
 
 
 def schema_for_settings(session: Session) -> Flow[Schema | None]:
-    """Return a schema that tells whether the server enforces foreign keys. It may lack this process's last DDL."""
+    """Return a schema for checking whether the server enforces foreign keys.
+
+    It may not reflect this process's latest DDL.
+    """
     cache = session.database.schema_cache
     if _monotonic.now() < min(cache.own_ddl_until, cache.settings_until):
         return cache.schema
@@ -77,10 +81,10 @@ def schema_for_settings(session: Session) -> Flow[Schema | None]:
 
 
 def renewed_schema(session: Session, level: str = "strong") -> Flow[Schema]:
-    """Load the schema, in which all tracked tables have intact triggers. `level` is strong or linearizable.
+    """Load the schema and repair the triggers of all tracked tables.
 
-    Raises AccessDeniedError if the user may not read it, or may not renew triggers that need it.
-    Raises NotSupportedError if they are of a newer format.
+    `level` is "strong" or "linearizable". Raises AccessDeniedError if the user may not read the
+    schema or repair the triggers, and NotSupportedError if a newer driver created the triggers.
     """
     error = yield from _load_and_renew(session, level)
     if error is not None:
@@ -92,10 +96,10 @@ def renewed_schema(session: Session, level: str = "strong") -> Flow[Schema]:
 
 
 def _confirm(session: Session) -> Flow[bool]:
-    """Compare a cached schema that is in doubt with the leader's. Return whether the cache is fresh afterwards.
+    """Revalidate a possibly stale schema against the leader. Return whether the cache is fresh.
 
-    Unlike a load, this takes no Raft entry, which matters because some programs cause it for each statement. It
-    fetches all definitions: the server sends them faster than it computes checksums.
+    Unlike a load, this costs no Raft entry, which matters because some applications trigger it for
+    every statement. It fetches all definitions, which is faster than computing checksums.
     """
     cache = session.database.schema_cache
     if _monotonic.now() >= cache.possibly_stale_until or (schema := cache.schema) is None:
@@ -111,7 +115,7 @@ def _confirm(session: Session) -> Flow[bool]:
 
 
 def _load(session: Session, level: str) -> Flow[list[WireStatement]]:
-    """Put the schema in the cache. Return the statements that renew the triggers of tracked tables."""
+    """Load the schema into the cache. Return the statements that renew outdated triggers."""
     cache = session.database.schema_cache
     changes = SchemaDiffQuery(cache.schema)
     wire_statements: list[WireStatement] = [
@@ -127,7 +131,7 @@ def _load(session: Session, level: str) -> Flow[list[WireStatement]]:
         if follows_own_ddl:
             batch_result = yield from send_query(session, wire_statements)
         else:
-            # All threads miss the schema at the same time, and each of these reads is an entry of the Raft log.
+            # The cache expires for all threads together, and each strong read costs a Raft entry.
             share = (
                 coalesce_identical(session, dumps(wire_statements)) if level == "strong" else None
             )
@@ -138,7 +142,7 @@ def _load(session: Session, level: str) -> Flow[list[WireStatement]]:
     described, clock, *statistics = batch_result.results
     if needs_settings:
         session.database.capabilities.record_result(statistics.pop())
-    # Hundreds of tasks may have waited for this answer. Each would build a schema, and plan anew for it.
+    # Hundreds of tasks may share this response. Build one Schema so that they also share plans.
     digest, loaded = hash((*changes.wire_statement, *described.check().values[0])), cache.loaded
     if loaded is None or loaded[0] != digest:
         loaded = cache.loaded = digest, schema_in(changes, described)
@@ -155,7 +159,7 @@ def _load(session: Session, level: str) -> Flow[list[WireStatement]]:
 
 
 def _statistics_in(results: Sequence[WireResult], known: Statistics | None) -> Statistics | None:
-    """Return the statistics in the results of `STATISTICS_QUERIES`; `known` itself if they are unchanged."""
+    """Parse the results of `STATISTICS_QUERIES`. Return the `known` object if nothing changed."""
     found = Statistics(*("[]" if each.error else each.values[0][0] for each in results))
     if found == Statistics():
         return None
@@ -163,12 +167,12 @@ def _statistics_in(results: Sequence[WireResult], known: Statistics | None) -> S
 
 
 def _load_and_renew(session: Session, level: str = "strong") -> Flow[DatabaseError | None]:
-    """Put the schema in the cache, and renew the triggers that need it. Return what has prevented that."""
+    """Load the schema and renew outdated triggers. Return the error if that is not possible."""
     try:
         for _ in range(_MAX_RENEWALS):
             if not (renewal := (yield from _load(session, level))):
                 return None
-            # Other programs may have written while the triggers were missing.
+            # Other drivers may have written while the triggers were missing.
             clock = session.database.clock
             watermark, version_bump = version_table.watermark_and_record(clock, DDL.write_set)
             wire_statements = [watermark, *renewal, version_bump]
@@ -186,42 +190,42 @@ def _load_and_renew(session: Session, level: str = "strong") -> Flow[DatabaseErr
 
 
 def expire_after_ddl(session: Session, *, has_analyzed: bool = False) -> Flow[None]:
-    """Let the schema expire after DDL. If that may have rebuilt or renamed a tracked table, repair it now."""
+    """Expire the schema cache after DDL, and repair the triggers of any tracked tables."""
     if has_analyzed:
-        # The ANALYZE is applied, and must not look as if it had failed.
+        # ANALYZE has already succeeded, so do not report a failure.
         with suppress(OperationalError):
             yield from send_repeatable(session, _BUMP_SCHEMA_VERSION, as_transaction(EXECUTE))
     session.database.schema_cache.record_own_ddl()
     session.database.expire_schema()
     if session.database.clock.has_tracking:
-        # The DDL is applied, and must not look as if it had failed.
+        # The DDL has already succeeded, so do not report a failure.
         with suppress(OperationalError):
             yield from current_schema(session)
 
 
 def check_version(session: Session, version: int, *, is_of_leader: bool) -> None:
-    """Compare the schema version that a node has reported with the cached one.
+    """Compare a schema version reported by a node with the cached version.
 
-    If the leader's differs, the cache expires. Another node may lag, so its version only puts the cache in
-    doubt.
+    A mismatch with the leader expires the cache. Other nodes may lag, so a mismatch there only
+    marks the cache as possibly stale.
     """
     cache = session.database.schema_cache
     if cache.schema is None or version == cache.schema.version:
         return
     if is_of_leader:
         cache.expire()
-    elif version not in cache.other_versions:  # it may lag, or count in its own way
+    elif version not in cache.other_versions:  # version numbers can differ between nodes
         cache.other_versions.add(version)
         cache.mark_possibly_stale()
 
 
 def expected_definitions(schema: Schema | None, names: frozenset[str]) -> Fingerprint | None:
-    """Return what a write has to assert if it was planned with these tables and views of a schema."""
+    """Return the fingerprint that a write must assert for the tables and views in `names`."""
     return None if schema is None or not names else fingerprint(schema, names)
 
 
 def has_changed(session: Session, expected: Fingerprint | None) -> Flow[bool]:
-    """Return whether the leader's definitions differ from the `expected` ones. False if none are expected."""
+    """Return whether the leader's schema differs from `expected`; False if `expected` is None."""
     if expected is None:
         return False
     batch_result = yield from send_query(
@@ -231,14 +235,17 @@ def has_changed(session: Session, expected: Fingerprint | None) -> Flow[bool]:
 
 
 def schema_in(changes: SchemaDiffQuery, result: WireResult) -> Schema:
-    """Return the schema from the `result` of the query `changes.wire_statement`. Raises the query's error."""
+    """Build the schema from the result of `changes.wire_statement`, or raise the query's error."""
     return changes.schema(result.check().values[0])
 
 
 def schema_at_node(
     send: Callable[[Sequence[WireStatement]], Flow[BatchResult]], known: Schema
 ) -> Flow[Schema]:
-    """Return the schema of the node that `send` asks. That needs no leader, and may be too old for the cache."""
+    """Return the schema of the node that `send` queries.
+
+    This works without a leader, but the result may be too stale for the main schema cache.
+    """
     changes = SchemaDiffQuery(known)
     [result] = (yield from send([changes.wire_statement])).results
     found = schema_in(changes, result)
@@ -248,7 +255,7 @@ def schema_at_node(
 def schema_after(
     session: Session, wire_statements: Sequence[WireStatement], *, pragmas: Pragmas
 ) -> Flow[Schema]:
-    """Return the schema as it would be after these statements, by a dry run."""
+    """Use a dry run to find the schema that these statements would produce."""
     request, changes = SqlRequest(), SchemaDiffQuery(session.database.schema_cache.schema)
     given, described = request.extend(wire_statements), request.add(changes.wire_statement)
     _, results = yield from dry_run(session, request.wire_statements, pragmas=pragmas)
@@ -259,9 +266,9 @@ def schema_after(
 
 
 def learn_columns(session: Session, schema: Schema, view: View | Table) -> Flow[None]:
-    """Add the columns of a view or a virtual table to `schema.described`.
+    """Add the columns of a view or virtual table to `schema.described`.
 
-    The schema's own queries leave them out, since one broken view would fail them all.
+    A schema load omits these columns, because one broken view would make the whole load fail.
     """
     if view in schema.described:
         return

@@ -1,15 +1,16 @@
-"""Take only locks that are free: for SKIP LOCKED, NOWAIT and `lock(name, wait=False)`.
+"""Non-blocking locks, for SKIP LOCKED, NOWAIT and `lock(name, wait=False)`.
 
-rule                                                      without it
+rule                                             without it
 
-Read the tickets first. If nothing is free, send nothing. Each refusal would be a Raft entry.
+Read the queue first, and write only if a lock   Every failed attempt would cost a Raft entry.
+is free.
 
-Before passing a ticket with an old heartbeat, ask it,    The row of a dead worker would be skipped for ever.
-and wait for the outcome.
+Before skipping a lock with a stale heartbeat,   A dead worker's row would be skipped forever.
+check whether its holder is alive.
 
-Rows wait for the lock of the database, also with NOWAIT. Any short BEGIN IMMEDIATE would fail a NOWAIT.
+Even with NOWAIT, wait for the database lock.    Any brief BEGIN IMMEDIATE would make NOWAIT fail.
 
-The holder of the database still skips rows.              It would run the job of another worker.
+The database lock holder skips locked rows too.  It would run another worker's job.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ from pyrqlite._protocol.error_mapping import statement_error
 from pyrqlite._protocol.messages import WireResult
 from pyrqlite._transport.sans_io import Flow
 
-# Three heartbeats are missing. A time in the future is as doubtful.
+# Three missed heartbeats. A timestamp this far in the future is also treated as stale.
 _STALE_MILLISECONDS = 1500
 
 
@@ -36,7 +37,7 @@ def read_tickets(session: Session) -> Flow[WireResult]:
 
 
 def try_name(session: Session, lock: Lock, name: str) -> Flow[bool]:
-    """Take the lock that the program has named unless another transaction has it. Return whether it is held."""
+    """Try to acquire an application-defined lock. Return whether the lock is now held."""
     while True:
         holders = Holders(session, lock, (yield from read_tickets(session)), are_rows=False)
         if (got := (yield from holders.take_first([*tickets.named_lock(name)], 1))) is not None:
@@ -44,7 +45,7 @@ def try_name(session: Session, lock: Lock, name: str) -> Flow[bool]:
 
 
 class Holders:
-    """Who had which names at one reading of `lock_tickets.ALL`, from the view of the owner of `lock`."""
+    """A snapshot of the lock queue, divided into the tickets of `lock` and all other tickets."""
 
     def __init__(
         self, session: Session, lock: Lock, seen: WireResult, *, are_rows: bool = True
@@ -52,7 +53,7 @@ class Holders:
         self._session, self._lock, self._are_rows = session, lock, are_rows
         self._needs_no_ticket = are_rows and lock.has_database
         self._own: set[str] = set()
-        # The id and the heartbeat counter of the first other ticket with each name.
+        # Maps each lock name to the (id, heartbeat counter) of the first competing ticket.
         self._others: dict[str, tuple[int, int]] = {}
         own, end = {each.id for each in lock.tickets}, math.inf
         rows = [] if seen.error == f"no such table: {QUEUE}" else seen.check().values
@@ -60,7 +61,7 @@ class Holders:
             if ticket in own:
                 self._own.add(name)
                 if self._needs_no_ticket and name in tickets.WHOLE_DATABASE:
-                    end = number  # later tickets for rows wait for this one
+                    end = number  # later row locks are still waiting for our database lock
             elif number < end:
                 self._others.setdefault(name, (ticket, beats))
 
@@ -71,16 +72,16 @@ class Holders:
         return name in self._own or not self._own.isdisjoint(tickets.shared([name]))
 
     def has_any(self, conflict_ranges: Iterable[str]) -> bool:
-        """Return whether a ticket that shares these regions would wait for another transaction."""
+        """Return whether a shared lock on these ranges would wait for another transaction."""
         return not self._needs_no_ticket and any(map(self._is_held, conflict_ranges))
 
     def take_first(
         self, names: Sequence[str], maximum: int, conflict_ranges: Iterable[str] = ()
     ) -> Flow[list[str] | None]:
-        """Lock the first `maximum` free ones of these names, and return them; None if the caller has to read again.
+        """Lock and return up to `maximum` free names, or None if the caller must reread the queue.
 
-        It shares the `conflict_ranges`, and waits for those who have one alone. Raises the errors of
-        `Lock.acquire`.
+        Also take shared locks on `conflict_ranges`, waiting for any exclusive holders. Raises the
+        same errors as `Lock.acquire`.
         """
         free = [name for name in names if not self._is_held(name)]
         first = free[:maximum]
@@ -92,20 +93,21 @@ class Holders:
             return first
         also = tickets.shared(each for each in conflict_ranges if not self._has(each))
         also |= tickets.SOME_ROWS if self._are_rows else frozenset()
-        # Others choose at the same time, so the server gets all candidates.
+        # Other clients compete for the same names, so let the server choose from all candidates.
         offered = [name for name in free if name not in self._own]
         got = yield from self._lock.acquire_free(offered, maximum - len(kept), also)
         return [*kept, *got] if got else None
 
     def take_all(self, names: Sequence[str], conflict_ranges: frozenset[str]) -> Flow[bool]:
-        """Lock all these rows, or none. Return False if the caller has to read again.
+        """Lock all rows in `names`, or none. Return False if the caller must reread the queue.
 
-        Raises OperationalError, "database is locked", if another transaction holds one, or a conflict range.
+        Raises OperationalError ("database is locked") if another transaction has locked any of the
+        rows or conflict ranges.
         """
         if names and (held := [*filter(self._is_held, [*names, *conflict_ranges])]):
             if (yield from self.ask_stale(held)):
                 return False
-            error = statement_error("database is locked")  # programs compare the complete text
+            error = statement_error("database is locked")  # applications match this exact text
             error.add_note("Another transaction has locked a row of this query, which has NOWAIT.")
             raise error
         earlier = self._lock.tickets
@@ -116,7 +118,7 @@ class Holders:
         return False
 
     def ask_stale(self, names: Iterable[str]) -> Flow[bool]:
-        """Find out whether the holders of these names live. Return whether that took a request."""
+        """Evict any dead holders of `names`. Return whether the check required a request."""
         now, holders = tickets.stamp(), map(self._others.__getitem__, names)
         stale = {ticket for ticket, beats in holders if abs(now - beats) > _STALE_MILLISECONDS}
         return evict_dead(self._session, stale)

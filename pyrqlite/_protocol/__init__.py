@@ -1,12 +1,15 @@
-"""The formats of rqlite's HTTP API: statements into requests, responses into results and errors.
+"""The wire format of rqlite's HTTP API: encode statements, and decode results and errors.
 
-Nothing here uses the network or chooses a node.
+This package performs no network I/O and does not choose nodes.
 
-    endpoints             the paths that take SQL, and their URL parameters
-    messages              statements as JSON, and their results
-    error_mapping         from error texts and HTTP statuses to PEP 249's exceptions
-    capabilities          what the servers can do, by their versions
-    chained_transactions  several transactions, or PRAGMAs around one, in a single request
-    foreign_keys_off      the SQL that turns foreign keys off for one transaction
-    spool                 keeps large responses in a temporary file
+    endpoints             the SQL endpoints and their URL parameters
+    messages              JSON encoding of statements and results
+    error_mapping         maps error messages and HTTP statuses to PEP 249 exceptions
+    sql_errors            raises errors from inside SQL statements
+    capabilities          version-dependent server features
+    chained_transactions  several transactions, or a transaction with PRAGMAs, in one request
+    foreign_keys_off      SQL that disables foreign keys for one transaction
+    spool                 stores large responses in a temporary file
+
+Source: https://rqlite.io/docs/api/api/
 """

@@ -1,8 +1,8 @@
-"""Track what the servers of a cluster can do, by their versions of rqlite and SQLite.
+"""Track a cluster's capabilities, based on its rqlite and SQLite versions.
 
-Old servers do not refuse what they lack: they store blobs as texts, round REALs in JSON, or run a linearizable
-read at the level weak. So the driver has to know the versions, to choose a form that works or to raise an error.
-Every node applies each write and any may become the leader, so the oldest node counts.
+Older servers degrade silently: they store blobs as text, round REAL values in JSON, or run a
+linearizable read at level `weak`. The driver needs the versions to choose a workaround or raise an
+error. The oldest node decides, because every node applies every write and may become the leader.
 """
 
 from __future__ import annotations
@@ -19,10 +19,10 @@ from pyrqlite.errors import NotSupportedError
 
 Version = tuple[int, ...]
 
-# The SQLite of the oldest server that is supported. A program may rely on its features with every server.
+# The SQLite version in the oldest supported rqlite. Its features are available on every server.
 OLDEST_SQLITE = (3, 46, 1)
-# This query needs no request of its own: it is added to the one that loads the schema, or to an earlier read.
-# A function that an extension has replaced is listed twice. Only its effect shows a replaced collation.
+# Sent along with the schema load or the first read. A function overridden by an extension appears
+# twice in the function list. An overridden collation can only be detected by its behavior.
 CAPABILITIES_QUERY = (
     "SELECT sqlite_version(), encoding, (SELECT group_concat(name, ' ') FROM ("
     "SELECT name FROM pragma_function_list GROUP BY name HAVING min(builtin) < max(builtin)"
@@ -32,48 +32,48 @@ CAPABILITIES_QUERY = (
 _EXACT_REALS = (10, 0, 1)
 # A node that is listed with this version is older than 8.36.3.
 _ASSUMED_VERSIONS = {"unknown": "8.36.2"}
-# How often the nodes are listed: usually, and while they differ or the version of one is missing.
+# Node list refresh intervals: normally, and while versions are mixed or unknown.
 _LISTING_SECONDS, _UPGRADE_SECONDS = 60.0, 5.0
 
 
 @dataclass(eq=False)
 class Capabilities:
-    """What the responses so far have revealed about the servers. A version is None until one has reported it.
+    """Server versions and features learned from responses. A version is None until reported.
 
-    During an upgrade the nodes differ, so the versions are the oldest. A single response can only lower them. A
-    list of all nodes can also raise them.
+    During a rolling upgrade, the versions describe the oldest node. A single response can only
+    lower them; a complete node list can also raise them.
     """
 
-    # Such as (10, 2, 7). A proxy may hide it, and a build from the source may not know it.
+    # For example (10, 2, 7). A proxy may hide the version, and a source build may not report it.
     rqlite_version: Version | None = None
-    # Such as (3, 53, 0).
+    # For example (3, 53, 0).
     sqlite_version: Version | None = None
-    # Of the texts in the database: UTF-8, UTF-16le or UTF-16be. A restore may change it.
+    # The database's text encoding: UTF-8, UTF-16le or UTF-16be. A restore may change it.
     encoding: str = "UTF-8"
-    # The built-in functions and collations, folded, that an extension of some node has replaced.
+    # Case-folded names of built-in functions and collations overridden by a server extension.
     overridden: frozenset[str] = frozenset()
-    # The values of the header X-Rqlite-Version that were noted.
+    # X-Rqlite-Version header values seen so far.
     headers: set[str] = field(default_factory=set)
-    # The leaders whose SQLite version came through a forwarding node, by the header X-Rqlite-Served-By.
+    # Leaders (X-Rqlite-Served-By values) whose SQLite version was queried through another node.
     leaders: set[str] = field(default_factory=set)
-    # The ids of the nodes that were down at each listing. They may be old.
+    # Ids of nodes that were down at every listing, and so may run an old version.
     unknown_nodes: frozenset[str] = frozenset()
-    # When the nodes were listed, and when that is due again, by _monotonic.now().
+    # The _monotonic.now() times of the last and next node listings.
     listed_at: float | None = None
     next_listing: float = 0.0
     _newest: Version | None = None
     _listed: Mapping[str, str | None] = field(default_factory=dict)
 
-    # These follow from the versions. Every request looks at them, so they are stored.
+    # Derived from the versions, and precomputed because every request reads them.
     is_supported: bool = field(init=False)
-    # Before 3.53, SQLite writes 15 digits of a REAL into JSON, and may read a number there as its neighbor.
+    # Before 3.53, SQLite rounds a REAL to 15 digits in JSON, and may parse JSON numbers inexactly.
     has_exact_json_reals: bool = field(init=False)
-    # A node that does not know this level reads at the level weak.
+    # A node without linearizable reads silently uses level `weak`.
     has_linearizable_reads: bool = field(init=False)
     is_mixed: bool = field(init=False)
-    # Some nodes make a text of a REAL with 15 digits, and others with 17.
+    # Some nodes convert REAL to text with 15 digits, and others with 17.
     has_mixed_reals: bool = field(init=False)
-    # The driver uses slower forms because of a node, and a new list may end that.
+    # The driver is using slower workarounds, which a new node listing may make unnecessary.
     may_improve: bool = field(init=False)
 
     _lock: Any = field(init=False, repr=False)
@@ -83,7 +83,7 @@ class Capabilities:
         self._derive()
 
     def read_header(self, header: str) -> None:
-        """Learn from the header X-Rqlite-Version of an answer."""
+        """Update the capabilities from a response's X-Rqlite-Version header."""
         with self._lock:
             was_mixed = self.is_mixed
             self._add(header)
@@ -93,7 +93,10 @@ class Capabilities:
                 self.next_listing = 0.0
 
     def record_nodes(self, versions: Mapping[str, str | None]) -> None:
-        """Learn from the versions of all nodes, by their ids. One that is down has None, and keeps its last."""
+        """Update the capabilities from a mapping of node ids to versions.
+
+        None means that the node is down, in which case its last known version is kept.
+        """
         with self._lock:
             self._listed = listed = {
                 node: self._listed.get(node) if version is None else version
@@ -109,7 +112,7 @@ class Capabilities:
                 self.headers = set()
                 if not self._is_before(*_EXACT_REALS) and not self._has_new_sqlite:
                     self.sqlite_version = None  # the next read asks for it
-            else:  # the node that is left out may be the old one that has answered before
+            else:  # a node with an unknown version may be the oldest, so do not raise the minimum
                 for each in filter(None, found):
                     self._add(version_text(each))
             self._derive()
@@ -120,7 +123,7 @@ class Capabilities:
         self.next_listing = _monotonic.now() + (_UPGRADE_SECONDS if is_soon else _LISTING_SECONDS)
 
     def record_result(self, result: WireResult) -> None:
-        """Learn from the result of CAPABILITIES_QUERY."""
+        """Update the capabilities from the result of CAPABILITIES_QUERY."""
         [[version, self.encoding, overridden]] = result.check().values
         with self._lock:
             self.overridden |= {*(overridden or "").split()}
@@ -160,7 +163,7 @@ class Capabilities:
 
 
 def version_text(version: Version) -> str:
-    """Return a version as it is written."""
+    """Format a version tuple as a dotted string."""
     return ".".join(map(str, version))
 
 

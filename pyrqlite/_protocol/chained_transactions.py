@@ -1,19 +1,24 @@
-"""Chains: transactions in a request without `?transaction`, each of which is applied completely or not at all.
+"""Chains: atomic transactions within a request that does not use `?transaction`.
 
-rqlite's own transaction is the whole request, and ends at the first error. That serves neither a group commit,
-whose writes must not fail each other, nor a write that needs a PRAGMA such as `foreign_keys = OFF`, after which
-that setting has to be undone.
+With `?transaction`, the whole request is one transaction that stops at the first error. This does
+not work for a group commit, whose writes must fail independently, or for a write that must reset a
+PRAGMA such as `foreign_keys` afterwards.
 
-Without `?transaction` the server tries every item (element of the request's list), even after an error, and would
-commit half a transaction. But an item may have several statements, and ends at the first that fails. So each item
-first removes a mark, here a savepoint, which the one before has set as its last step:
+Without `?transaction`, the server runs every wire statement (element of the request array) even
+after an error, and would commit a partial transaction. However, a wire statement can contain
+several SQL statements, and does stop at its first error. So each wire statement ends by setting a
+*mark*, such as a savepoint, and the next begins by consuming that mark. After one failure, the rest
+of the transaction fails too:
 
-    BEGIN IMMEDIATE; INSERT ...; SAVEPOINT s
-    RELEASE s; UPDATE ...; SAVEPOINT s
-    RELEASE s; COMMIT
-    ROLLBACK
+>>> for sql in PLAIN.wire_statements([["DELETE FROM line", "DELETE FROM invoice"]]):
+...     print(*sql.split())
+BEGIN IMMEDIATE; DELETE FROM line; ; SAVEPOINT s
+RELEASE s; DELETE FROM invoice; ; SAVEPOINT s
+RELEASE s; COMMIT
+ROLLBACK
 
-Each item keeps its own values, count and rowid. The ROLLBACK fails unless something else has.
+Each wire statement keeps its own parameters, row count and rowid. After a successful COMMIT, the
+ROLLBACK fails harmlessly.
 """
 
 from __future__ import annotations
@@ -32,10 +37,10 @@ from pyrqlite._protocol.messages import WireResult, WireStatement
 
 
 class Chain(NamedTuple):
-    """One form of chained transactions.
+    """The SQL fragments for one kind of transaction chain.
 
-    `begin` starts a transaction. `set_mark` ends each item, and `take_mark` begins the next and fails if the
-    mark is missing. `before` and `after` are items around all transactions.
+    `begin` starts a transaction. `set_mark` ends each wire statement. `take_mark` starts the next
+    wire statement, and fails if the mark is missing. `before` and `after` surround the whole chain.
     """
 
     begin: str
@@ -47,8 +52,9 @@ class Chain(NamedTuple):
     def wire_statements(
         self, transactions: Iterable[Sequence[WireStatement]]
     ) -> list[WireStatement]:
-        """Return the request for these transactions. Their statements return no rows."""
-        # A statement may end with a comment. Else the line break must not be a part of it: an index stores that.
+        """Chain these transactions into one request. The statements must not return rows."""
+        # The newline ends any trailing comment. The semicolon before it keeps the newline out of
+        # the stored definition of an index.
         end = f";\n; {self.set_mark}"
         chained = [*self.before]
         for wire_statements in transactions:
@@ -63,7 +69,11 @@ class Chain(NamedTuple):
         return [*chained, *self.after]
 
     def split(self, results: list[Any], counts: Sequence[int]) -> list[list[Any]] | None:
-        """Return the results of transactions with so many items, with those of COMMIT; None if any is missing."""
+        """Split `results` by transaction, including each COMMIT result.
+
+        `counts` gives the number of statements in each transaction. Return None if the number of
+        results does not match.
+        """
         parts, start = [], len(self.before)
         for count in counts:
             parts.append(results[start : start + count + 1])
@@ -71,18 +81,19 @@ class Chain(NamedTuple):
         return parts if start + len(self.after) == len(results) else None
 
     def around(self, results: list[Any]) -> list[Any]:
-        """Pad the JSON results of one transaction with empty ones for the chain's own items."""
+        """Pad one transaction's JSON results with empty results for the chain's own statements."""
         return [*[{}] * len(self.before), *results, *[{}] * (1 + len(self.after))]
 
     def results(self, results: list[WireResult]) -> list[WireResult]:
-        """Return what rqlite's own transaction would have answered in place of a chain of one."""
+        """Convert the results of a one-transaction chain to the results `?transaction` returns."""
         *own, commit = results[len(self.before) : -1 - len(self.after)]
         return until_error([*own[:-1], commit if commit.error and not own[-1].error else own[-1]])
 
 
-# At a savepoint a virtual table may write, as FTS5 does. The count of that replaces the count of the statement.
+# Virtual tables such as FTS5 may write at a savepoint, overwriting the statement's row count.
 PLAIN = Chain("BEGIN IMMEDIATE", "SAVEPOINT s", "RELEASE s")
-# This mark is a setting that means nothing without foreign keys, and ends with the transaction. Any table suits.
+# The mark is `defer_foreign_keys`, which has no effect while foreign keys are off and is reset when
+# the transaction ends. It is safe for virtual tables.
 _UNMARK = "PRAGMA defer_foreign_keys = OFF"
 KEYS_OFF = Chain(
     f"; {_UNMARK}; BEGIN IMMEDIATE; {foreign_keys_off.ASSERT_OFF}",
@@ -91,7 +102,8 @@ KEYS_OFF = Chain(
     foreign_keys_off.TURN_OFF,
     foreign_keys_off.TURN_BACK,
 )
-# This mark is that triggers are not recursive. So they are while a statement runs, and stay so if it fails.
+# The mark is `recursive_triggers = OFF`. Recursion is on during a statement, and stays on if the
+# statement fails.
 _RECURSE, _END_RECURSION = "PRAGMA recursive_triggers = ON", "PRAGMA recursive_triggers = OFF"
 RECURSION_ON = f"{foreign_keys_off.AS_WRITE}; {_RECURSE}"
 RECURSION_OFF = f"{foreign_keys_off.AS_WRITE}; {_END_RECURSION}"
@@ -108,7 +120,8 @@ _RECURSIVE_KEYS_OFF = _RECURSIVE._replace(
 )
 _END_LEGACY_ALTER = "PRAGMA legacy_alter_table = OFF"
 LEGACY_ALTER_OFF = f"{foreign_keys_off.AS_WRITE}; {_END_LEGACY_ALTER}"
-# This mark is a setting that has no effect without a shared cache. Unlike a savepoint, it preserves row counts.
+# The mark is `read_uncommitted`, which has no effect without a shared cache. Unlike a savepoint, it
+# preserves row counts.
 _CLEAR_FLAG = "PRAGMA read_uncommitted = OFF"
 _FLAGGED = Chain(
     f"; {_CLEAR_FLAG}; BEGIN IMMEDIATE",
@@ -118,12 +131,15 @@ _FLAGGED = Chain(
 
 
 def as_legacy_alter(sql: str) -> str:
-    """Wrap an ALTER TABLE in `legacy_alter_table`. The request must have LEGACY_ALTER among its PRAGMAs."""
+    """Wrap an ALTER TABLE in `legacy_alter_table`.
+
+    The request's PRAGMAs must include LEGACY_ALTER, which resets the setting after a failure.
+    """
     return f"PRAGMA {LEGACY_ALTER}; {sql}; {_END_LEGACY_ALTER}"
 
 
 def chain_of(endpoint: Endpoint) -> Chain | None:
-    """Return the chain that gives a transaction the settings of an endpoint; None if it has none."""
+    """Return the chain that applies the endpoint's PRAGMAs, or None if it has no PRAGMAs."""
     if not (pragmas := endpoint.pragmas):
         return None
     if RECURSIVE_TRIGGERS in pragmas:
@@ -136,6 +152,6 @@ def chain_of(endpoint: Endpoint) -> Chain | None:
 
 
 def until_error(results: list[WireResult]) -> list[WireResult]:
-    """Return the results at which one of rqlite's transactions would have ended."""
+    """Truncate `results` after the first error, as rqlite does in a transaction."""
     ends = (count for count, each in enumerate(results, 1) if each.error is not None)
     return results[: next(ends, None)]

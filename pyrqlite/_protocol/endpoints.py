@@ -1,8 +1,8 @@
-"""The endpoints of rqlite that take SQL, with their URL parameters.
+"""rqlite's SQL endpoints and their URL parameters.
 
-An `Endpoint` is a hashable description of how the server has to run statements. Its defaults differ from
-rqlite's on purpose: otherwise the server would parse and rewrite each statement, which damages some, and would
-return blobs as base64, which looks like text.
+An `Endpoint` is a hashable description of how the server should run statements. Its defaults
+deliberately differ from rqlite's. By default, the server rewrites statements, sometimes
+incorrectly, and returns blobs as base64 strings that are indistinguishable from text.
 """
 
 from __future__ import annotations
@@ -15,43 +15,44 @@ from typing import NamedTuple
 Pragmas = frozenset[str]
 NO_PRAGMAS: Pragmas = frozenset()
 FOREIGN_KEYS_OFF, RECURSIVE_TRIGGERS = "foreign_keys = OFF", "recursive_triggers = ON"
-# Each ALTER TABLE that needs this one sets it for itself. The request resets it in case that statement fails.
+# Set by each ALTER TABLE that needs it. The request also resets it, in case that statement fails.
 LEGACY_ALTER = "legacy_alter_table = ON"
 
 
 class Endpoint(NamedTuple):
-    """Where statements are sent, and how the server has to run them."""
+    """A request path and the options that control how the server runs the statements."""
 
     path: str
     # Only RETURNING and EXPLAIN need the server's parser, which fails for some statements.
     is_parsed: bool = False
-    # All statements are applied or none, and all see one snapshot.
+    # Run all statements atomically, in a single snapshot.
     is_transaction: bool = False
     # The read consistency, in lower case.
     level: str | None = None
-    # How long ago a node must have heard from the leader, as a duration of Go.
+    # Maximum time since the node last heard from the leader, as a Go duration string.
     freshness: str | None = None
-    # The data itself must be so fresh.
+    # Apply `freshness` to the age of the data as well.
     is_strict: bool = False
-    # The server answers at once, without results, and applies the statements later.
+    # The server responds immediately, without results, and applies the statements later.
     is_queued: bool = False
-    # The server answers a queued write only when that is applied.
+    # Delay the response to a queued write until the write has been applied.
     waits: bool = False
-    # These are no parameters of the URL: see `chained_transactions.py`.
+    # Applied through SQL rather than URL parameters; see `chained_transactions.py`.
     pragmas: Pragmas = NO_PRAGMAS
 
 
 def parameters_of(endpoint: Endpoint) -> Mapping[str, str | bool]:
-    """Return the fields that are set, by the names that they have in a URL."""
+    """Return the URL query parameters for an endpoint."""
     fields: dict[str, str | bool | None] = {
         "blob_array": True,
-        # The server's own replacement of clocks and random numbers damages statements, so the driver does that.
+        # The server's rewriter corrupts some statements, so the driver replaces time and random
+        # functions itself.
         "norwrandom": True,
         "norwtime": True,
         "noparse": not endpoint.is_parsed,
         "transaction": endpoint.is_transaction,
         "level": endpoint.level,
-        # The default is 10 s. After this time the driver reads at the level strong.
+        # The default is 10 s. After a timeout, the driver retries at level `strong`.
         "linearizable_timeout": "500ms" if endpoint.level == "linearizable" else None,
         "freshness": endpoint.freshness,
         "freshness_strict": endpoint.is_strict,
@@ -63,7 +64,7 @@ def parameters_of(endpoint: Endpoint) -> Mapping[str, str | bool]:
 
 @lru_cache(64)
 def as_transaction(endpoint: Endpoint) -> Endpoint:
-    """Return the endpoint with `is_transaction`."""
+    """Return a copy of `endpoint` with `is_transaction` set."""
     return endpoint._replace(is_transaction=True)
 
 
@@ -76,5 +77,5 @@ def query_endpoint(level: str, is_transaction: bool) -> Endpoint:
 EXECUTE = Endpoint("/db/execute")
 EXECUTE_RETURNING = Endpoint("/db/execute", is_parsed=True)
 QUERY = Endpoint("/db/query")
-# Reads and writes together.
+# Accepts both reads and writes.
 REQUEST = Endpoint("/db/request", is_parsed=True, is_transaction=True)

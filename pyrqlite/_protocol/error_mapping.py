@@ -1,8 +1,8 @@
-"""Map the server's error texts and HTTP statuses to PEP 249's exceptions.
+"""Map the server's error messages and HTTP statuses to PEP 249 exceptions.
 
-rqlite sends SQLite's messages without their result codes. Without these patterns, a program could not catch a
-violated constraint as IntegrityError, or read `sqlite_errorcode`. To classify another message, add to `_RULES`.
-That also affects retries: `is_sqlite_error` tells `_cluster/retry_decision.py` that nothing was applied.
+rqlite sends SQLite's messages without result codes, so the exception class and `sqlite_errorcode`
+are inferred from the message. To classify another message, add it to `_RULES`. This also affects
+retries: `_cluster/retry_decision.py` uses `is_sqlite_error` to conclude that nothing was applied.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ MATH_FUNCTIONS = frozenset(_MATH.split("|"))
 
 _EXTENSION_HAS_IT = "start rqlited with -extensions-path and an extension that has it"
 
-# The first that matches counts. Codes: https://www.sqlite.org/rescode.html
+# The first matching rule wins. Codes: https://www.sqlite.org/rescode.html
 _RULES = (
     _ErrorRule(
         r"UNIQUE constraint failed: ", errors.IntegrityError, "SQLITE_CONSTRAINT_UNIQUE", 2067
@@ -123,12 +123,15 @@ _FAILED_CONVERSION = re.compile(r"JSON path[^']*'(cannot convert .*)'", re.DOTAL
 
 
 def refuse_with(message: str) -> str:
-    """Return an SQL expression that fails its statement with NotSupportedError. `message` has no quotes."""
+    """Return an SQL expression that raises NotSupportedError. `message` must not contain quotes."""
     return fail_with(f"pyrqlite refuses: {message}")
 
 
 def statement_error(text: str, *, is_of_server: bool = True) -> errors.DatabaseError:
-    """Return the error of one statement: OperationalError if no rule matches, as in `sqlite3`."""
+    """Return the exception for a statement's error message.
+
+    As in `sqlite3`, the default is OperationalError.
+    """
     if refusal := _REFUSAL.search(text):
         return errors.NotSupportedError(refusal[1])
     if conversion := _FAILED_CONVERSION.search(text):
@@ -152,7 +155,7 @@ def statement_error(text: str, *, is_of_server: bool = True) -> errors.DatabaseE
     return error
 
 
-# How SQLite's usual messages begin. Unlike the rules, this must not match what a trigger may say.
+# Prefixes of common SQLite messages. Stricter than `_RULES`, to avoid matching RAISE() messages.
 _BUILT_IN = re.compile(
     r"([A-Z ]+ |rtree )?constraint failed|cannot store \w+ value|datatype mismatch|string or blob too big|"
     r'near "|incomplete input|unrecognized token|no such (table|column|function|collation sequence|module): |'
@@ -163,12 +166,12 @@ _BUILT_IN = re.compile(
 
 
 def is_built_in_message(text: str) -> bool:
-    """Return whether this is a well-known message of SQLite itself."""
+    """Return whether `text` is a known SQLite message, as opposed to a trigger's message."""
     return _BUILT_IN.match(text) is not None
 
 
 def trigger_error(text: str) -> errors.IntegrityError:
-    """Return the error of a RAISE with this message."""
+    """Return the exception for a trigger's RAISE() with this message."""
     error = errors.IntegrityError(text)
     error.sqlite_errorname, error.sqlite_errorcode = "SQLITE_CONSTRAINT_TRIGGER", 1811
     return error
@@ -185,7 +188,7 @@ _STATUS_ADVICE = {
 }
 
 
-# What rqlite's credential file calls the permissions that each path needs.
+# The permissions that each path requires, as named in rqlite's credential file.
 _PERMISSIONS = {
     "/db/execute": "execute",
     "/db/query": "query",
@@ -222,7 +225,7 @@ def _access_denied(said: str, node: str, path: str) -> errors.AccessDeniedError:
 
 
 def http_error(status: int, body: str, node: str, path: str = "") -> errors.DatabaseError:
-    """Return the error for an answer whose status is not a success; `path` is that of the request."""
+    """Return the exception for an HTTP error response to a request for `path`."""
     said = body.strip()
     error: errors.DatabaseError
     if status == 500 and "unsupported value" in said:
@@ -248,18 +251,21 @@ def http_error(status: int, body: str, node: str, path: str = "") -> errors.Data
 
 
 def is_disk_error(text: str | None) -> bool:
-    """Return whether a node reports a full or failing disk. Other nodes may have applied the same request."""
+    """Return whether `text` reports a full or failing disk.
+
+    Other nodes may still have applied the request.
+    """
     return text is not None and text.startswith(("database or disk is full", "disk I/O error"))
 
 
 def is_sqlite_error(text: str) -> bool:
-    """Return whether the error of a whole call comes from SQLite, which has then applied nothing on that node."""
+    """Return whether a request-level error came from SQLite, meaning the node applied nothing."""
     known = type(statement_error(text)) is not errors.OperationalError
     return known or is_disk_error(text) or text.startswith(("cannot ", "database "))
 
 
 def request_error(text: str, node: str) -> errors.DatabaseError:
-    """Return the error of a whole call that applied nothing. The server reports it with status 200."""
+    """Return the exception for a request-level error that the server reported with status 200."""
     error = statement_error(text)
     if not is_sqlite_error(text):
         error = errors.OperationalError(f"{node} said: {text}")

@@ -1,11 +1,11 @@
-"""The messages of rqlite's API: statements as JSON, and their results.
+"""Encode statements as JSON for rqlite, and decode their results.
 
-JSON is written and read by orjson if it is installed, otherwise by the standard library. Both give the same values.
-`dumps` raises UnicodeEncodeError for texts with lone surrogates.
+A *wire statement* is one element of a request's JSON array: either an SQL string, or a list of the
+SQL string and its parameters. JSON has no blob type, and the server writes whole-number REAL values
+as integers; `wire_statement` and `decode_rows` convert these values.
 
-JSON has no blobs, and the server writes a REAL without a fraction like an integer. Without `wire_statement` and
-`decode_rows`, such values could not be sent, or would come back with the wrong type. An *item* is one element of a
-request's list: an SQL text, or a list of the text and its values.
+orjson is used if installed, and the standard library otherwise. Both produce the same values.
+`dumps` raises UnicodeEncodeError for strings with lone surrogates.
 """
 
 from __future__ import annotations
@@ -33,7 +33,11 @@ _BLOB_LITERAL = re.compile(r"x'(?:[0-9a-f]{2})*'")
 
 
 def wire_statement(text: str, values: Sequence[Value] = ()) -> WireStatement:
-    """Return a statement and its values as a part of a request's body."""
+    """Encode SQL text and its parameters as an element of a request body.
+
+    >>> wire_statement("INSERT INTO file VALUES (?, ?)", [1, b"hi"])
+    ['INSERT INTO file VALUES (?, ?)', 1, "x'6869'"]
+    """
     if not values:
         return text
     for value in values:
@@ -46,7 +50,7 @@ def wire_statement(text: str, values: Sequence[Value] = ()) -> WireStatement:
 
 
 def parts_of(statement: WireStatement) -> tuple[str, list[Value]]:
-    """Return the text and the values that the server finds in an `wire_statement`."""
+    """Decode a wire statement into SQL text and parameters, as the server would."""
     text, *values = [statement] if isinstance(statement, str) else statement
     return text, [
         bytes.fromhex(each[2:-1]) if type(each) is str and _BLOB_LITERAL.fullmatch(each) else each
@@ -55,15 +59,15 @@ def parts_of(statement: WireStatement) -> tuple[str, list[Value]]:
 
 
 def _blob_literal(value: bytes) -> str:
-    # The server takes such a text for a blob. An array of integers, its other form, is twice as large.
+    # The server reads this string as a blob. The alternative, an integer array, is twice as large.
     return f"x'{value.hex()}'"
 
 
-# Answers
+# Responses
 
 
 class _NewList:
-    """The default of an attribute: an empty list for each instance that asks."""
+    """A descriptor that lazily creates an empty list as each instance's default value."""
 
     def __set_name__(self, owner: type, name: str) -> None:
         self._name = name
@@ -74,13 +78,14 @@ class _NewList:
 
 @dataclass(init=False)
 class WireResult:
-    """The server's result of one statement.
+    """The server's result for one statement.
 
-    `columns` is None if the statement returns no rows. `types` are the declared types in lower case; for columns
-    without one the server guesses from the first row, or leaves them empty.
+    `columns` is None if the statement has no result set. `types` holds the declared column types in
+    lower case. If a column has no declared type, the server infers it from the first row or leaves
+    it empty.
     """
 
-    # The fields are named as in the server's JSON. It omits empty ones, so each needs a default.
+    # Field names match the server's JSON, which omits empty fields, so each needs a default.
     columns: list[str] | None = None
     types: list[str] = cast("Any", _NewList())
     values: list[list[Any]] = cast("Any", _NewList())
@@ -101,7 +106,7 @@ class WireResult:
         self.last_insert_id, self.rows_affected, self.error = last_insert_id, rows_affected, error
 
     def check(self) -> WireResult:
-        """Return the result; raise the statement's error if there is one."""
+        """Raise the statement's error, if any. Otherwise return `self`."""
         if self.error is not None:
             raise statement_error(self.error)
         return self
@@ -109,11 +114,11 @@ class WireResult:
 
 @dataclass(slots=True)
 class BatchResult:
-    """The answer to a request. `error` says that the whole call failed: the server reports that with status 200."""
+    """The results of one request. `error` is a request-level failure reported with status 200."""
 
     results: list[WireResult]
     error: str | None = None
-    # What tells the server that has run the statements from the others; None if that is not known.
+    # Identifies the server that ran the statements; None if unknown.
     server: Hashable | None = None
 
 
@@ -121,12 +126,15 @@ _new = object.__new__
 
 
 def parse_batch_result(body: bytes) -> BatchResult:
-    """Parse the answer of `/db/execute`, `/db/query` or `/db/request`; raise InternalError for anything else."""
+    """Parse a response from `/db/execute`, `/db/query` or `/db/request`.
+
+    Raises InternalError if the body is not a valid rqlite response.
+    """
     try:
         data = loads(body)
         results = []
         for each in data["results"]:
-            # A commit has dozens of results, and most are not read. So their fields are not copied.
+            # Avoid copying fields: a commit has dozens of results, and most are never read.
             result = _new(WireResult)
             result.__dict__ = each
             results.append(result)
@@ -139,7 +147,7 @@ def parse_batch_result(body: bytes) -> BatchResult:
 
 
 def decode_rows(result: WireResult) -> Rows:
-    """Return the rows of a result in the server's own form, as exact as it allows."""
+    """Decode rows from rqlite's native JSON encoding, restoring types where possible."""
     real = [kind in ("real", "float", "double") for kind in result.types]
     return [
         tuple(_decode(value, is_real) for value, is_real in zip(row, real, strict=True))
@@ -188,7 +196,7 @@ def _fast_dumps(value: Any) -> bytes:
     try:
         return orjson.dumps(value)
     except TypeError:
-        # For lone surrogates and values that JSON cannot hold, the standard library has better errors.
+        # The standard library raises clearer errors for surrogates and unserializable values.
         return _std_dumps(value)
 
 
@@ -196,7 +204,7 @@ def _fast_loads(data: bytes | str) -> Any:
     try:
         return orjson.loads(data)
     except orjson.JSONDecodeError:
-        return _std_loads(data)  # which reads 9.0e+999, SQLite's infinity
+        return _std_loads(data)  # unlike orjson, accepts 9.0e+999 (SQLite's infinity)
 
 
 dumps = _std_dumps if orjson is None else _fast_dumps

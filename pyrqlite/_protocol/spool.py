@@ -1,8 +1,9 @@
-"""Keep the long texts of a large response in a temporary file while it arrives.
+"""Spool the long strings in a large response to a temporary file as they arrive.
 
-Without this, a large result would have to fit into memory, as bytes and again as parsed JSON. A packed query
-(`_plan/packing/packed_query.py`) returns each column as one text. Streaming JSON parsers keep each text in
-memory, so they do not help. `Spool` leaves an *outline*: the same JSON, with a file position for each long text.
+Otherwise a large result would have to fit in memory twice, as bytes and as parsed JSON. A streaming
+JSON parser would not help, because it holds each string in memory, and a packed query
+(`_plan/packing/packed_query.py`) returns a whole column as one string. `Spool` produces an
+*outline*: the same JSON, with each long string replaced by its file position.
 """
 
 from __future__ import annotations
@@ -18,24 +19,27 @@ from pyrqlite._fork_safety import cached_property, fork_barrier, with_lock
 from pyrqlite._protocol.messages import WireResult, WireStatement, loads
 from pyrqlite.errors import OperationalError
 
-# In bytes: a smaller answer stays in memory, and so does a shorter text of a larger one.
+# Thresholds in bytes. Smaller responses and shorter strings stay in memory.
 _LARGE_RESPONSE = 1 << 20
 _LONG_TEXT = 1 << 10
-# So many bytes of a text are decoded at a time.
+# The number of bytes decoded at a time.
 _CHUNK_SIZE = 1 << 15
-# U+FFFD, as JSON may write it.
+# The JSON encodings of U+FFFD.
 _REPLACEMENTS = (b"\\ufffd", "\ufffd".encode())
 
 
 class SpooledStatement(list[Any]):
-    """A statement and its values, whose result may have a `LongString` in place of a text."""
+    """A wire statement whose result may contain `LongString` objects in place of strings."""
 
     def __init__(self, wire_statement: WireStatement) -> None:
         super().__init__([wire_statement] if isinstance(wire_statement, str) else wire_statement)
 
 
 class ScratchFile:
-    """A temporary file that is deleted with its last reference. All its errors are OperationalError."""
+    """A temporary file that is deleted when garbage collected.
+
+    I/O errors are raised as OperationalError.
+    """
 
     _lock: Any
 
@@ -50,7 +54,7 @@ class ScratchFile:
         weakref.finalize(self, self._file.close)
 
     def append(self, data: bytes) -> range:
-        """Write bytes at the end, and return where they are."""
+        """Append `data` and return its byte range in the file."""
         with self._in_use():
             start = self.size = self._file.seek(0, os.SEEK_END)
             while self.size - start < len(data):
@@ -58,7 +62,7 @@ class ScratchFile:
             return range(start, self.size)
 
     def read(self, span: range) -> bytes:
-        """Return the bytes at these places."""
+        """Read a byte range."""
         with self._in_use():
             self._file.seek(span.start)
             return self._file.read(len(span))
@@ -80,16 +84,16 @@ class LongString:
 
     file: ScratchFile
     span: range
-    may_have_replacement: bool  # the character U+FFFD
+    may_have_replacement: bool  # whether the string may contain U+FFFD
 
     def __len__(self) -> int:
         return len(self.span)
 
     def chunks(self) -> Iterator[str]:
-        """Yield the text in pieces."""
+        """Yield the decoded string in chunks."""
         waiting: list[bytes] = []
         for start in range(0, len(self.span), _CHUNK_SIZE):
-            # A comma is never a part of an escape or of another character.
+            # Split at a comma, which is never part of an escape sequence or multibyte character.
             head, comma, tail = self.file.read(self.span[start : start + _CHUNK_SIZE]).rpartition(
                 b","
             )
@@ -101,7 +105,7 @@ class LongString:
 
 
 class Spool:
-    """Takes an answer as a `Download`. In its `outline`, each long text is an object that says where it is."""
+    """A `Download` target that replaces long JSON strings with references to a temporary file."""
 
     def __init__(self) -> None:
         self.begin(None)
@@ -111,11 +115,11 @@ class Spool:
         return ScratchFile()
 
     def begin(self, length: int | None) -> None:
-        """Start, or start again with the answer of another node."""
+        """Reset the spool for a new response, such as a retry on another node."""
         self.size = 0
         self._unread: list[bytes] = []
         self._outline = bytearray()
-        # Where the open string begins in the file.
+        # The file offset of the string currently being read, if any.
         self._start: int | None = None
         self._is_in_values = False
         self._last_bytes = b""
@@ -123,22 +127,22 @@ class Spool:
         self._error: OperationalError | None = None
 
     def write(self, chunk: bytes, /) -> None:
-        """Take the next bytes."""
+        """Consume the next chunk of the response."""
         if self._error is not None:
             return
         self.size += len(chunk)
         self._unread.append(chunk)
         if self.size > _LARGE_RESPONSE:
             data = b"".join(self._unread)
-            complete = data.rstrip(b"\\")  # an escape may go on in the next piece
+            complete = data.rstrip(b"\\")  # an escape may continue in the next chunk
             self._unread = [data[len(complete) :]]
             try:
                 self._split(complete)
             except OperationalError as error:
-                self._error = error  # a transport would take it for the node's
+                self._error = error  # raised later, or the transport would blame the node
 
     def _split(self, data: bytes) -> None:
-        """Add bytes to the file, and those that are not in a long text to the outline."""
+        """Append `data` to the file, and copy everything except long strings to the outline."""
         offset = self._file.append(data).start
         joined = self._last_bytes + data
         self._has_replacement |= any(each in joined for each in _REPLACEMENTS)
@@ -166,7 +170,10 @@ class Spool:
         return b'"%b"' % self._file.read(span)
 
     def outline(self) -> bytes:
-        """Return the answer without its long texts. Raises OperationalError if the file could not take them."""
+        """Return the response with long strings replaced by file positions.
+
+        Raises OperationalError if writing to the temporary file failed.
+        """
         if self._error is not None:
             raise self._error
         return b"".join([self._outline, *self._unread])
@@ -174,7 +181,10 @@ class Spool:
     def restore(
         self, wire_statements: Sequence[WireStatement], results: Sequence[WireResult]
     ) -> None:
-        """Put the long texts into the results of the outline: as a `LongString` for each `SpooledStatement`."""
+        """Replace the file positions in `results` with the strings they refer to.
+
+        Results of a `SpooledStatement` get lazy `LongString` objects instead.
+        """
         for wire_statement, result in zip(wire_statements, results, strict=False):
             for row in result.values:
                 for place, value in enumerate(row):

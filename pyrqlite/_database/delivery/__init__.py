@@ -1,9 +1,9 @@
-"""Send a request of writes exactly once, or as a dry run.
+"""Send writes exactly once, or as a dry run.
 
-exactly_once     repeats a write whose answer was lost, with an idempotency key
-write_request    puts the driver's statements around those of a write
-dry_run          runs statements on the leader, and rolls them back
-database_name    keeps two database names from sharing one cluster
-retry_guard      keeps a retry helper from repeating a committed write
-request_builder  finds the result of each statement of a request
+exactly_once     retries a write after a lost response, using an idempotency key
+write_request    wraps a write in the driver's bookkeeping statements
+dry_run          runs statements on the leader and rolls them back
+database_name    prevents two database names from sharing one cluster
+retry_guard      prevents a retry helper from repeating a committed write
+request_builder  tracks the result index of each statement in a request
 """

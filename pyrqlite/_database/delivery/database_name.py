@@ -1,7 +1,8 @@
-"""The name of the database. A cluster has one database, so two names must not look like two databases.
+"""Prevent applications from using one cluster under two database names.
 
-The name is a row of the version table. Each write with a name stores it, or fails if another one is there. Both
-happen in the write's own entry of the log, so of two names only one wins.
+A cluster holds a single database, whose name is stored in the version table. Every write from a
+named connection stores the name, or fails if a different name is already stored. This happens in
+the write's own Raft entry, so only one of two competing names can win.
 """
 
 from __future__ import annotations
@@ -31,7 +32,7 @@ _RECORD = one_line(f"""
 """)
 _OTHER = re.compile(rf"'{_PREFIX}([\w-]+)'")
 FORGET = f"DELETE FROM {VERSIONS} WHERE {_IS_NAME}"
-# Reads and queued writes cannot assert the name. They rely on a check that is at most this old.
+# Reads and queued writes cannot assert the name, so they rely on a check cached for this long.
 TRUSTED_SECONDS = 60.0
 _CUT_OFF_SECONDS = 1.0
 
@@ -47,46 +48,46 @@ def _other_name(session: Session, recorded: str) -> ProgrammingError:
 
 
 def record(session: Session) -> list[WireStatement]:
-    """Return the statement that records the name of the connection, if it has one. It fails for another name."""
+    """Return SQL that stores the connection's database name, if any, and fails on a mismatch."""
     name = session.options.name
     return [] if name is None else [[_RECORD, _PREFIX + name]]
 
 
 def raise_other_name(session: Session, results: Sequence[WireResult]) -> None:
-    """Raise ProgrammingError if one of these results is the failure of `record`."""
+    """Raise ProgrammingError if the results show that `record` found a different name."""
     for result in results:
         if found := _OTHER.search(result.error or ""):
             raise _other_name(session, found[1])
 
 
 def needs_check(session: Session) -> bool:
-    """Return whether the connection has a name that this process has not compared recently."""
+    """Return whether the connection has a database name that was not verified recently."""
     name = session.options.name
     return name is not None and session.database.checked_names.get(name, 0.0) <= _monotonic.now()
 
 
 def check(session: Session) -> Flow[None]:
-    """Raise ProgrammingError if the database has another name, so that a program does not read the wrong data."""
+    """Raise ProgrammingError if the stored database name differs from the connection's."""
     name, timeout = session.options.name, session.options.timeout
     if (
         session.database.replica
         and (yield from session.database.replica.offline_schema(session)) is not None
     ):
-        # The replica answers, and each write asserts the name.
+        # Reads are served offline from the replica, and writes assert the name themselves.
         session.database.checked_names[name] = _monotonic.now() + _CUT_OFF_SECONDS
         return
     try:
-        # Any node answers, so that reads at the level none need no leader.
+        # Query any node, so that reads at level `none` work without a leader.
         endpoint = QUERY._replace(level="none")
         batch_result = yield from send_statements(
             session, endpoint, [_FIND], timeout, RequestKind.ANY_NODE
         )
-        if _other_in(batch_result.results[0], name):  # this node may not have the last load yet
+        if _other_in(batch_result.results[0], name):  # the node may lag behind a restore
             batch_result = yield from send_query(session, [_FIND])
             if recorded := _other_in(batch_result.results[0], name):
                 raise _other_name(session, recorded)
     except AccessDeniedError:
-        pass  # a user who may only write: each write asserts the name
+        pass  # a write-only user; every write asserts the name anyway
     session.database.checked_names[name] = _monotonic.now() + TRUSTED_SECONDS
 
 

@@ -1,7 +1,8 @@
-"""Dry runs: run statements on the leader for their results, and roll them back in the same request.
+"""Dry runs: execute statements on the leader and roll them back in the same request.
 
-rqlite keeps no transaction open between requests, so this is how the server can show the effect of uncommitted
-writes. The request ends with a statement that always fails, or with a ROLLBACK. Each dry run takes a Raft entry.
+rqlite cannot keep a transaction open between requests, so a dry run is the only way to see the
+effect of uncommitted writes on the server. The request ends with a ROLLBACK or with a statement
+that always fails. Each dry run costs one Raft entry.
 """
 
 from __future__ import annotations
@@ -38,21 +39,21 @@ from pyrqlite._transport.sans_io import Flow
 from pyrqlite.errors import InternalError
 
 _ABORT = "pyrqlite:abort"
-# If a transaction changes more than SQLite's cache holds, the pages go to the WAL file, and stay there after the
-# rollback. rqlite makes no snapshot of such a file, so that the file and the Raft log grow. So up to 16,384 pages
-# (64 MB) stay in memory.
+# Pages that overflow SQLite's cache spill to the WAL file and remain there after a rollback. rqlite
+# does not snapshot a WAL in that state, so the WAL and the Raft log keep growing. To avoid this,
+# keep up to 16,384 pages (64 MB) in memory.
 _KEEP_IN_MEMORY = "PRAGMA cache_spill = 16384"
 
 
 class DryRun(NamedTuple):
-    """The clock of the version table, and the results up to the statement at which the dry run has ended."""
+    """The version clock at the start of a dry run, and the results of the statements that ran."""
 
-    clock: WireResult  # of CLOCK, before the statements
+    clock: WireResult  # result of the CLOCK query
     results: Sequence[WireResult]
 
     @property
     def time(self) -> int:
-        """The time of the version table before the statements."""
+        """The value of the version clock before the statements ran."""
         return time_in(self.clock)
 
 
@@ -63,10 +64,11 @@ def dry_run(
     pragmas: Pragmas = NO_PRAGMAS,
     ends_at_error: bool = True,
 ) -> Flow[DryRun]:
-    """Run `wire_statements` on the leader, with these PRAGMAs, and roll them back.
+    """Run `wire_statements` on the leader with `pragmas` in effect, and roll them back.
 
-    With `ends_at_error`, the results stop at the first statement that fails; its error is in its result. Raises
-    InternalError if the answer does not show that the request was aborted.
+    If `ends_at_error` is true, the results end with the first failed statement. Its error is
+    returned in the result, not raised. Raises InternalError if the response does not confirm the
+    rollback.
     """
     endpoint = REQUEST._replace(pragmas=pragmas)
     return retry_missing_table(
@@ -80,7 +82,7 @@ def _dry_run(
     endpoint: Endpoint,
     ends_at_error: bool,
 ) -> Flow[DryRun]:
-    # rqlite's own transactions end at an error, so they cannot undo a setting.
+    # A transaction managed by rqlite stops at the first error, so it could not reset a PRAGMA.
     has_own_begin = bool(endpoint.pragmas) or not ends_at_error
     is_parsed = any(_text(each).startswith(PREAMBLE) for each in wire_statements)
     request = SqlRequest()
@@ -107,7 +109,7 @@ def _dry_run(
         )
     if len(results) <= own.start:
         results[-1].check()
-    for result in filter(lacks_version_table, results):  # a write with RETURNING needs it too
+    for result in filter(lacks_version_table, results):  # RETURNING also uses the table
         result.check()
     found = DryRun(results[clock].check(), results[own])
     session.database.clock.record(found.time)
@@ -117,9 +119,10 @@ def _dry_run(
 def _send_with_own_begin(
     session: Session, wire_statements: Sequence[WireStatement], endpoint: Endpoint
 ) -> Flow[list[WireResult]]:
-    """Return the results of all statements, also of those after an error."""
+    """Run the statements in an explicit transaction, continuing after errors."""
     if LEGACY_ALTER in endpoint.pragmas:
-        # A failed ALTER TABLE leaves the setting on, which must affect neither the next item nor other clients.
+        # A failed ALTER TABLE leaves the PRAGMA on. Reset it so that it cannot affect the next
+        # statement or other clients.
         with_resets = [
             each for statement in wire_statements for each in (statement, LEGACY_ALTER_OFF)
         ]
@@ -131,7 +134,7 @@ def _send_with_own_begin(
         sent = [*foreign_keys_off.in_transaction(wire_statements), "ROLLBACK"]
     if RECURSIVE_TRIGGERS in endpoint.pragmas:
         sent = [RECURSION_ON, *sent, RECURSION_OFF]
-    # The embedded server refuses the PRAGMA, which must not end the dry run.
+    # Ignore the first result: the embedded server rejects the cache_spill PRAGMA.
     _, *results = (yield from send_repeatable(session, [_KEEP_IN_MEMORY, *sent], endpoint)).results
     if RECURSIVE_TRIGGERS in endpoint.pragmas:
         turned_on, *results, _ = results
@@ -142,17 +145,21 @@ def _send_with_own_begin(
 
 
 def _keep_from_rewriter(statement: WireStatement) -> WireStatement:
-    """Return a statement in a form that rqlite runs as it is, although a RETURNING needs its parser.
+    """Hide a statement from rqlite's SQL rewriter in a request that has parsing enabled.
 
-    Before 10.2.7, `norwrandom` turns the rewriter of this endpoint on, so a dry run could differ from its commit.
-    The rewriter gives up at an empty statement, which SQLite skips. It never changes a PRAGMA.
+    RETURNING requires the server's parser. Before rqlite 10.2.7, `norwrandom` enables the rewriter
+    on this endpoint, so a dry run could differ from its commit. A leading empty statement stops the
+    rewriter, and SQLite ignores it. PRAGMAs are never rewritten.
+
+    >>> _keep_from_rewriter("DELETE FROM job")
+    ';DELETE FROM job'
     """
     text = _text(statement)
     if text.startswith(PREAMBLE) or is_pragma(text):
         return statement
     if isinstance(statement, str):
         return f";{text}"
-    return type(statement)([f";{text}", *statement[1:]])  # it may be a SpooledStatement
+    return type(statement)([f";{text}", *statement[1:]])  # preserves SpooledStatement
 
 
 def _text(statement: WireStatement) -> str:

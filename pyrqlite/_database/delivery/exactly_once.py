@@ -1,26 +1,24 @@
-"""Send writes, so that each is applied once or not at all.
+"""Send writes so that each is applied exactly once or not at all.
 
-What the driver repeats, beyond a single request (which `_cluster/failover.py` sends to other nodes):
+`_cluster/failover.py` retries a single request on other nodes. On top of that, the driver handles
+these failures:
 
-    what happened                  how the driver learns it     what it does                      how often
-    the answer to a write is lost  no answer, bad gateway       with `exactly_once`: sends it     for 10 seconds
-                                                                again with its key
-                                                                else: OutcomeUnknownError         never
-    the leader's disk is full      disk is full, I/O error      OutcomeUnknownError               never
-    a driver's table is missing    no such table                creates it, sends again           once
-    the database is locked         LockedError                  takes a ticket, sends again       for `lock_timeout`
-    the schema is newer            VersionConflict                   loads it, prepares again          49 times
-    a table or column is missing   no such table, column        the same: the schema may be old   once
-    a reserved row key is taken    KeyTakenError                reserves others, prepares again   49 times
-    a commit meets newer data      VersionConflict                   validates again, commits again    29 times
+    failure                  symptom                   action                     retries
+    lost response            no response, bad gateway  resend with the same key   for 10 seconds
+    same, no `exactly_once`  no response, bad gateway  OutcomeUnknownError        none
+    leader's disk is full    disk is full, I/O error   OutcomeUnknownError        none
+    missing system table     no such table             create it, resend          1
+    database is locked       LockedError               wait for the lock, resend  `lock_timeout`
+    schema has changed       VersionConflict           reload schema, prepare     49
+    missing table or column  no such table, column     reload schema, prepare     1
+    reserved row key in use  KeyTakenError             reserve new keys, prepare  49
+    read set has changed     VersionConflict           revalidate, commit again   29
 
-The cases from "the database is locked" on are retried by the callers: `_database/writes/autocommit.py`, and the
-writes and the commit of a transaction.
+The last five are retried by the callers: `_database/writes/autocommit.py` and `_transaction`.
 
-The request of a write stores its idempotency key in a system table (`system_tables/idempotency_keys.py`). If it
-arrives twice, the second one fails.
-A delayed request may even arrive after a retry that failed. So if an answer
-was lost, the driver reports a failure only after it has made the key invalid, by storing it alone.
+Each write stores an idempotency key in a system table (`system_tables/idempotency_keys.py`), so a
+duplicate request fails. The original request may be delayed and arrive after a failed retry. After
+a lost response, the driver therefore invalidates the key before it reports a failure.
 """
 
 from __future__ import annotations
@@ -85,14 +83,15 @@ from pyrqlite.errors import (
 from pyrqlite.events import record_retry
 
 T = TypeVar("T")
-# Of one attempt: the results of its statements, or what has ended it.
+# The outcome of one attempt: the statement results, or the exception that ended it.
 _Outcome = list[WireResult] | Error | Interrupted | UnicodeEncodeError
 
-# How often a write is prepared at most. SQLite has the same limit for a schema that keeps changing.
+# SQLite uses the same retry limit when the schema keeps changing.
 MAX_PREPARATIONS = 50
-# The time to notice a frozen node. If an attempt has waited longer, it was slow before the fault.
+# The time needed to detect a frozen node. Any longer wait is assumed to predate the fault.
 _NOTICE_SECONDS = 5.0
-# The least time for an attempt, even after the deadline: a cluster that has just answered can tell the outcome.
+# Minimum timeout per attempt, even past the deadline: a cluster that has just recovered can still
+# report the outcome.
 _LAST_ATTEMPT_SECONDS = 1.0
 _SEQUENCES = ConflictRange.whole_table("sqlite_sequence")
 
@@ -106,18 +105,23 @@ def send_write(
     form: WriteForm,
     ticket_id: int | None = None,
 ) -> Flow[BatchResult]:
-    """Send a write with its version bumps (from `checked_version_bumps`). Return a result per statement.
+    """Send a write and its version bumps, and return one result per statement.
 
-    If the answer was lost and the write was applied, the results have only the counts of a single statement (the
-    rowid only if it made one row), and -1 for several statements. They have rows only if the form `keeps_rows`.
+    If the write was applied but its response was lost, the results are rebuilt from the idempotency
+    key table. They then contain a row count only for a single statement (-1 otherwise), a rowid
+    only for a single inserted row, and rows only if `form.keeps_rows`.
 
-    `ticket_id` is the ticket by which the caller holds the database lock. The write releases it, and the notes must
-    not assert that the database is unlocked.
+    Args:
+        version_bumps: The statements from `checked_version_bumps`.
+        ticket_id: The caller's ticket for the database lock, which the write releases. If it is
+            given, `version_bumps` must not assert that the database is unlocked.
 
-    Raises OutcomeUnknownError if the write may have been applied; with `exactly_once` only after the last retry.
-    Raises VersionConflict if the notes find that something else was written, OldSchemaError if the definitions are
-    not
-    those of the form, LockedError if another client has locked the database.
+    Raises:
+        OutcomeUnknownError: The write may have been applied. With `exactly_once`, this is raised
+            only after the last retry.
+        VersionConflict: The version bumps detected a conflicting write.
+        OldSchemaError: The schema differs from the schema that `form` expects.
+        LockedError: Another client has locked the database.
     """
     database, is_queued = session.database, endpoint.is_queued
     keys = database.idempotency_keys
@@ -145,7 +149,7 @@ def send_write(
                 if not is_queued and outcome[-1].error is None:
                     if key is not None:
                         keys.release(key, is_applied=True)
-                    record_commit()  # no retry helper may repeat it
+                    record_commit()  # stop retry helpers from repeating the write
                     return _own_results(session, request, outcome)
             return (yield from _conclude(session, request, outcome, sent_at))
         except _MissingTableError as missing:
@@ -158,13 +162,16 @@ def send_write(
 
 
 def _prepare_tables(session: Session, is_queued: bool) -> Flow[bool]:
-    """Renew the generation of keys, or make sure of what a queued write needs. Return whether tables were made."""
+    """Renew the idempotency key generation, or prepare the database for a queued write.
+
+    Return whether the statements that create the system tables were sent.
+    """
     database = session.database
     if not is_queued:
         is_renewal = database.idempotency_keys.generation > 0 or database.has_table(GENERATION)
         yield from _create_write_tables(session, changes_schema=not is_renewal)
         return True
-    # Nobody sees an error of a queued write.
+    # Queued writes fail silently, so check their preconditions in advance.
     schema = database.schema_cache.schema
     if lacks_table := schema is not None and VERSIONS not in schema.tables:
         yield from _create_write_tables(session)
@@ -173,7 +180,7 @@ def _prepare_tables(session: Session, is_queued: bool) -> Flow[bool]:
 
 
 def _record_name(session: Session) -> Flow[None]:
-    """Record the name of the database before a queued write, which would be applied even if that failed."""
+    """Store the database name before a queued write, which a name mismatch would not abort."""
     name, recorded = session.options.name, session.database.recorded_names
     if name is not None and recorded.get(name, 0.0) <= _monotonic.now():
         wire_statements = [create(VERSIONS), *database_name.record(session)]
@@ -186,7 +193,7 @@ def _record_name(session: Session) -> Flow[None]:
 def _conclude(
     session: Session, request: WriteRequest, outcome: _Outcome, sent_at: float
 ) -> Flow[BatchResult]:
-    """Return the answer to a write whose first attempt has not shown that it is applied."""
+    """Return the result of a write whose first attempt did not confirm success."""
     try:
         batch_result = yield from _final_result(session, request, outcome, sent_at)
     except _NodeFailedError as failed:
@@ -203,9 +210,9 @@ def _conclude(
 def _final_result(
     session: Session, request: WriteRequest, outcome: _Outcome, sent_at: float
 ) -> Flow[BatchResult]:
-    """Return the answer to a write, or raise its error. A write with an idempotency key is retried if needed.
+    """Return a write's result or raise its error, retrying if it has an idempotency key.
 
-    If the write may have been applied although it raises, no retry helper may repeat it.
+    If the write may have been applied despite an exception, tell retry helpers not to repeat it.
     """
     write = IdempotentWrite(session, request.timeout)
     try:
@@ -222,7 +229,7 @@ def _final_result(
         return BatchResult(outcome)
     except OutcomeUnknownError:
         record_commit()
-        session.database.record_write(None)  # the application will look whether it was applied
+        session.database.record_write(None)  # the application will read to check the outcome
         raise
     except Interrupted as interrupted:
         if interrupted.sent or write.is_lost:
@@ -231,14 +238,15 @@ def _final_result(
             pending_writes.set(())
         raise
     except (UnicodeEncodeError, VersionConflict, LockedError, _MissingTableError):
-        pending_writes.set(())  # nothing was sent, or applied
+        pending_writes.set(())  # nothing was applied
         raise
 
 
 def _raise_disk_error(session: Session, outcome: _Outcome) -> Flow[None]:
-    """Raise OutcomeUnknownError if the leader logged a write, but could not apply it because of its disk.
+    """Raise OutcomeUnknownError if the leader logged a write but hit a disk error applying it.
 
-    The idempotency key cannot reveal the outcome, and must not be reused: only the other nodes have stored it.
+    Only the other nodes have stored the idempotency key, so the key cannot reveal the outcome and
+    must not be reused.
     """
     error = first_error(outcome) if isinstance(outcome, list) else outcome
     if isinstance(error, Error) and is_disk_error(str(error)) and not session.options.is_embedded:
@@ -253,7 +261,10 @@ def _raise_disk_error(session: Session, outcome: _Outcome) -> Flow[None]:
 
 
 def _may_be_applied_elsewhere(error: DatabaseError) -> bool:
-    """Return whether another node may apply what the leader has refused: a trigger or CHECK may read a clock."""
+    """Return whether a write that failed on the leader could succeed on another node.
+
+    For example, a trigger or CHECK constraint may depend on the current time.
+    """
     if isinstance(error, ProgrammingError):
         return False
     return (
@@ -262,27 +273,28 @@ def _may_be_applied_elsewhere(error: DatabaseError) -> bool:
 
 
 def _move_clock(session: Session) -> Flow[None]:
-    """Advance the clock of the version table after a write that the leader has refused.
+    """Advance the version clock after a write has failed on the leader.
 
-    Another node may have applied the write. Later reads must get a newer time than it has there.
+    Another node may have applied the write. Later reads must get a timestamp newer than the version
+    recorded on that node.
     """
     pending_writes.set(())
-    with suppress(OperationalError):  # the error of the write matters more
+    with suppress(OperationalError):  # do not mask the write's own error
         watermark, version_bump = version_table.watermark_and_record(session.database.clock, ())
         yield from send_repeatable(session, [watermark, version_bump], version_bump=version_bump)
 
 
 class VersionConflict(Exception):
-    """The version table shows a conflicting write that is newer than this one allows: nothing was applied."""
+    """The version table shows a newer, conflicting write. Nothing was applied."""
 
 
 class OldSchemaError(VersionConflict):
-    """A definition is not the one that a write was planned with: nothing was applied."""
+    """The schema has changed since the write was planned. Nothing was applied."""
 
 
 def schema_keeps_changing() -> DatabaseError:
-    """Return the error for a write whose schema was old at each attempt."""
-    error = statement_error("database schema has changed")  # programs compare the complete text
+    """Return the error for a write that found a changed schema on every attempt."""
+    error = statement_error("database schema has changed")  # applications match this text
     error.add_note("Other clients change it all the time. Nothing was written: write again.")
     return error
 
@@ -292,7 +304,7 @@ class LockedError(Exception):
 
 
 class _MissingTableError(Exception):
-    """A table of the driver is missing, has other columns, or was made anew: nothing was applied."""
+    """A system table is missing, has unexpected columns, or was recreated. Nothing was applied."""
 
     def __init__(self, error: Error) -> None:
         super().__init__(str(error))
@@ -300,7 +312,7 @@ class _MissingTableError(Exception):
 
 
 class _NodeFailedError(Exception):
-    """The leader could not run a statement of the driver, for example after a timeout; other nodes may."""
+    """A bookkeeping statement failed on the leader, e.g. by timeout, but may succeed elsewhere."""
 
     def __init__(self, error: Error) -> None:
         super().__init__(str(error))
@@ -308,9 +320,9 @@ class _NodeFailedError(Exception):
 
 
 def _own_results(session: Session, request: WriteRequest, results: list[WireResult]) -> BatchResult:
-    """Return the answer to the statements of the caller, from the results of all.
+    """Extract the results of the caller's statements from the results of the whole request.
 
-    Raises an error if a statement of the driver has failed, and with it the whole write.
+    Raises an exception if one of the driver's bookkeeping statements aborted the write.
     """
     start, stop = request.start, request.start + len(request.wire_statements)
     if results[-1].error is not None:
@@ -321,7 +333,8 @@ def _own_results(session: Session, request: WriteRequest, results: list[WireResu
             raise VersionConflict
         if any(version_table.is_locked(result.error) for result in others):
             raise LockedError
-        # A write with RETURNING names the version table too, and an INSERT that of the keys.
+        # The caller's statements can use system tables too: RETURNING refers to the version table,
+        # and INSERT to the reserved key table.
         lacking = [each for each in results if lacks_version_table(each) or _lacks_key_table(each)]
         error = first_error([*others, *lacking])
         if isinstance(error, ProgrammingError):
@@ -342,14 +355,14 @@ def _own_results(session: Session, request: WriteRequest, results: list[WireResu
 def checked_version_bumps(
     session: Session, writes: frozenset[ConflictRange], assertion: str, inserted: str | None = None
 ) -> list[WireStatement]:
-    """Return the statements that record a write. They fail unless the SQL `assertion` holds.
+    """Return the statements that give each conflict range in `writes` a new version.
 
-    They store a new time for each region of `writes` in the version table, where other transactions look for
-    conflicts. The "notes" of a write are these statements.
+    Other transactions use these versions to detect conflicts. The statements fail unless
+    `assertion`, built by `version_table.assertion`, holds.
     """
     database = session.database
     if _SEQUENCES in writes:
-        database.row_keys.clear()  # keys may begin anew
+        database.row_keys.clear()  # a sequence may have been reset
     if len(writes) > MAX_BUCKETS:
         writes = short_write_set(writes)
     now = database.clock.last_sent = database.clock.next()
@@ -364,19 +377,20 @@ def checked_version_bumps(
     return version_bumps
 
 
-# Tables of the driver
+# System tables
 
 
 def _create_tables(
     session: Session, tables: Iterable[str], then: Sequence[WireStatement] = ()
 ) -> Flow[BatchResult]:
-    """Create the version table and these tables of the driver, and run `then`; again if an answer is lost."""
+    """Create the version table and `tables`, then run `then`. Retry if the response is lost."""
     wire_statements: list[WireStatement] = [create(VERSIONS)]
     clock = session.database.clock
-    if clock.latest:  # there was a version table: perhaps another program has replaced the database
+    if clock.latest:  # a version table existed before, so the database may have been replaced
         wire_statements += [version_table.begin(clock.next()), version_table.raise_watermark(clock)]
     wire_statements += [*map(create, tables), *then]
-    # All threads of a new process come here. Their values are only times and a random number: any will do.
+    # All threads of a new process get here together. Their requests can be coalesced because they
+    # differ only in timestamps and a random number.
     share = coalesce_identical(
         session, *[each if isinstance(each, str) else each[0] for each in wire_statements]
     )
@@ -395,7 +409,7 @@ def _create_tables(
 def _create_write_tables(
     session: Session, *, changes_schema: bool = True, with_queue: bool = False
 ) -> Flow[None]:
-    """Create the tables that every write is recorded in, and learn the generation of idempotency keys."""
+    """Create the system tables that writes need, and fetch the idempotency key generation."""
     database = session.database
     tables = [ROW_KEYS] if database.has_table(ROW_KEYS) else []
     if with_queue:
@@ -421,7 +435,7 @@ def lacks_version_table(result: WireResult) -> bool:
 
 
 def retry_missing_table(session: Session, table: str, attempt: Callable[[], Flow[T]]) -> Flow[T]:
-    """Run `attempt`; if it fails because this table of the driver is missing, create it and run it again."""
+    """Run `attempt`. If the system table `table` is missing, create it and retry once."""
     try:
         return (yield from attempt())
     except ProgrammingError as error:
@@ -437,7 +451,7 @@ def retry_missing_table(session: Session, table: str, attempt: Callable[[], Flow
 
 
 class _StoredCounts(NamedTuple):
-    """How many rows an applied write has changed, the rowid that it made, and the rows of its RETURNING."""
+    """The row count, rowid and RETURNING rows stored with a write's idempotency key."""
 
     changes: int
     rowid: int | None
@@ -445,7 +459,7 @@ class _StoredCounts(NamedTuple):
 
     @classmethod
     def read(cls, text: Any) -> _StoredCounts:
-        """Return the counts that were stored with a key; -1 if the driver has not written them."""
+        """Parse the stored value. The row count is -1 if the value is missing or malformed."""
         with suppress(ValueError, TypeError):
             counts, has_rows, rows = str(text).partition("\n")
             changes, rowid = json.loads(counts)
@@ -454,7 +468,7 @@ class _StoredCounts(NamedTuple):
         return cls(-1, None)
 
     def batch_result(self, count: int) -> BatchResult:
-        """Return the answer to a write of so many statements."""
+        """Rebuild the result of a write that had `count` statements."""
         columns: list[str] | None = None if self.rows is None else []
         first = WireResult(columns, [], self.rows or [], self.rowid, self.changes, None)
         rest = [WireResult(None, [], [], None, 0, None)] * (count - 1)
@@ -462,14 +476,14 @@ class _StoredCounts(NamedTuple):
 
 
 class IdempotentWrite:
-    """A write with an idempotency key, so that it can be sent again; `is_lost` if any answer to it was lost."""
+    """Retry state for a write that is safe to resend. `is_lost` is set after a lost response."""
 
     def __init__(self, session: Session, timeout: float | None, *, is_lost: bool = False) -> None:
         self._session = session
         self._timeout = timeout
         self._keys = session.database.idempotency_keys
         self.is_lost = is_lost
-        # The retries of the write and those of its invalidation both count from here.
+        # The write and the invalidation of its key share one retry period, which starts here.
         self._fault_began = time.monotonic() if is_lost else None
         self._attempts: list[Attempt] = []
         self._retries: Retries | None = None
@@ -481,10 +495,11 @@ class IdempotentWrite:
         outcome: list[WireResult] | Error,
         sent_at: float,
     ) -> Flow[BatchResult]:
-        """Find the final answer to a write whose first attempt, sent at `sent_at`, has failed with `outcome`.
+        """Determine the final result of a write whose first attempt failed with `outcome`.
 
-        If the answer was lost, send the request again with the same key. After a lost answer, a failure is
-        reported only once the key is invalidated. Raises OutcomeUnknownError if the outcome cannot be found out.
+        If the response was lost, resend the request with the same key, and invalidate the key
+        before reporting any failure. Raises OutcomeUnknownError if the outcome cannot be
+        determined.
         """
         count = len(request.wire_statements)
         try:
@@ -519,7 +534,7 @@ class IdempotentWrite:
         except _MissingTableError as missing:
             if not self.is_lost:
                 raise
-            # The keys are gone, and so is the only sign that the first attempt was applied.
+            # The key table held the only evidence of whether the first attempt was applied.
             raise self._unknown(missing.error) from None
 
     def send_statements(
@@ -528,7 +543,7 @@ class IdempotentWrite:
         wire_statements: Sequence[WireStatement],
         share: Share | None = None,
     ) -> Flow[BatchResult]:
-        """Send statements that may be repeated without harm, until they are answered."""
+        """Send idempotent statements, retrying until a response arrives."""
         send = partial(
             send_statements,
             self._session,
@@ -541,7 +556,10 @@ class IdempotentWrite:
         return self.send_until_answered(send)
 
     def send_until_answered(self, send: Callable[[], Flow[BatchResult]]) -> Flow[BatchResult]:
-        """Repeat `send` until it is answered. Once an answer was lost, each failure leaves the outcome unknown."""
+        """Call `send` until a response arrives.
+
+        Once a response has been lost, running out of retries raises OutcomeUnknownError.
+        """
         while True:
             sent_at = time.monotonic()
             try:
@@ -551,7 +569,10 @@ class IdempotentWrite:
             yield from self._back_off_after(failure, sent_at)
 
     def _back_off_after(self, error: Error, sent_at: float) -> Flow[None]:
-        """Wait before the next attempt. Raise `error` unless an answer was lost and the error is operational."""
+        """Sleep before the next attempt, or raise `error` if it is not retryable.
+
+        Only an OperationalError is retried, and only once a response has been lost.
+        """
         is_lost = self.is_lost or isinstance(error, OutcomeUnknownError)
         if not (is_lost and isinstance(error, OperationalError)):
             raise error
@@ -565,9 +586,10 @@ class IdempotentWrite:
         record_retry()
 
     def _in_time(self, attempt: Flow[BatchResult]) -> Flow[BatchResult]:
-        """Return the attempt; after a fault, with the time that the default policy has left.
+        """After a fault, limit `attempt` to the time left under the default retry policy.
 
-        A policy is asked only between attempts, and one attempt may wait for a leader or for a frozen node.
+        The policy is only consulted between attempts, but a single attempt can block on an election
+        or a frozen node.
         """
         if self._fault_began is None or self._session.options.exactly_once_retry is not None:
             return attempt
@@ -575,11 +597,11 @@ class IdempotentWrite:
         return with_deadline(attempt, max(left, _LAST_ATTEMPT_SECONDS), time.monotonic)
 
     def invalidate(self, key: IdempotencyKey) -> Flow[_StoredCounts | None]:
-        """Make the key invalid, so that no delayed request can apply the write.
+        """Invalidate `key` so that a delayed request can no longer apply the write.
 
-        Returns the counts of the write if it was applied before, else None.
+        Return the stored counts if the write was already applied, otherwise None.
         """
-        self._retries = None  # it has attempts of its own
+        self._retries = None  # invalidation starts with a fresh attempt count
         try:
             batch_result = yield from self.send_statements(REQUEST, key.invalidate())
             for result in batch_result.results:

@@ -1,6 +1,6 @@
-"""Build a request of several statements, and remember the index of each result.
+"""Build a multi-statement request and track the index of each result.
 
-Many statements are optional, so indexes that were counted by hand would easily pick the wrong result.
+Many statements are optional, which makes hard-coded indexes error-prone.
 """
 
 from __future__ import annotations
@@ -11,11 +11,13 @@ from pyrqlite._protocol.messages import WireStatement
 
 
 class SqlRequest:
-    """Collects statements, so that nobody has to count the results before its own.
+    """A list of statements that tells callers where to find their results in the response.
 
-    keys = request.add(key_query)
-    results = (yield from send_query(session, request.items)).results
-    rows = results[keys].values
+    >>> request = SqlRequest()
+    >>> request.add("SELECT count(*) FROM account")
+    0
+    >>> request.extend(["SELECT 1", "SELECT 2"])
+    slice(1, 3, None)
     """
 
     __slots__ = ("wire_statements",)
@@ -29,7 +31,10 @@ class SqlRequest:
         return len(self.wire_statements) - 1
 
     def extend(self, wire_statements: Iterable[WireStatement]) -> slice:
-        """Append statements, and return the slice of their results. After an error it may be short or empty."""
+        """Append statements and return the slice that selects their results.
+
+        If the request stops at an error, the slice may select fewer results or none.
+        """
         start = len(self.wire_statements)
         self.wire_statements += wire_statements
         return slice(start, len(self.wire_statements))

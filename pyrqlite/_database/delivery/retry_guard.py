@@ -1,10 +1,10 @@
-"""Decide whether a retry helper runs its function again.
+"""Decide whether a retry helper may call its function again.
 
-A helper repeats the whole function after a conflict. If the function has already committed something, or written
-to another database, that write would be applied twice.
+A retry helper reruns the whole function after a conflict. If the function has already committed a
+write, or written to another database, a retry would apply that write twice.
 
-The function may catch a conflict, and then fail with an unrelated exception or none at all. So a transaction
-reports its conflict here directly.
+The function may catch the conflict and then return normally or raise an unrelated exception, so
+transactions report conflicts directly to this module.
 """
 
 from __future__ import annotations
@@ -26,18 +26,31 @@ _COMMITTED = (
     "That write stays."
 )
 
-# Helpers can be nested, and a commit counts for all of them. Tasks inherit this; a new thread is another client.
+# Retry helpers can be nested, and a commit stops all of them. Tasks inherit this variable; a new
+# thread counts as a separate client.
 _running: ContextVar[tuple[Attempts, ...]] = ContextVar("attempts", default=())
 
 
 class Attempts:
-    """The attempts of one call of a retry helper. Use it to write a helper for another framework.
+    """Track whether a function can safely be retried after a conflict.
 
-    The driver notes what its own connections commit. The helper notes the writes to other databases.
+    Use this class to write a retry helper for another framework, with one instance per call of the
+    helper. Commits on pyrqlite connections are detected automatically. The helper must report
+    writes to other databases, by calling `stop` or by adding the connection to the `writers` set
+    until it rolls back.
 
     Args:
-        translate: Converts the driver's `SerializationError` to the framework's exception, which the retry
-            policy expects.
+        translate: Converts the driver's `SerializationError` to the framework exception that the
+            retry policy expects.
+
+    Example:
+        >>> connection = pyrqlite.connect(":memory:")
+        >>> attempts = pyrqlite.Attempts()
+        >>> for retry in attempts.limit(pyrqlite.conflict_retry()):
+        ...     with retry, attempts.attempt(), connection.transaction():
+        ...         connection.execute("SELECT 1").fetchone()[0]
+        1
+        >>> connection.close()
     """
 
     def __init__(
@@ -46,22 +59,25 @@ class Attempts:
         self._translate = translate
         self._conflict: SerializationError | None = None
         self._obstacle: str | None = None
-        # The connections to other databases that have written, and have not rolled back.
+        # Connections to other databases that have written and have not rolled back.
         self.writers: set[object] = set()
 
     @staticmethod
     def running() -> tuple[Attempts, ...]:
-        """Return the `Attempts` of each retry helper that is running in this thread or task, outermost first."""
+        """Return the instances that are active in this thread or task, outermost first."""
         return _running.get()
 
     @staticmethod
     def may_write(sql: str) -> bool:
-        """Return whether a statement for any database may change data. A SELECT counts as a read."""
+        """Return whether `sql` may modify data.
+
+        The statement may be in any SQL dialect. A SELECT always counts as read-only.
+        """
         return statement.may_write(sql)
 
     @contextmanager
     def attempt(self) -> Iterator[None]:
-        """Return a context manager for one attempt. The attempt's commit has to be inside the block."""
+        """Return a context manager that wraps one attempt, including its commit."""
         self._conflict = None
         token = _running.set((*_running.get(), self))
         try:
@@ -70,21 +86,35 @@ class Attempts:
             _running.reset(token)
 
     def stop(self, reason: str = _COMMITTED) -> None:
-        """Forbid further attempts. The error that would have been retried gets the first `reason` as a note."""
+        """Prevent further attempts.
+
+        Args:
+            reason: Added as a note to the exception that would have been retried. If `stop` is
+                called more than once, the first reason is used.
+        """
         self._obstacle = self._obstacle or reason
 
     def raise_caught_conflict(self) -> None:
-        """Raise the conflict that aborted a transaction during this attempt, if there was one.
+        """Raise the conflict that aborted a transaction during this attempt, if any.
 
-        Call it when the function has returned normally but the framework will not commit.
+        Call this when the function returned normally but the framework will not commit.
+
+        Raises:
+            SerializationError: The recorded conflict, as converted by `translate`.
         """
         if self._conflict is not None:
             raise self._translate(self._conflict)
 
     def limit(self, policy: tenacity.Retrying) -> tenacity.Retrying:
-        """Return a copy of `policy` that does not retry after `stop`, or while there are `writers`.
+        """Restrict a retry policy so that it never repeats a committed write.
 
-        If `policy` rejects an exception that wraps or follows a conflict, it is asked about that conflict too.
+        Args:
+            policy: A `tenacity <https://tenacity.readthedocs.io/>`__ retry policy.
+
+        Returns:
+            A copy of `policy` that does not retry after `stop` or while `writers` is non-empty.
+            It also retries an exception that wraps or follows a conflict, provided that `policy`
+            would retry the conflict itself.
         """
 
         def should_retry(state: tenacity.RetryCallState) -> bool:

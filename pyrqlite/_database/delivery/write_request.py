@@ -1,17 +1,23 @@
-"""The request of a write: alone, or as one member of a group commit (`_database/group_commit.py`).
+"""Build the request for a write, sent alone or in a group commit (`_database/group_commit.py`).
 
-    alone, in rqlite's transaction          in a group, as a chain (`_protocol/chained_transactions.py`)
-    watermark, name; COMMIT; BEGIN          BEGIN; watermark, name, the checks of all, a token; COMMIT
-    key, definitions, statements, note      BEGIN; is the token there? key, statements, note; COMMIT
-                                            ... and so for each other member
+A single write runs in a transaction managed by rqlite:
 
-The "note" records the write in the version table. The "key" is its idempotency key.
+    watermark, database name; COMMIT; BEGIN
+    idempotency key, schema check, statements, version bump
 
-Each member has a transaction of its own, so no failure reaches another one, and no reader sees its note without its
-rows. What no member can change is checked once: definitions, the lock, the generation of keys. If that fails, no
-member runs, and each goes alone to get its own error.
+A group commit is a chain of transactions (`_protocol/chained_transactions.py`):
 
-If no other write is under way, a write bypasses the group commit. So two writers never wait for each other.
+    BEGIN; watermark, database name, shared checks, store a token; COMMIT
+    BEGIN; assert the token, idempotency key, statements, version bump; COMMIT
+    ... one such transaction per member
+
+Because each member has its own transaction, members fail independently, and a version bump becomes
+visible together with its rows. The shared checks cover state that no member can change: the schema,
+the database lock and the idempotency key generation. If a shared check fails, no member runs, and
+each is resent separately to get its own error.
+
+A write bypasses group commit if no other write is in flight, so two writers alone never wait for
+each other.
 """
 
 from __future__ import annotations
@@ -40,34 +46,36 @@ from pyrqlite._sql.schema import Schema
 from pyrqlite._transport.sans_io import Flow, Request, RequestKind, Response, ResponseSplitter
 
 _WRITE = RequestKind.WRITE
-# A server or a proxy has refused the body. That may be the fault of one member, or of the size of all.
+# A server or proxy rejected the body, because of either one member or the combined size.
 _REFUSED_BODY = (400, 413)
 
 
 def may_join(schema: Schema | None, writes: frozenset[ConflictRange]) -> bool:
-    """Return whether INSERT, UPDATE and DELETE statements with this write set may join a group commit."""
+    """Return whether DML with this write set may join a group commit."""
     return schema is not None and writes.isdisjoint(schema.keep(_written_alone, schema))
 
 
 def _written_alone(schema: Schema) -> frozenset[ConflictRange]:
-    """Return the regions of DDL, of unknown tables, and of those whose counts a savepoint may change."""
+    """Return the conflict ranges that exclude a write from group commit.
+
+    These cover DDL, unknown tables, and virtual tables, whose row counts a savepoint can change.
+    """
     virtual = [name for name, table in schema.tables.items() if table.kind == "virtual"]
     return frozenset({WRITES_ALL, SCHEMA, *map(ConflictRange.whole_table, virtual)})
 
 
 class WriteForm:
-    """The statements of the driver around a write that do not depend on its values. A plan keeps its form.
+    """The parameter-independent bookkeeping statements around a write. Cached in the plan.
 
-    The write fails unless the definitions are the `expected` ones.
-
-    `begins_with_write` says that the first statement is an INSERT, UPDATE or DELETE, which takes SQLite's write
-    lock. If not, a statement of the driver takes it first.
-
-    `makes_rowid` says that a single statement makes a rowid. If it `resets_rowid`, results have NO_ROWID until a
-    statement inserts a row. If it `joins`, it may go in one request with other writes: see `may_join`.
-
-    `capture` has the statements that begin and end the capture of the rows of a RETURNING
-    (`_plan/packing/captured_returning.py`). These rows are stored with the idempotency key.
+    Args:
+        expected: The write fails unless the schema matches this fingerprint.
+        begins_with_write: The first statement is DML, which takes SQLite's write lock. If false,
+            the driver adds a statement that takes the lock.
+        makes_rowid: The write is a single statement that generates a rowid.
+        resets_rowid: Results report NO_ROWID until a statement inserts a row.
+        joins: The write may join a group commit (see `may_join`).
+        capture: The statements that start and stop capturing RETURNING rows, which are stored with
+            the idempotency key (`_plan/packing/captured_returning.py`).
     """
 
     __slots__ = ("check", "closing", "joins", "keeps_rows", "makes_rowid", "opening")
@@ -87,7 +95,7 @@ class WriteForm:
         self.check: list[WireStatement] = (
             [] if expected is None else [version_table.assert_schema(expected)]
         )
-        # These have no values.
+        # The opening and closing statements take no parameters.
         self.opening: list[WireStatement] = [] if begins_with_write else [version_table.TAKE_LOCK]
         self.closing: list[WireStatement] = []
         if schema is not None and schema.tracked:
@@ -96,13 +104,13 @@ class WriteForm:
         if resets_rowid:
             self.opening += set_rowid()
         if capture is not None:
-            self.check.append(capture[0])  # after the assertion, since its table may be gone
+            self.check.append(capture[0])  # after the schema check: the table may be gone
             self.closing.append(capture[1])
 
 
 @dataclass(slots=True, eq=False)
 class WriteRequest:
-    """The statements of a write between those of the driver. `send_write` explains the fields."""
+    """A write wrapped in the driver's bookkeeping statements. See `send_write` for the fields."""
 
     session: Session
     wire_statements: Sequence[WireStatement]
@@ -112,8 +120,8 @@ class WriteRequest:
     form: WriteForm
     ticket_id: int | None
     key: IdempotencyKey | None
-    # `send` sets the fields below. `start` is the index of the first of `wire_statements` in the list of
-    # `results_in`.
+    # `send` sets the fields below. `start` is the index at which the results of `wire_statements`
+    # begin in the list that `results_in` returns.
     start: int = 0
     kind: Hashable = None
     _head: Sequence[Any] = ()
@@ -121,7 +129,7 @@ class WriteRequest:
     _chain: Chain | None = None
 
     def send(self) -> Flow[BatchResult]:
-        """Send the request once. Pass the answer to `results_in`."""
+        """Send the request once. Pass the return value to `results_in`."""
         session, endpoint, form, key = self.session, self.endpoint, self.form, self.key
         self._head = head = _head_of(session, endpoint, self.ticket_id)
         sent, closing, share = [*head], form.closing, None
@@ -132,7 +140,8 @@ class WriteRequest:
             elif len(self.wire_statements) == 1:
                 closing = [key.store_counts(form.makes_rowid), *closing]
         if self.ticket_id is not None:
-            # An error of `lock_tickets.leave` is reported for the first statement, which must be the driver's.
+            # A failure of `lock_tickets.leave` is reported as the first result, so the first
+            # statement must not be the application's.
             sent.append(version_table.TAKE_LOCK)
             closing = [*closing, lock_tickets.release([self.ticket_id])]
         elif len(session.database.writes) > 1 and self._may_join():
@@ -156,13 +165,13 @@ class WriteRequest:
         )
 
     def _may_join(self) -> bool:
-        # A server in this process lets writes share a commit by itself.
+        # The embedded server does its own group commit.
         return self.form.joins and not (
             self.endpoint.pragmas - {FOREIGN_KEYS_OFF} or self.session.options.is_embedded
         )
 
     def results_in(self, batch_result: BatchResult) -> list[WireResult]:
-        """Return the results without those of the head (see `_head_of`). If the head has failed, only its error."""
+        """Strip the results of the `_head_of` statements. If one failed, return only its error."""
         results, head = batch_result.results, self._head
         if self._chain is not None:
             results = self._chain.results(results)
@@ -176,7 +185,7 @@ class WriteRequest:
     def merge(
         self, parts: Sequence[WriteRequest], request: Request
     ) -> tuple[Request, ResponseSplitter]:
-        """Return the request for a group of writes, and how to split its response."""
+        """Return the merged request for a group, and a function that splits its response."""
         watermark, times = version_table.times_of_group(self.session.database.clock, len(parts))
         leave_token, assert_token = version_table.group_token()
         checks: list[WireStatement | None] = []
@@ -196,7 +205,7 @@ class WriteRequest:
     def _as_member(
         self, assert_token: str, now: int, checks: list[WireStatement | None]
     ) -> list[WireStatement]:
-        """Return this write's statements for a group commit, and append its preconditions to `checks`."""
+        """Return this write's group commit statements, and add its preconditions to `checks`."""
         opening: list[Any] = [assert_token, *self.form.opening]
         if self.key is not None:
             key_check, use = self.key.use_in_group()
@@ -204,15 +213,17 @@ class WriteRequest:
             checks.append(key_check)
         bump_check, version_bump = version_table.version_bump_in_group(self.version_bumps[0], now)
         checks += (*self.form.check, bump_check)
-        # The server spends time on each item. In a joined text only one statement may have values.
+        # Join statements to reduce the server's per-statement overhead. Only one statement in a
+        # joined string may have parameters.
         version_bump[0] = "; ".join([*self._closing, version_bump[0]])  # type: ignore[list-item]
         later = [[each[0], now] for each in self.version_bumps[1:]]
         return ["; ".join(opening), *self.wire_statements, version_bump, *later]
 
     def response_of(self, results: list[dict[str, Any]], now: int) -> dict[str, Any] | None:
-        """Convert this write's results in a group commit to the answer that it would have got alone.
+        """Convert this write's group commit results to the response for a standalone request.
 
-        `now` is the time that it was recorded with. Return None if it was not run, and has to be sent alone.
+        `now` is the timestamp assigned to the write. Return None if the write did not run and must
+        be resent separately.
         """
         opening, *own, commit = results
         if "error" in opening:
@@ -225,7 +236,7 @@ class WriteRequest:
             + own[count:]
         )
         if "error" not in commit:
-            # later reads have to see the time that it has got
+            # Later reads must check for the timestamp that the group assigned.
             for version_bump in self.version_bumps:
                 assert isinstance(version_bump, list)
                 version_bump[1] = now
@@ -240,14 +251,17 @@ class WriteRequest:
 
 
 def _head_of(session: Session, endpoint: Endpoint, ticket_id: int | None) -> list[WireStatement]:
-    """Return the first statements of a write that is sent alone. The watermark leads: it detects a restore."""
+    """Return the opening statements of a standalone write.
+
+    The watermark comes first because it detects a restored database.
+    """
     watermark = version_table.raise_watermark(session.database.clock)
     if endpoint.is_queued:
         return [watermark]
-    if session.options.name is None and ticket_id is None:  # each item costs both sides some time
+    if session.options.name is None and ticket_id is None:  # joined to reduce overhead
         return [[f"{watermark[0]}; {version_table.COMMIT_AND_BEGIN}", watermark[1], watermark[2]]]
     kept = () if ticket_id is None else lock_tickets.leave(ticket_id)
-    # These stay even if the write fails, which it may do on some nodes only.
+    # Commit these separately, because the write itself may fail on only some nodes.
     return [watermark, *database_name.record(session), *kept, version_table.COMMIT_AND_BEGIN]
 
 
@@ -258,9 +272,10 @@ def _split(
     counts: Sequence[int],
     response: Response,
 ) -> Sequence[Response | None]:
-    """Split the response to a group commit into one for each member; None for one that has to be sent alone.
+    """Split a group commit response into one response per member.
 
-    Unless the body was refused, a failure of the whole request is passed to every member.
+    None means that the member must be resent separately. A request-level failure is passed to every
+    member, unless the server rejected the request body.
     """
     if response.status != 200:
         return [None if response.status in _REFUSED_BODY else response] * len(parts)
@@ -274,7 +289,7 @@ def _split(
     if failed := [at for at, results in enumerate(transactions[1:]) if "error" in results[-1]]:
         errors = (result.get("error") for result in batch_result["results"])
         if disk_error := next(filter(is_disk_error, errors), None):
-            # Other nodes may have applied any member that failed here, so none may be sent again.
+            # Members that failed here may have been applied on other nodes. Do not resend them.
             for at in failed:
                 shares[at] = {"results": [], "error": disk_error}
     return [

@@ -1,4 +1,5 @@
 """Run a query on a node.
 
-`query` sends it and decodes its rows. `snapshot` reads the version table's clock in the same snapshot.
+`query` sends the query and decodes its rows. `snapshot` reads the version clock in the same
+snapshot as the query.
 """

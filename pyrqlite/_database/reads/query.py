@@ -1,9 +1,9 @@
-"""Run a query on a node, and return exactly the values that SQLite has.
+"""Run a query on a node and return SQLite's exact values.
 
-rqlite's JSON does not preserve every value and type. So a SELECT is "packed": wrapped in SQL that makes SQLite
-encode its rows (`_plan/packing/packed_query.py`). If the wrapper does not fit the columns or the server's
-version, the query is sent again with another. A PRAGMA or EXPLAIN cannot be wrapped, and comes in rqlite's own
-encoding.
+rqlite's JSON does not preserve every value and type, so a SELECT is *packed*: wrapped in SQL that
+makes SQLite encode the rows (`_plan/packing/packed_query.py`). If the wrapper does not match the
+result columns or the server version, the query is resent with a different wrapper. PRAGMA and
+EXPLAIN cannot be wrapped, and use rqlite's own encoding.
 """
 
 from __future__ import annotations
@@ -46,17 +46,16 @@ from pyrqlite._sql.statement import ParameterizedStatement, StatementKind
 from pyrqlite._transport.sans_io import Flow, Request, RequestKind, Response, ResponseSplitter
 from pyrqlite.errors import DatabaseError, InternalError, NotSupportedError, ProgrammingError
 
-# Concurrent lookups by key are merged into one query (`_database/group_commit.py`).
-#
-# That is only for a query that finds at most one row, by an index, and computes nothing, so none delays another.
-# Each member gets the response that it would have got alone. If anything fails, all are sent alone.
+# Concurrent key lookups are merged into one query (`_database/group_commit.py`). Only indexed,
+# single-row lookups without computed values qualify, so that no lookup delays the others. If the
+# merged query fails, each lookup is resent separately.
 
-# While fewer reads by key are under way, another one goes at once, and alone.
+# Merging starts once this many key lookups are in flight.
 MAX_UNMERGED_READS = 4
 
 
 class SharedRead:
-    """A lookup by key that can be merged with concurrent ones of the same `sender` and `form`."""
+    """A key lookup that can be merged with others that have the same `sender` and `form`."""
 
     __slots__ = ("_before", "_form", "_values", "kind")
 
@@ -70,7 +69,7 @@ class SharedRead:
     def merge(
         self, parts: Sequence[SharedRead], request: Request
     ) -> tuple[Request, ResponseSplitter]:
-        """Return one request for these parts, and how to split its response."""
+        """Return the merged request for `parts`, and a function that splits its response."""
         query: list[Any] = [self._form.query(len(parts))]
         for part in parts:
             query += part._values
@@ -79,7 +78,7 @@ class SharedRead:
 
 
 def _split(count: int, response: Response) -> Sequence[Response | None]:
-    """Return the response of each member; None for all unless the query has succeeded."""
+    """Return one response per member, or None for every member if the merged query failed."""
     try:
         *before, result = loads(response.body)["results"]
         version, *rows = result["values"]
@@ -103,7 +102,7 @@ def read(
 ) -> Flow[CursorResult]:
     """Return the exact rows of a SELECT or VALUES, from the local replica or from a node.
 
-    The queries of `snapshot` run in the same snapshot, and it receives their results.
+    If `snapshot` is given, its queries run atomically with the read, and it stores their results.
     """
     if options.at_least is None and session.database.replica is None:
         return _read_at_node(session, query, options, snapshot)
@@ -113,7 +112,7 @@ def read(
 def _read_recent(
     session: Session, query: ParameterizedStatement, options: CallOptions, snapshot: Snapshot | None
 ) -> Flow[CursorResult]:
-    """Read from the local file or from a node, if that has the writes that the read must see."""
+    """Read from the replica if it is recent enough, otherwise from a node."""
     replica: Replica | None = session.database.replica
     if replica is not None:
         if options.allows_replica and snapshot is None:
@@ -133,7 +132,7 @@ def _read_not_older(
         [Session, ParameterizedStatement, CallOptions, Snapshot | None], Flow[CursorResult]
     ],
 ) -> Flow[CursorResult]:
-    """Return what `reader` returns from a node that has applied the write of `options.at_least`."""
+    """Call `reader`, and retry on the leader if the node is behind `options.at_least`."""
     if session.database.replica is not None and (snapshot is None or not snapshot.wire_statements):
         stored = yield from session.database.replica.offline_result(
             session, query.statement.text, options
@@ -147,13 +146,13 @@ def _read_not_older(
     clock = session.database.clock
     try:
         cursor_result = yield from reader(session, query, options, snapshot)
-    except DatabaseError:  # perhaps because of what the node has not applied yet
+    except DatabaseError:  # possibly caused by replication lag
         if not snapshot.results or clock.read(snapshot.results[0]) >= options.at_least:
             raise
     else:
         if clock.read(snapshot.results[0]) >= options.at_least:
             return cursor_result
-    # A new leader may not have applied the write either: at this level it does that first.
+    # A new leader may also be behind. A linearizable read makes it catch up first.
     options = options.replace(level="linearizable", freshness=None, freshness_strict=False)
     return (yield from reader(session, query, options, snapshot))
 
@@ -161,7 +160,7 @@ def _read_not_older(
 def send_read(
     session: Session, options: CallOptions, wire_statements: Sequence[WireStatement]
 ) -> Flow[BatchResult]:
-    """Send queries for one snapshot to the node that the options ask for."""
+    """Run queries in one snapshot, at the consistency level given by `options`."""
     endpoint = options.read_endpoint
     if len(wire_statements) > 1:
         endpoint = as_transaction(endpoint)
@@ -174,7 +173,7 @@ def _read_at_node(
     database = session.database
     cache = database.schema_cache
     is_fresh = _monotonic.now() < cache.expires_at
-    # A read that any node may answer must work without a leader, which loading the schema needs.
+    # Loading the schema needs a leader, so skip it for reads that any node may serve.
     if (
         not is_fresh
         and options.read_kind is RequestKind.READ
@@ -204,7 +203,7 @@ def _read_at_node(
             finally:
                 under_way.discard(own)
             if not database.capabilities.has_exact_json_reals:
-                continue  # only this answer has shown that a node is old
+                continue  # this response revealed an older server, so retry in a compatible form
             rows = packed.rows_by_key(batch_result.results[0])
             return CursorResult(packed.described, rows, len(rows))
         except WrongForm as wrong:
@@ -212,11 +211,12 @@ def _read_at_node(
         except OldSchema:
             if options.read_kind.needs_leader:
                 cache.expire()
-            elif packed.columns is not None:  # this node may count versions in its own way
+            elif packed.columns is not None:  # schema version numbers can differ between nodes
                 database.width(hash(query.statement.text)).columns = len(packed.columns.packings)
             packed = _packed(database, query, None, asks=True)
         except ProgrammingError as error:
-            # A node that has just started may not know its tables yet. The level none asks for what the node has.
+            # A node that has just started may still be replaying its log, so retry at level
+            # `strong`. Level `none` explicitly accepts the node's current state.
             if "no such table" not in str(error) or options.level in ("none", "strong"):
                 raise
             options = options.replace(level="strong", freshness=None, freshness_strict=False)
@@ -228,10 +228,10 @@ def _packed(
     schema: Schema | None,
     asks: bool = False,
 ) -> PackedRead:
-    """Return the packed form of a query. With `asks`, the request also asks the server for the columns."""
+    """Return the packed form of a query. If `asks` is true, it also fetches column metadata."""
     width = database.width(hash(query.statement.text)).columns
     capabilities = database.capabilities
-    # The first read expects a new server. `read_rows` repeats it if that was wrong.
+    # The first read assumes a recent server. `read_rows` retries if the server is older.
     is_old = capabilities.sqlite_version is not None and not capabilities.has_exact_json_reals
     plan = ReadPlan.of(query.original, schema)
     if width is None and query.statement is query.original and not (asks or is_old):
@@ -242,7 +242,7 @@ def _packed(
 def _other_form(
     database: Database[Replica], query: ParameterizedStatement, tried: PackedRead, wrong: WrongForm
 ) -> PackedRead:
-    """Return the form that a query needs, and remember its width."""
+    """Repack a query after a WrongForm error, and cache its column count."""
     database.width(hash(query.statement.text)).columns = wrong.width
     return PackedRead(query, None, wrong.width, wrong.packing, long_reals=tried.long_reals)
 
@@ -256,7 +256,7 @@ def writing_query_error() -> NotSupportedError:
 
 
 def last_write(session: Session) -> Flow[int]:
-    """Return the time of the last write to the database, for the option `at_least`."""
+    """Return the timestamp of the database's latest write, for use as `at_least`."""
     batch_result = yield from send_query(session, [version_table.CLOCK], "linearizable")
     return session.database.clock.read(batch_result.results[0])
 
@@ -270,7 +270,10 @@ def read_rows(
     *,
     spools: bool = False,
 ) -> Flow[CursorResult]:
-    """Return the rows of a query that is sent by `send`, exact. If it `spools`, many rows stay in a file."""
+    """Run a query through `send` and return its exact rows.
+
+    If `spools` is true, a large result is kept in a temporary file.
+    """
     database = session.database
     read = read or _packed(database, query, None, asks=True)
     capabilities = database.capabilities
@@ -329,8 +332,8 @@ def _read_plain_at_node(
         query.statement.kind is StatementKind.PRAGMA
         and pragma_name(query.statement) == "journal_mode"
     ):
-        text = "SELECT * FROM pragma_journal_mode"  # older servers take the PRAGMA for a write
-    # PRAGMA index_list and its like do not notice by themselves that the schema has changed.
+        text = "SELECT * FROM pragma_journal_mode"  # older servers treat the PRAGMA as a write
+    # PRAGMAs such as index_list do not reload a changed schema by themselves.
     wire_statements = [RELOAD_SCHEMA, wire_statement(text, query.values)]
     send = partial(
         send_statements, session, endpoint, timeout=options.timeout, kind=options.read_kind

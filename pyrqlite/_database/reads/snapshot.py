@@ -1,7 +1,7 @@
-"""Read the clock of the version table, and other queries, in the same snapshot as a query.
+"""Read the version clock, and run other auxiliary queries, in the same snapshot as a query.
 
-A transaction validates a read by the time at which it was made. A time from another request could be wrong,
-since a write may come between the two.
+Transactions validate each read by its timestamp. A timestamp from a separate request could be
+wrong, because a write may occur between the two requests.
 """
 
 from __future__ import annotations
@@ -14,15 +14,16 @@ from pyrqlite._database.system_tables import version_table
 from pyrqlite._protocol.messages import BatchResult, WireResult, WireStatement
 from pyrqlite._transport.sans_io import Flow
 
-# Sends statements, and returns an answer with as many results.
+# Sends statements and returns one result per statement.
 StatementSender = Callable[[Sequence[WireStatement]], Flow[BatchResult | DryRun]]
 
 
 @dataclass(slots=True)
 class Snapshot:
-    """Statements that are run before a read, in the same snapshot, and their results. The first asks for the clock.
+    """Auxiliary queries that run before a read in the same snapshot, and their results.
 
-    `answered` has the statements of the read itself, each with its result.
+    The first query reads the version clock. `answered` holds the (statement, result) pairs of the
+    read itself.
     """
 
     wire_statements: Sequence[WireStatement] = ()
@@ -32,9 +33,9 @@ class Snapshot:
     def send(
         self, send: StatementSender, wire_statements: Sequence[WireStatement]
     ) -> Flow[Sequence[WireResult]]:
-        """Send `self.wire_statements` and then `wire_statements` in one request.
+        """Send the auxiliary queries and `wire_statements` in one request.
 
-        Keep the results of the former, return the others.
+        Store the auxiliary results in `self.results` and return the remaining results.
         """
         self.answered = ()
         results = (yield from send([*self.wire_statements, *wire_statements])).results
@@ -48,16 +49,15 @@ class Snapshot:
     def send_by_key(
         self, send: StatementSender, query: WireStatement
     ) -> Flow[Sequence[WireResult]]:
-        """Send the clock query and a lookup in the form `ByKey` as one statement. Return the lookup's result.
+        """Send the clock query and a `ByKey` lookup as one statement. Return the lookup's result.
 
-        The server takes a quarter less time for it than for two statements in a transaction. `self.wire_statements`
-        must
-        be the clock query alone.
+        This takes about 25% less server time than two statements in a transaction.
+        `self.wire_statements` must contain only the clock query.
         """
         text, *values = [query] if isinstance(query, str) else query
         self.answered = ()
         [result] = (yield from send([[f"{version_table.TIME} UNION ALL {text}", *values]])).results
-        if result.error is not None:  # an error needs a time too
+        if result.error is not None:  # a failed read also needs a timestamp
             return (yield from self.send(send, [query]))
         time = result.values.pop(0)
         self.results = [WireResult([], [], [time + result.values[0]], None, 0, None)]

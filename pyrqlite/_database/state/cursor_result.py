@@ -1,8 +1,8 @@
-"""The result of a statement, and the values of changes(), total_changes() and last_insert_rowid().
+"""Statement results, and the values of changes(), total_changes() and last_insert_rowid().
 
-SQLite keeps these values for each connection, but all clients of rqlite share the server's connection. So the
-driver keeps them itself. A value that it cannot derive is marked as unknown: a stale rowid would attach a child row
-to the wrong parent.
+SQLite tracks these values per connection, but all rqlite clients share one server connection, so
+the driver tracks them itself. A value that cannot be derived is marked as unknown, because a stale
+rowid could attach a child row to the wrong parent.
 """
 
 from __future__ import annotations
@@ -23,20 +23,21 @@ from pyrqlite.errors import (
 
 @dataclass(slots=True, eq=False)
 class PendingRowid:
-    """The rowid that a write may have made. In a transaction, a dry run or the commit can tell it later."""
+    """A placeholder for a write's unknown rowid, which a dry run or commit can resolve later."""
 
-    # The count of the write does not say whether it has made one.
+    # The row count does not reveal whether the write inserted a row.
     is_ambiguous: bool = False
     is_known: bool = False
-    # Once it is known; None if the write has made none.
+    # Valid once `is_known` is set. None means that no row was inserted.
     value: int | None = None
-    # It is the rowid of the write before, which an upsert may have left or made again in another table.
+    # The value equals the previous write's rowid. An upsert may have inserted nothing, or generated
+    # the same rowid in another table.
     is_repeated: bool = False
-    # The table, if the write gives its rows the rowids after the largest one.
+    # The target table, if the new rows get consecutive rowids above its current maximum.
     appended_table: str | None = None
 
     def resolve(self, value: int | None) -> None:
-        """Record the rowid, or None if the write has made none."""
+        """Record the rowid, or None if the write inserted no row."""
         self.is_known, self.value = True, value
 
 
@@ -44,24 +45,24 @@ class PendingRowid:
 class CursorResult:
     """The result of a statement."""
 
-    # Names and declared types; None if it returns no rows.
+    # Column names and declared types; None if the statement has no result set.
     columns: list[tuple[str, str]] | None = None
     rows: Sequence[tuple[Any, ...]] = ()
-    # The rows changed by all parameter sets; -1 if it is not known, or no rows are counted.
+    # Rows changed across all parameter sets; -1 if unknown or not applicable.
     rowcount: int = -1
     # The new rowid, if it is known.
     lastrowid: int | None = None
-    # The new rowid, if it is not known. If both are None, the statement has made none.
+    # Set if the new rowid is unknown. If this and `lastrowid` are None, no rowid was generated.
     pending_rowid: PendingRowid | None = None
-    # The count of the last run; None if it is not known.
+    # Rows changed by the last parameter set; None if unknown.
     changes: int | None = None
-    # The count with the rows of triggers and foreign keys; None if it is not known.
+    # Rows changed, including by triggers and foreign key actions; None if unknown.
     total_changes: int | None = None
     # The counts and the rowid come from a local SQLite, so nothing has to be inferred.
     is_complete: bool = False
 
     def infer_changes(self, counts: CounterEffects, runs: int) -> None:
-        """Fill in `changes` and `total_changes` of a write, as far as they follow from `rowcount`."""
+        """Derive `changes` and `total_changes` from `rowcount` where possible."""
         if self.rowcount < 0:
             return
         if self.total_changes is None and not counts.has_side_effects:
@@ -74,32 +75,35 @@ class CursorResult:
             self.changes = 1
 
     def infer_rowid(self, counts: CounterEffects) -> None:
-        """Mark the rowid as unknown if the write may have inserted a row, but its result has no rowid."""
+        """Mark the rowid as unknown if a row may have been inserted but no rowid was reported."""
         if counts.may_insert and self.rowcount and self.lastrowid is None:
             self.pending_rowid = PendingRowid(counts.is_ambiguous)
 
 
 @dataclass
 class ConnectionState:
-    """What the SQL functions of the same names return on this connection (None: unknown), and its PRAGMAs."""
+    """A connection's PRAGMA settings, change counters and last rowid.
+
+    A counter or rowid of None is unknown.
+    """
 
     changes: int | None = 0
     total_changes: int | None = 0
-    # The rowid of the last INSERT, if its outcome had none.
+    # Set if the last INSERT did not report its rowid.
     pending_rowid: PendingRowid | None = None
-    _rowid: int | PendingRowid | None = 0  # before that INSERT
+    _rowid: int | PendingRowid | None = 0  # the last rowid before the pending INSERT
     settings: frozenset[str] = frozenset()
-    foreign_keys: bool | None = None  # None: as the server has them
-    lock_timeout: float | None = None  # seconds, by PRAGMA busy_timeout
+    foreign_keys: bool | None = None  # None means the server's setting
+    lock_timeout: float | None = None  # in seconds; set by PRAGMA busy_timeout
 
     @property
     def last_insert_rowid(self) -> int | None:
-        """The last rowid that the connection has made; None if it is not known."""
+        """The rowid of the connection's last inserted row, or None if unknown."""
         pending = self.pending_rowid
         if pending is None or (pending.is_known and pending.value is None):
             return self._earlier_rowid
         if pending.is_repeated and pending.value != self._earlier_rowid:
-            return None  # an INSERT between the two was undone
+            return None  # an intervening INSERT was rolled back
         return pending.value
 
     @property
@@ -107,7 +111,7 @@ class ConnectionState:
         return self._rowid.value if isinstance(self._rowid, PendingRowid) else self._rowid
 
     def record(self, cursor_result: CursorResult) -> None:
-        """Remember the counts of an INSERT, REPLACE, UPDATE or DELETE."""
+        """Update the counters after an INSERT, REPLACE, UPDATE or DELETE."""
         self.changes = cursor_result.changes
         if self.total_changes is None or cursor_result.total_changes is None:
             self.total_changes = None
@@ -119,13 +123,13 @@ class ConnectionState:
             self.defer_rowid(cursor_result.pending_rowid)
 
     def record_rowid(self, rowid: int | None) -> None:
-        """Remember the last rowid; None if it is not known."""
+        """Set the last rowid. None marks it as unknown."""
         self._rowid, self.pending_rowid = rowid, None
 
     def defer_rowid(self, pending: PendingRowid) -> None:
-        """Make the last rowid unknown until `pending` is resolved.
+        """Mark the last rowid as unknown until `pending` is resolved.
 
-        With the rowid of an earlier INSERT, a program would attach a child row to the wrong parent.
+        Reporting an earlier rowid could make the application attach a row to the wrong parent.
         """
         earlier = self.pending_rowid
         is_open = earlier is not None and not earlier.is_known and not earlier.is_ambiguous
@@ -133,11 +137,14 @@ class ConnectionState:
         self.pending_rowid = pending
 
     def record_failure(self, error: BaseException, counts: CounterEffects, runs: int) -> None:
-        """Forget what a failed write may have changed. SQLite keeps even the rowid of a row that it has undone."""
+        """Invalidate the counters that a failed write may have changed.
+
+        SQLite updates last_insert_rowid() even for a row that it rolls back.
+        """
         if isinstance(error, NotSupportedError) and isinstance(error.__cause__, IntegrityError):
-            self.forget()  # SQLite's FAIL would have kept and counted a part of it
+            self.forget()  # with OR FAIL, SQLite would have kept and counted some rows
         if isinstance(error, ProgrammingError | NotSupportedError):
-            return  # it has not begun to run
+            return  # the statement never started
         is_undone = isinstance(error, Error) and not isinstance(error, OutcomeUnknownError)
         is_simple = is_undone and runs == 1 and not counts.has_side_effects
         constraint = error.sqlite_errorname if isinstance(error, IntegrityError) else None

@@ -1,8 +1,8 @@
-"""The state that all connections of a process to one database share: the cluster, the schema cache, the locks.
+"""Per-database state shared by all connections in a process: cluster, schema cache and locks.
 
-Many programs open a connection for each request. Without shared state, each would have to find the leader and load
-the schema again. So a `Database` outlives its connections, and its caches are dropped or checked again when the
-address may lead to another cluster.
+Many applications open a connection per request. Without shared state, each connection would have to
+find the leader and load the schema. A `Database` therefore outlives its connections. Its caches are
+discarded or revalidated whenever the address may point to a different cluster.
 """
 
 from __future__ import annotations
@@ -31,46 +31,46 @@ from pyrqlite._sql.schema import Schema
 from pyrqlite.options import Options
 
 _SCHEMA_SECONDS = 60.0
-# After so long, a listing of the nodes' versions counts as abandoned.
+# Other callers stop waiting for a node version listing after this long.
 _LISTING_SECONDS = 3.0
 
 
 @dataclass(slots=True)
 class ColumnCount:
-    """The number of result columns of a query, as learned from the server if the SQL text does not show it."""
+    """A query's column count, learned from the server when the SQL text does not determine it."""
 
     columns: int | None = None
-    # A fetch of its whole row could not answer it, as that is too large.
+    # The full row was too large to fetch, so the query itself must be sent.
     needs_own_query: bool = False
 
 
 class SchemaCache:
-    """The schema; None if it is not loaded yet, or if the user may not read it.
+    """The cached schema and its expiry times.
 
-    `time` is the clock of the version table when it was loaded; `expires_at` is a time of _monotonic.now().
+    `schema` is None before the first load, or if the user lacks read permission. `time` is the
+    version clock at load time. `expires_at` and the `*_until` attributes use `_monotonic.now()`.
     """
 
     def __init__(self) -> None:
         self.schema: Schema | None = None
         self.time = 0
         self.expires_at = 0.0
-        # Until this time, the server's settings from the last load are trusted. DDL does not change them.
+        # When the cached server settings expire. DDL does not affect them.
         self.settings_until = 0.0
         # The leader's statistics at the last load; None if it has none.
         self.statistics: Statistics | None = None
         self.tracked_names = TrackedNames()
-        # A hash of the answer that last confirmed the schema. Until `possibly_stale_until`, an equal hash saves a
-        # full
-        # load.
+        # Hash of the last response that confirmed the schema. Until `possibly_stale_until`, a
+        # matching hash avoids a full load.
         self.digest = 0
         self.possibly_stale_until = 0.0
-        # A hash of the last load, with its answer, and the schema from that.
+        # Hash of the last load's query and result, and the schema built from that result.
         self.loaded: tuple[int, Schema] | None = None
-        # Until this time a load needs no Raft entry, since this process has just changed the schema.
+        # Until this time a load needs no Raft entry, because this process has just run DDL.
         self.own_ddl_until = 0.0
-        # The versions that other nodes than the leader have shown since it was loaded.
+        # Schema versions reported by followers since the last load.
         self.other_versions: set[int] = set()
-        # The schema for reads at the level none: `schema`, or one that any node has returned since.
+        # The schema for reads at level `none`: either `schema` or a later result from any node.
         self.at_node: Schema | None = None
         self.at_node_until = 0.0
 
@@ -88,58 +88,61 @@ class SchemaCache:
         self.put_at_node(schema)
 
     def put_at_node(self, schema: Schema | None) -> None:
-        """Store a schema that any node has just shown."""
+        """Store a schema that may have come from a follower."""
         self.at_node, self.at_node_until = schema, _monotonic.now() + _SCHEMA_SECONDS
 
     def time_of(self, schema: Schema | None) -> int:
-        """Return the version table's clock when `schema` was loaded; 0 if it is no longer the cached one."""
-        loaded = self.time  # first, since `put` sets it last
+        """Return the version clock at which `schema` was loaded, or 0 if it is no longer cached."""
+        loaded = self.time  # read first, because `put` sets it after the schema
         return loaded if schema is self.schema else 0
 
     def expire(self) -> None:
-        """Load the schema again before its next use."""
+        """Force a reload before the schema is next used."""
         self.expires_at = self.possibly_stale_until = self.at_node_until = 0.0
 
     def record_own_ddl(self) -> None:
-        """Record that a leader has applied DDL of this process."""
+        """Record that the leader has applied DDL sent by this process."""
         self.own_ddl_until = _monotonic.now() + _SCHEMA_SECONDS
 
     def forget_refusal(self) -> None:
-        """After another 401, stop believing that the user may not read the schema: the password may be wrong."""
+        """Discard a cached permission failure after another 401, as the password may be wrong."""
         if self.schema is None:
             self.expire()
 
     def mark_possibly_stale(self) -> None:
-        """Compare the schema with that of the leader before its next use."""
+        """Force revalidation against the leader before the schema is next used."""
         if self.schema is not None and self.expires_at:
             self.expires_at, self.possibly_stale_until = 0.0, self.expires_at
 
 
 class SharedReplica(Protocol):
-    """A replica, a copy of the database in a local file, as far as it concerns no single connection.
+    """The connection-independent interface of a replica (a local copy of the database).
 
-    Each higher layer extends this protocol by the methods that take its own types: see `Replica` for the next.
+    Higher layers extend this protocol with methods that use their own types; see `Replica`.
     """
 
     def expect(self, writes: frozenset[ConflictRange]) -> None:
-        """Record that this process is about to send a write to these regions."""
+        """Record that this process is about to write to these conflict ranges."""
 
     def record_write(self, *, knows_time: bool) -> None:
-        """Record a write of this process. With `knows_time`, the version table's clock has recorded its time."""
+        """Record a write by this process.
+
+        `knows_time` means that the process's version clock includes the write's timestamp.
+        """
 
     def reopened(self, capabilities: Capabilities) -> Self:
-        """Return a new replica at the same path, since the address now leads to another cluster."""
+        """Return a new replica at the same path, after the address has moved to another cluster."""
 
     def close(self) -> None:
-        """Stop using the file."""
+        """Close the replica."""
 
 
-# The replica as a higher layer knows it. This module cannot name that type, whose methods take a session.
+# A type variable, because the full replica protocol depends on `Session` from a higher layer.
 ReplicaT = TypeVar("ReplicaT", bound=SharedReplica)
 
 
 class Database(Generic[ReplicaT]):
-    """A cluster, and what the driver knows about its database."""
+    """A cluster and the driver's cached state for its database."""
 
     _lock: Any
 
@@ -147,11 +150,11 @@ class Database(Generic[ReplicaT]):
         self.cluster = Cluster(options, self._forget)
         self._options = options
         self.locks = LocalQueue()
-        # The causes of a DeterminismWarning that were reported.
+        # Causes for which a DeterminismWarning has already been issued.
         self.warned: set[tuple[str, ...]] = set()
-        # The `id` of each read by key that is under way.
+        # The `id()` of each key lookup in flight.
         self.reads_by_key: set[int] = set()
-        # The writes that are under way, or wait for a group commit.
+        # Writes that are in flight or waiting for a group commit.
         self.writes: set[object] = set()
         with_lock(self, Database._forget_requests)
         self.replica: ReplicaT | None = None
@@ -163,7 +166,7 @@ class Database(Generic[ReplicaT]):
 
     def _reset_state(self) -> None:
         options = self._options
-        # By the hash of the text, which may be long. A wrong width only costs a request.
+        # Keyed by hash because SQL text can be long. A collision only costs an extra request.
         self.width: Callable[[int], ColumnCount] = lru_cache(2048)(lambda _: ColumnCount())
         self.schema_cache = SchemaCache()
         self.cluster.credentials.on_refusal = self.schema_cache.forget_refusal
@@ -172,49 +175,51 @@ class Database(Generic[ReplicaT]):
         self.listing: SingleFlight[None] = SingleFlight(_LISTING_SECONDS)
         self.own_writes = None if options.is_embedded else OwnWrites()
         self.row_keys = KeyRanges()
-        # The driver's tables that this process has made. The cached schema may be older.
+        # System tables created by this process, which the cached schema may not include yet.
         self.created_tables: set[str] = set()
         self.idempotency_keys = IdempotencyKeys()
-        # Until when, by _monotonic.now(), a name of the database counts as compared, and as recorded.
+        # For each database name, the _monotonic.now() time at which to verify or store it again.
         self.checked_names: dict[str | None, float] = {}
         self.recorded_names: dict[str, float] = {}
 
     def use_replica(self, replica: ReplicaT) -> None:
-        """Read from this replica, unless another thread was first.
+        """Attach `replica`, unless another thread has already attached a replica.
 
-        All connections to a server in this process share its database, also those that came without the option.
+        All connections to an embedded server share one `Database`, even if they were opened without
+        the `replica` option.
         """
         with self._lock:
             self.replica = self.replica or replica
             _with_replica.add(self)
 
     def _forget(self) -> None:
-        """Forget all that was true of the last cluster: the name leads to another one."""
+        """Discard all cached state because the host name now points to a different cluster."""
         self._reset_state()
         if (old := self.replica) is not None:
             self.replica = old.reopened(self.capabilities)
             old.close()
 
     def expire_schema(self) -> None:
-        """Load the schema again before its next use, and drop reserved keys: tables may have changed."""
+        """Expire the schema cache and discard reserved keys, because tables may have changed."""
         self.schema_cache.expire()
         self.row_keys.clear()
 
     def has_table(self, table: str) -> bool:
-        """Return whether this table of the driver is known to exist."""
+        """Return whether the system table `table` is known to exist."""
         schema = self.schema_cache.schema
         return table in self.created_tables or (schema is not None and table in schema.tables)
 
     def record_write(self, time: int | None) -> None:
-        """Record the time of an own write, which later reads have to see; None if it is not known."""
+        """Record a write that later reads must see. `time` is its timestamp, or None if unknown."""
         if time is None and self.own_writes is not None:
             self.own_writes.record_unknown_write()
         self.notify_replicas(time)
 
     def notify_replicas(self, time: int | None = None) -> None:
-        """Have all replicas of this process show a write that it has made or seen, at this time if that is known.
+        """Make all replicas in this process catch up with a write before their next read.
 
-        Other addresses may lead to the same cluster, so those of other databases are told too.
+        `time` is the write's timestamp, if known. Replicas of other `Database` objects are notified
+        too, because different addresses may point to the same cluster.
         """
         if time is not None:
             self.clock.record(time)
@@ -223,7 +228,7 @@ class Database(Generic[ReplicaT]):
                 each.replica.record_write(knows_time=each is self and time is not None)
 
     def close(self) -> None:
-        """Close the open sockets, or the file."""
+        """Close the replica and the sockets or embedded server."""
         self.locks.closed.set()
         _with_replica.discard(self)
         if self.replica is not None:
@@ -241,9 +246,10 @@ def acquire(
     for_loop: bool = False,
     open_replica: Callable[[Options, Capabilities], ReplicaT] | None = None,
 ) -> Database[ReplicaT]:
-    """Return the database of these options. Connections with equal options share it.
+    """Return the shared `Database` for `options`, and increment its reference count.
 
-    An event loop brings its own transport, except for the embedded server.
+    Asyncio connections pass `for_loop=True`: they open their own transport unless the server is
+    embedded.
     """
     database = _databases.acquire(options.shared_by(), lambda: Database(options))
     try:
@@ -259,35 +265,35 @@ def acquire(
 
 
 def check_same_server(options: Options, database: Database[ReplicaT], transport: object) -> None:
-    """Have a new connection verify the cached schema and drop reserved keys, if the server may have changed.
+    """Mark the schema as possibly stale and drop reserved keys if the server may have changed.
 
-    Another server may have the address now, with the same schema version for other tables. Another open connection,
-    or a socket that has stayed open, counts as evidence that it is still the same server.
+    A different server may have taken over the address, with the same schema version but different
+    tables. Another open connection, or a live socket, counts as evidence that it has not.
     """
     if options.is_embedded or _databases.users(options.shared_by()) > 1:
         return
-    if not getattr(transport, "has_idle_socket", False):  # a user's HTTP session lacks it
+    if not getattr(transport, "has_idle_socket", False):  # missing on custom HTTP sessions
         database.schema_cache.mark_possibly_stale()
         database.row_keys.clear()
 
 
 def release(options: Options, database: Database[ReplicaT]) -> None:
-    """Give back a database of `acquire`.
+    """Release a reference obtained from `acquire`.
 
-    A cluster is kept for the next connection: many programs open one for each request. The last connection closes
-    a server in this process, so that others can have its file. A server that is too old may be upgraded.
+    The `Database` normally stays cached for the next connection. It is closed with its last
+    connection if the server is embedded (to unlock the file) or unsupported (to notice an upgrade).
     """
     keep = not options.is_embedded and database.capabilities.is_supported
     _databases.release(options.shared_by(), database, keep=keep)
 
 
 def has_connections(options: Options) -> bool:
-    """Return False if the database of these options is only kept for the next connection."""
+    """Return whether the `Database` for `options` is in use, rather than merely cached."""
     return options.is_embedded or _databases.users(options.shared_by()) > 0
 
 
 def forget_clusters() -> None:
-    """Forget the clusters that have no open connection: other servers may get their addresses."""
+    """Discard cached clusters without open connections, as their addresses may be reused."""
     _databases.close_idle()
 
 

@@ -1,13 +1,13 @@
-"""The ranges of integer primary keys that this process has reserved for new rows.
+"""Ranges of integer primary keys that this process has reserved for new rows.
 
-A transaction needs the key of a new row before its commit reaches the server. Without reserved ranges, each key
-would cost a request, or concurrent transactions would choose the same one and conflict.
+A transaction needs a new row's key before the commit reaches the server. Without reserved ranges,
+each key would cost a request, or concurrent transactions would choose the same key and conflict.
 
-A process first reserves as many keys as it needs, then twice as many each time it has used them up. A range ends
-when another client has reserved or inserted above it.
+The first reservation covers only the keys needed, and the size doubles each time a range is
+exhausted. A range is discarded when another client reserves or inserts a higher key.
 
-For a client that is far from the leader, each reservation is slow. So it begins with some spare keys, unless other
-clients have ended a range of the table before: then they would only be gaps.
+Reservations are slow for a client far from the leader, so such a client starts with spare keys. It
+stops doing so once it sees other clients inserting, because spare keys would only leave gaps.
 """
 
 from __future__ import annotations
@@ -31,18 +31,21 @@ class _Range:
 
 
 class KeyRanges:
-    """The keys that this process has reserved, by the folded name of the table."""
+    """This process's reserved key ranges, indexed by case-folded table name."""
 
     _lock: Any
 
     def __init__(self) -> None:
         self._ranges: dict[str, _Range] = {}
         self._reserving: set[str] = set()
-        self._shared: set[str] = set()  # the tables of which a range has ended early
+        self._shared: set[str] = set()  # tables that other clients also insert into
         with_lock(self, KeyRanges.clear)  # a forked process must not use the parent's keys
 
     def take(self, table: str, count: int, after: int) -> int | None:
-        """Take `count` consecutive keys after `after`, and return the first; None if there are not enough."""
+        """Take `count` consecutive keys greater than `after`.
+
+        Return the first key, or None if too few are reserved.
+        """
         with self._lock:
             found = self._ranges.get(table)
             if found is None or (first := max(found.next, after + 1)) + count > found.stop:
@@ -51,7 +54,7 @@ class KeyRanges:
             return first
 
     def unused(self, table: str) -> range:
-        """Return what is left of the range. Its `stop` is 0 if there is none."""
+        """Return the table's unused reserved keys, or `range(0)` if it has no reservation."""
         found = self._ranges.get(table)
         return range(0) if found is None else range(found.next, found.stop)
 
@@ -63,7 +66,7 @@ class KeyRanges:
         return count if found is None else max(count, min(2 * found.size, _MAX_KEYS))
 
     def put(self, table: str, next: int, stop: int, size: int) -> None:
-        """Store what is left of a new range."""
+        """Store the unused part of a new reservation."""
         with self._lock:
             self._ranges[table] = _Range(next, stop, size)
 
@@ -74,14 +77,14 @@ class KeyRanges:
             self._shared.add(table)
 
     def clear(self) -> None:
-        """Drop all keys: after a conflict, or a change of the schema."""
+        """Discard all reserved keys, after a conflict or schema change."""
         with self._lock:
             self._ranges.clear()
             self._reserving.clear()
 
     @contextmanager
     def reserving(self, table: str) -> Iterator[None]:
-        """Show other threads and tasks that a new range is on its way."""
+        """Signal to other threads and tasks that a reservation for `table` is in flight."""
         self._reserving.add(table)
         try:
             yield
@@ -89,5 +92,5 @@ class KeyRanges:
             self._reserving.discard(table)
 
     def is_reserving(self, table: str) -> bool:
-        """Return whether a new range is on its way."""
+        """Return whether a reservation for `table` is in flight."""
         return table in self._reserving

@@ -1,8 +1,9 @@
-"""The queue of locks within one process. A *ticket* is a request for a lock, whether granted or still waiting.
+"""The in-process lock queue. A *ticket* is a lock request, either granted or waiting.
 
-A ticket enters the queue on the server (`system_tables/lock_tickets.py`) once no earlier ticket of the process
-blocks it. Until then its thread or task sleeps, and is woken directly. Without this queue, each waiting thread
-would poll the server. Only a transaction that already holds a lock requests rows from the server at once.
+A ticket enters the server's queue (`system_tables/lock_tickets.py`) only when no earlier ticket in
+this process blocks it. Until then, its thread or task sleeps instead of polling the server. The
+exception is a row lock request from a transaction that already holds a lock, which goes straight to
+the server.
 """
 
 from __future__ import annotations
@@ -28,17 +29,17 @@ if TYPE_CHECKING:
     from asyncio import Task
 
 Caller: TypeAlias = "Task[Any] | threading.Thread"
-# So many released tickets are deleted again, since a late request or a restore may bring them back. An older one
-# that comes back has no heartbeat, so a waiter evicts it.
+# The number of recently released tickets to delete again, in case a delayed request or a restore
+# revives them. Older revived tickets send no heartbeats, so waiters evict them.
 _REMEMBERED_TICKETS = 16
-# While a process has tickets, a working cluster answers one of its polls or heartbeats at least this often.
+# While a process has tickets, a longer gap between responses counts as a cluster outage.
 _RESPONSE_SECONDS = 1.0
 
 
 def current_caller() -> Caller:
-    """Return the running task, or else the thread."""
+    """Return the current asyncio task, or the current thread if there is no task."""
     if (asyncio := sys.modules.get("asyncio")) is not None:
-        with suppress(RuntimeError):  # no loop runs
+        with suppress(RuntimeError):  # no running event loop
             return asyncio.current_task() or threading.current_thread()
     return threading.current_thread()
 
@@ -51,19 +52,19 @@ class Ticket:
     names: frozenset[str]
     # Whether its connection can still end the transaction.
     is_alive: Callable[[], bool]
-    # The driver took it after a conflict, unasked. Such a lock is neither held nor waited for long.
+    # The driver took the lock on its own after a conflict. Hold and wait times are short.
     is_optional: bool
-    # Since when it has the lock, by monotonic().
+    # The monotonic() time at which the lock was granted.
     first_since: float | None = None
     # Resolved when no earlier ticket of this process blocks this one.
     wakeup: Future[None] = field(default_factory=Future)
-    # Later tickets of this process have larger places.
+    # Creation order within this process.
     place: int = field(default_factory=itertools.count().__next__)
     _taker: weakref.ref[Caller] = field(default_factory=lambda: weakref.ref(current_caller()))
 
     @property
     def is_of_caller(self) -> bool:
-        """Whether the running thread or task took this ticket, and so cannot release it while waiting."""
+        """Whether the current thread or task took this ticket, so waiting for it would block."""
         return self._taker() is current_caller()
 
     @property
@@ -76,16 +77,19 @@ class Ticket:
 
     @property
     def is_renewed(self) -> bool:
-        """Whether the process answers for this ticket. An optional lock gets no heartbeats once it is granted."""
+        """Whether this process sends heartbeats for the ticket.
+
+        An optional lock gets no heartbeats once it is granted.
+        """
         return not (self.is_optional and self.first_since is not None) and self.is_alive()
 
 
-# Connections with different options have different queues, also if they reach the same database.
+# Tickets of all queues. Connections to one database have separate queues if their options differ.
 _all_tickets: weakref.WeakValueDictionary[int, Ticket] = weakref.WeakValueDictionary()
 
 
 def find_local_ticket(ticket: int) -> Ticket | None:
-    """Return the ticket with this id, if any connection of this process has it."""
+    """Return the ticket with this id if it belongs to this process, otherwise None."""
     return _all_tickets.get(ticket)
 
 
@@ -96,7 +100,7 @@ class LocalQueue:
 
     def __init__(self) -> None:
         self._tickets: dict[int, Ticket] = {}
-        # A forked process begins anew: the tickets that it knows of are those of its parent.
+        # A forked child must not inherit its parent's tickets.
         with_lock(self, LocalQueue._clear)
         self._clear()
 
@@ -105,14 +109,14 @@ class LocalQueue:
             _all_tickets.pop(each, None)
         self._tickets = {}
         self._released: list[int] = []
-        # The server may still have tickets that have left.
+        # Some released tickets may not have been deleted from the server yet.
         self.has_forgotten = False
-        # When a ticket has last left, by monotonic().
+        # The monotonic() time of the last release.
         self._left_at = 0.0
         self._is_renewing = False
-        # When the cluster has last answered, by monotonic(), and the seconds of all outages before that.
+        # The monotonic() time of the last response, and the total outage time before it.
         self._answered_at, self._outage_seconds = 0.0, 0.0
-        # Until when, by monotonic(), tickets that have answered are not asked again.
+        # Maps the id of a responsive ticket to the monotonic() time until which it is trusted.
         self.believed: dict[int, float] = {}
         self.closed = threading.Event()
 
@@ -124,12 +128,12 @@ class LocalQueue:
         is_optional: bool = False,
         previous_id: int | None = None,
     ) -> Ticket:
-        """Return a new ticket at the end of the queue. `previous_id` is its transaction's latest ticket."""
+        """Append and return a new ticket. `previous_id` is the transaction's latest ticket id."""
         with self._lock:
-            # Copies of a process's snapshot would share any id that follows from its memory.
+            # Use OS randomness: clones of a VM snapshot would share any id derived from memory.
             new_id = secrets.randbits(62) if previous_id is None else next_ticket_id(previous_id)
             ticket = Ticket(new_id, names, is_alive, is_optional)
-            ticket.wakeup.set_running_or_notify_cancel()  # a wait that ends must not cancel it
+            ticket.wakeup.set_running_or_notify_cancel()  # makes the future uncancellable
             self._tickets[ticket.id] = _all_tickets[ticket.id] = ticket
             return ticket
 
@@ -146,7 +150,7 @@ class LocalQueue:
             return [*self._tickets.values()]
 
     def before(self, ticket: Ticket) -> list[Ticket]:
-        """Return the earlier tickets that are in the way of this one."""
+        """Return the earlier tickets that block `ticket`."""
         names = tickets.blocking_names(ticket.names)
         return [
             e for e in self.tickets() if e.place < ticket.place and not names.isdisjoint(e.names)
@@ -157,7 +161,10 @@ class LocalQueue:
         return sum(not names.isdisjoint(each.names) for each in self.tickets())
 
     def leave(self, ticket: Ticket, *, is_deleted: bool = False) -> None:
-        """Remove a ticket, and wake those whose turn it is. Unless it `is_deleted`, the server still has it."""
+        """Remove a ticket and wake any waiters that it was blocking.
+
+        Pass `is_deleted=True` if the ticket has already been deleted from the server.
+        """
         with self._lock:
             if ticket.id not in self._tickets:
                 return
@@ -175,42 +182,50 @@ class LocalQueue:
                 taken |= each.names
 
     def leave_orphans(self, is_alive: Callable[[], bool]) -> None:
-        """Remove the remaining tickets of a connection, identified by its `is_alive`, after a rollback.
+        """Remove a connection's leftover tickets after a rollback.
 
-        An exception from a signal handler can separate a ticket from its transaction. Tickets of other running
-        threads and tasks stay: they belong to concurrent statements on a shared connection.
+        The connection is identified by its `is_alive` callback. Tickets can be left over when a
+        signal handler raises an exception. Tickets of other running threads and tasks are kept,
+        because they belong to concurrent statements on a shared connection.
         """
         for each in self.tickets() if self._tickets else ():
             if each.is_alive is is_alive and (each.is_of_caller or each.has_lost_caller):
                 self.leave(each)
 
     def forget(self) -> WireStatement:
-        """Return the statement that deletes the tickets that have left. If it fails, set `has_forgotten`."""
+        """Return the statement that deletes released tickets from the server.
+
+        The caller must set `has_forgotten` again if the statement fails.
+        """
         with self._lock:
             self.has_forgotten = False
             return tickets.forget(self._released)
 
     def record_response(self) -> None:
-        """Record that the cluster has just answered a poll or a heartbeat."""
+        """Record that the cluster has just responded to a poll or heartbeat."""
         with self._lock:
             self._outage_seconds, self._answered_at = self.outage_seconds(), monotonic()
 
     def outage_seconds(self) -> float:
-        """Return for how long answers have been overdue, in all. Only differences during a wait have a meaning."""
+        """Return the cumulative time for which responses have been overdue.
+
+        Only the difference between two calls during one wait is meaningful.
+        """
         with self._lock:
             overdue = monotonic() - self._answered_at - _RESPONSE_SECONDS
             return self._outage_seconds + max(overdue, 0.0)
 
     def claim_renewal(self) -> bool:
-        """Return whether the caller has to start the lease renewal thread. While it runs, this returns False."""
+        """Return True if the caller must start the lease renewal thread, False if it is running."""
         with self._lock:
             was_renewing, self._is_renewing = self._is_renewing, True
             return not was_renewing
 
     def retire_renewal(self, idle_seconds: float | None) -> bool:
-        """Return whether the lease renewal thread has to end, since the queue was empty for `idle_seconds`.
+        """Return whether the lease renewal thread should exit.
 
-        With None it ends in any case. After True, `claim_renewal` succeeds again.
+        It exits once the queue has been empty for `idle_seconds`, or unconditionally if that is
+        None. The next `claim_renewal` then returns True.
         """
         with self._lock:
             if idle_seconds is None or (

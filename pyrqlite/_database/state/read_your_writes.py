@@ -1,17 +1,18 @@
-"""Read-your-writes consistency: decide whether a read at the level weak has seen all writes of this process.
+"""Read-your-writes consistency: check that a `weak` read has seen this process's writes.
 
-At this level, any node answers that takes itself for the leader. Three such nodes may lack a write:
+At level `weak`, any node that believes it is the leader serves the read. Such a node can be missing
+a write in three cases:
 
-    the node                                     how the driver notices
-    a new leader that has not applied it yet     another server has acknowledged the write
-    an old leader that does not know of the new  another server has acknowledged the write
-    a leader that replays its log after a start  a request has failed, or its clock is behind
+    node                                      how the driver detects it
+    a new leader that is still catching up    a different server acknowledged the write
+    a deposed leader unaware of the election  a different server acknowledged the write
+    a restarted leader replaying its log      a request failed, or the version clock is behind
 
-The driver then reads at the level linearizable, which confirms the server for later reads. The clock of the
-version table alone would not do: the answer to a write does not tell it, and an earlier write of another client may
-have moved it further.
+The driver then reads at level `linearizable`, which confirms the server for later reads. The
+version clock alone is not enough: a write's response does not include the clock, and another
+client's earlier write may already have advanced it beyond this write's timestamp.
 
-Times of requests are by perf_counter(), which is fine enough on all systems to put them in order.
+Requests are timed with perf_counter(), which is precise enough to order them on all platforms.
 """
 
 from __future__ import annotations
@@ -24,15 +25,19 @@ from typing import Any
 
 from pyrqlite._fork_safety import with_lock
 
-# No node restarts and becomes the leader in this time. So of many reads, only a few ask for the clock.
+# No node can restart and win an election this quickly, so the clock is checked only this often.
 _RESTART_SECONDS = 0.1
 
-# The identity of a server. None behind a proxy, where each request may reach another one.
+# A server's identity. None behind a proxy, where each request may reach a different server.
 Server = Hashable | None
 
 
 class LastWrites:
-    """When this process has last written, by any connection. Other addresses may lead to the same cluster."""
+    """The times of this process's latest writes, across all connections.
+
+    A *route* is a (database, server) pair. All routes are tracked together because different
+    addresses may point to the same cluster.
+    """
 
     _lock: Any
 
@@ -42,7 +47,7 @@ class LastWrites:
         with_lock(self)
 
     def record(self, route: object) -> None:
-        """Record that a write has ended just now."""
+        """Record that a write has just completed."""
         with self._lock:
             last_route, at, other_at = self._last
             self._last = (route, perf_counter(), other_at if route == last_route else at)
@@ -63,7 +68,7 @@ _last_writes = LastWrites()
 
 @dataclass(slots=True)
 class Confirmation:
-    """This server had all writes that ended before the time `at`, and at least this clock."""
+    """Evidence that `server` has reached `clock` and has all writes completed before `at`."""
 
     server: Server = None
     at: float = -inf
@@ -71,13 +76,13 @@ class Confirmation:
 
 
 class OwnWrites:
-    """Which server of one database is known to have the writes of this process."""
+    """Tracks which server of a database is known to have applied this process's writes."""
 
     _lock: Any
 
     def __init__(self) -> None:
         self._confirmed = Confirmation()
-        # When the last request was sent whose answer has shown that the server is not replaying its log.
+        # Send time of the last request that showed that the server is not replaying its log.
         self._checked_at = -inf
         with_lock(self)
 
@@ -87,16 +92,16 @@ class OwnWrites:
         return _last_writes.latest > -inf
 
     def confirmation(self) -> Confirmation | None:
-        """Return what an answer has to agree with; None if no server is known to have all writes."""
+        """Return the current confirmation, or None if no server is known to have all writes."""
         confirmed = self._confirmed
         elsewhere_at = _last_writes.apart_from((self, confirmed.server))
         return confirmed if confirmed.at > elsewhere_at else None
 
     def trusted(self, failed_at: float, now: float) -> Confirmation | None:
-        """Return the confirmation if a read can skip the clock check, else None.
+        """Return the confirmation if a read can skip the clock check, otherwise None.
 
-        The caller must still check that the confirmed server has answered. `failed_at` is when a request last
-        failed.
+        The caller must still verify that the response came from the confirmed server. `failed_at`
+        is the time of the last failed request.
         """
         confirmed = self._confirmed
         if (
@@ -109,7 +114,7 @@ class OwnWrites:
         return None
 
     def check(self, confirmed: Confirmation, sent_at: float, clock: int) -> bool:
-        """Return whether the clock in an answer has reached the confirmed one."""
+        """Return whether the `clock` in a response has reached `confirmed.clock`."""
         if clock < confirmed.clock:
             return False
         self._checked_at = sent_at
@@ -120,7 +125,7 @@ class OwnWrites:
         _last_writes.record(None)
 
     def record_write(self, server: Server, sent_at: float, clock: int) -> None:
-        """Record that a server has applied a write, and so all earlier ones."""
+        """Record that `server` has applied a write, and therefore all earlier writes."""
         if server is None:
             self.record_unknown_write()
             return
@@ -135,10 +140,10 @@ class OwnWrites:
             self._checked_at = sent_at
 
     def confirm(self, server: Server, sent_at: float, clock: int) -> None:
-        """Record that a server had applied the complete log when it answered a request."""
+        """Record that `server` had applied the entire Raft log when it responded."""
         with self._lock:
             known = self._confirmed
-            # Without other requests meanwhile, a lower clock is true: a restore has put it back.
+            # Accept a lower clock only if no request overlapped: it then indicates a restore.
             if sent_at <= max(known.at, _last_writes.latest):
                 clock = max(clock, known.clock)
             if sent_at < known.at:

@@ -1,7 +1,7 @@
-"""Find out which versions of rqlite the nodes of a cluster run.
+"""Discover which rqlite version each node runs.
 
-Every node applies each write, so its SQL must suit the oldest node. But a response has only the version of the
-node that sent it. So a process lists all nodes before its first write, and then from time to time.
+Every node applies every write, so the SQL must work on the oldest node. A response only reveals its
+sender's version, so a process lists all nodes before its first write and periodically afterwards.
 """
 
 from __future__ import annotations
@@ -17,9 +17,9 @@ from pyrqlite.node import Node
 
 
 def list_versions(database: Database[ReplicaT]) -> Flow[None]:
-    """Ask for the versions of all nodes. If none answers, the known ones stay.
+    """Refresh the versions of all nodes. Keep the cached versions if no node responds.
 
-    The first time, other threads wait for the result. Later they go on with the known versions.
+    Other threads wait for the first listing, but use the cached versions during later listings.
     """
     capabilities = database.capabilities
     if capabilities.listed_at is not None:
@@ -36,14 +36,14 @@ def _list_versions(database: Database[ReplicaT]) -> Flow[None]:
         results += yield from _ask([node for node in known if node != first])
     versions = _listed(results)
     if versions is None:
-        # Without the permission `status`, the refusal of each node still has its version.
+        # Without the `status` permission, the 401 responses still carry a version header.
         headers = {
             str(node): outcome.headers.get("x-rqlite-version", "") or ""
             for node, outcome, _ in results
             if isinstance(outcome, Response)
         }
         is_denied = all(getattr(each.outcome, "status", None) == 401 for each in results)
-        # A single address may be that of several nodes.
+        # A single address may be a load balancer for several nodes.
         if is_denied and len(headers) == len(pool.known) > 1:
             capabilities.record_nodes(headers)
         else:
@@ -64,11 +64,14 @@ def _ask(nodes: Sequence[Node]) -> Flow[list[SendResult]]:
 
 
 def _listed(results: Sequence[SendResult]) -> dict[str, str | None] | None:
-    """Return the versions by the ids of nodes, None for those that are down; or None if no answer has them."""
+    """Map each node id to its version, or to None if the node is down.
+
+    Return None if no response contains a usable node list.
+    """
     for result in results:
         nodes = (nodes_in(result.outcome) or {}).values()
-        if any(node.leader for node in nodes):  # a node that was removed has an old list
-            # Before 8.36.3 the list has no versions. Then the node that has made it is old itself.
+        if any(node.leader for node in nodes):  # a removed node returns a stale list
+            # Before 8.36.3 the list has no versions, so use the responding node's version.
             assert isinstance(result.outcome, Response)
             own = result.outcome.headers.get("x-rqlite-version", "") or ""
             return {node.id: str(node.version or own) if node.reachable else None for node in nodes}

@@ -1,8 +1,8 @@
-"""The state of a connection, the options of a call, and the functions that send statements.
+"""Per-connection state, per-call options, and the functions that send statements.
 
-`send_statements` turns SQL into a request to the cluster, and the response into a `BatchResult`. It also adapts the
-request to the server's version, and repeats a read that may have missed a write of this process. Without that, a
-program could fail to see its own commit after a change of leader.
+`send_statements` converts SQL to a cluster request, and the response to a `BatchResult`. It also
+adapts the request to the server version, and retries a read that may have missed this process's
+writes. Otherwise, an application might not see its own commit after a leader change.
 """
 
 from __future__ import annotations
@@ -68,7 +68,7 @@ if TYPE_CHECKING:
     from pyrqlite._cluster.dns_pinning import PinnedAddresses
 
 DEFAULT: Any = object()
-# Returns what the statements of a request add to a request that several threads or tasks share.
+# Builds the `MergeablePart` that allows these statements to be merged with concurrent requests.
 Share = Callable[[Sequence[WireStatement]], MergeablePart]
 _READ = RequestKind.READ
 _WRITES = (RequestKind.WRITE, RequestKind.REPEATABLE_WRITE)
@@ -76,7 +76,7 @@ _KINDS = {"none": RequestKind.ANY_NODE, "auto": RequestKind.AUTO}
 
 
 class StatementOptions(TypedDict, total=False):
-    """How one statement is sent, in place of what the connection says."""
+    """Keyword arguments that override the connection's options for a cursor or statement."""
 
     level: str | None
     freshness: str | float | None
@@ -89,7 +89,7 @@ class StatementOptions(TypedDict, total=False):
 
 @dataclass(frozen=True)
 class CallOptions:
-    """How one statement is sent: the options of the connection, the cursor and the call."""
+    """A statement's effective options, merged from the connection, the cursor and the call."""
 
     level: str | None = None
     freshness: str | float | None = None
@@ -98,20 +98,20 @@ class CallOptions:
     timeout: float | None = None
     queue: bool = False
     wait: bool = False
-    # If not 0, the result is a stream, with at most so many rows in a batch.
+    # If nonzero, stream the result in batches of at most this many rows.
     batch_rows: int = 0
     pragmas: Pragmas = NO_PRAGMAS
-    # This read has waited for the replica. It need not see what was written during that wait.
+    # The read has already waited for the replica, and need not see writes made during that wait.
     has_polled: bool = False
-    # The application's multi-row INSERT, if the statement is its first row, with a parameter set for each row.
+    # The original multi-row INSERT, if it was converted to one parameter set per row.
     multi_row_sql: str = ""
     # The application's SQL, if the statement runs with padded IN lists.
     unpadded_sql: str = ""
     read_endpoint: Endpoint = field(default=QUERY, init=False)
     read_kind: RequestKind = field(default=RequestKind.READ, init=False)
-    # Whether the replica may answer.
+    # Whether the replica may serve the read.
     allows_replica: bool = field(default=False, init=False)
-    # Whether the replica may lack commits that other machines made before the unit of work began.
+    # Whether the replica may lack commits made elsewhere before the consistency scope began.
     allows_stale: bool = field(default=False, init=False)
     # `freshness` in seconds.
     max_age: float | None = field(default=None, init=False)
@@ -147,7 +147,7 @@ class CallOptions:
         )
 
     def replace(self, **changes: Any) -> CallOptions:
-        """Return these options with the changes that are not DEFAULT."""
+        """Return these options with `changes` applied, ignoring values that are DEFAULT."""
         for value in changes.values():
             if value is not DEFAULT:
                 break
@@ -162,7 +162,7 @@ class CallOptions:
 
 
 def _check_names(names: Iterable[str]) -> None:
-    """Raise TypeError if a keyword of a cursor or a statement is not one of their options."""
+    """Raise TypeError if any name is not a valid cursor or statement option."""
     known = StatementOptions.__annotations__
     for name in names:
         if name in known:
@@ -176,7 +176,10 @@ _cached_call_options = lru_cache(32, typed=True)(CallOptions)
 
 
 def call_options(options: Options) -> CallOptions:
-    """Return the options of a connection for its calls; InterfaceError if `freshness` would be ignored."""
+    """Return a connection's default call options.
+
+    Raises InterfaceError if `freshness` would have no effect.
+    """
     if options.freshness is not None:
         level = (options.level or ("none" if options.replica else "weak")).lower()
         if level not in ("none", "auto"):
@@ -194,57 +197,58 @@ def call_options(options: Options) -> CallOptions:
 
 
 class PendingWrite(NamedTuple):
-    """A write whose answer has not come yet, with its idempotency key if it has one."""
+    """A write that is awaiting its response, with its idempotency key if it has one."""
 
     key: IdempotencyKey | None
     timeout: float | None
 
 
-# The writes of the running call. A signal may interrupt it at any point until it has returned, so they stay here
-# until the next call of the same thread or task begins.
+# The current call's writes. A signal can interrupt the call at any point before it returns, so they
+# are kept until the same thread or task starts its next call.
 pending_writes: ContextVar[tuple[PendingWrite, ...]] = ContextVar("pending_writes", default=())
 
 
 class Replica(SharedReplica, Protocol):
-    """A copy of the database in a local file, which answers a connection's reads without a request.
+    """A local copy of the database that serves reads without a network request.
 
-    A method that returns None leaves the read to a node. `TransactionReplica` adds the reads of transactions.
+    If a method returns None, the read is sent to a node instead. `TransactionReplica` extends this
+    protocol for reads inside transactions.
     """
 
     def read(
         self, session: Session, query: ParameterizedStatement, options: CallOptions
     ) -> Flow[CursorResult | None]:
-        """Return the rows of a query outside of a transaction. If the file is late, wait for one poll."""
+        """Run a query outside a transaction. If the replica is behind, wait for one poll."""
 
     def options_for_node(self, session: Session, options: CallOptions) -> CallOptions:
-        """Return the options for a read that a node answers in place of the replica."""
+        """Return the options for a read that falls back from the replica to a node."""
 
     def offline_schema(self, session: Session) -> Flow[Schema | None]:
-        """Return the stored schema, if the connection has the level none and no leader answers."""
+        """Return the stored schema if the read level is `none` and no leader is reachable."""
 
     def offline_result(
         self, session: Session, text: str, options: CallOptions
     ) -> Flow[WireResult | None]:
-        """Return the stored result of a query about the server, if its level is none and no leader answers."""
+        """Return stored server metadata if the read level is `none` and no leader is reachable."""
 
 
 @dataclass(slots=True)
 class Session:
-    """What a connection works with: the shared database, its options, and its own state."""
+    """A connection's options and state, and its reference to the shared `Database`."""
 
     database: Database[Replica]
     cluster: Cluster
     options: Options
     state: ConnectionState
     mode: Mode
-    # Whether the connection can still end a transaction. Any thread may call it; it does not keep the connection.
+    # Whether the connection can still end a transaction. Thread-safe; holds no strong reference.
     is_alive: Callable[[], bool] = lambda: True
-    # Makes sure that the locks of this process are kept between calls: see `_lease_renewal.py`.
+    # Starts the thread that renews locks between calls; see `_lease_renewal.py`.
     start_lease_renewal: Callable[[Session], None] = lambda _: None
     compatibility: CompatibilityFlags = PEP_249
-    # The program decodes texts itself. Bytes that are not UTF-8 are then lone surrogates, and no error.
+    # The application decodes text itself, so invalid UTF-8 yields lone surrogates, not an error.
     has_text_factory: bool = False
-    # New rows get SQLite's next key in any mode. Concurrent INSERTs then conflict, so this is meant for tests.
+    # Always use SQLite's next key for new rows. Meant for tests: concurrent INSERTs will conflict.
     gapless_keys: bool = False
     # How many pipeline blocks are open.
     pipelines: int = 0
@@ -253,23 +257,26 @@ class Session:
     retry_hints: RetryHints = field(default_factory=RetryHints)
     # The writes of interrupted calls, whose outcome has not been reported yet.
     interrupted_writes: dict[Caller, tuple[PendingWrite, ...]] = field(default_factory=dict)
-    # The addresses of the cluster that the last call has used, if its name is followed.
+    # The resolved cluster addresses used by the last call, if the driver follows DNS changes.
     names: PinnedAddresses | None = None
-    # When the unit of work began, by monotonic(); inf if the next read begins one. A replica answers only after a
-    # poll that began later.
+    # The monotonic() start of the consistency scope, or inf if the next read starts a new scope.
+    # The replica serves reads only after a poll that started later than this.
     polled_after: float = field(default_factory=monotonic)
 
     def begin_consistency_scope(self) -> None:
-        """Begin a unit of work: its reads from the replica see all commits so far. The first waits for a poll."""
+        """Make later replica reads see all commits so far. The first read waits for a poll."""
         self.polled_after = monotonic()
 
     def end_consistency_scope(self) -> None:
-        """Let the next read begin a unit of work. Most pools do not tell of a checkout, but roll back before it."""
+        """Make the next read begin a new consistency scope.
+
+        Most connection pools have no checkout hook, but they do roll back between checkouts.
+        """
         self.polled_after = inf
 
     @property
     def is_pipelined(self) -> bool:
-        """Whether a pipeline block is open, in which writes have no results."""
+        """Whether a pipeline block is open. Pipelined writes return no results."""
         return self.pipelines > 0
 
 
@@ -292,13 +299,13 @@ def send_statements(
     version_bump: WireStatement | None = None,
     note_index: int = -1,
 ) -> Flow[BatchResult]:
-    """Send statements and return the answer. A read at the level weak sees all writes of this process.
+    """Send statements and return their results. `timeout` is in seconds.
 
-    `needs_own_writes=False` waives that check. With `share`, the statements may go in one request with those of
-    other threads or tasks. `timeout` is in seconds. A write passes `version_bump`, its version table update,
-    and the position of that statement in `wire_statements`, so that later reads can check for the write.
+    A `weak` read sees all of this process's writes unless `needs_own_writes` is false. To support
+    this, a write passes its `version_bump` statement and that statement's index, `note_index`.
+    `share` allows the request to be merged with requests from other threads or tasks.
 
-    Raises the error of the request as a whole; the errors of statements are in their results.
+    Request-level errors are raised. Statement errors are returned in the results.
     """
     cluster, database = session.cluster, session.database
     own, capabilities = database.own_writes, database.capabilities
@@ -370,24 +377,26 @@ def send_statements(
 
 
 def _refresh_versions(database: Database[Replica], kind: RequestKind) -> Flow[None]:
-    """List the versions of the nodes if that is due. An upgrade may have made slower forms of SQL needless."""
+    """Refresh the node versions when due, since an upgrade may allow faster SQL."""
     if kind.repeatable and _monotonic.now() >= database.capabilities.next_listing:
         yield from list_versions(database)
 
 
 def _was_too_old_for(request: Request, capabilities: Capabilities) -> bool:
-    """Return whether to repeat a request whose answer has shown that the node lacks the level linearizable.
+    """Return whether to resend a request after finding that the node lacks linearizable reads.
 
-    Such a node reads at the level weak instead. If it is not supported at all, the repetition raises the error.
+    Such a node silently reads at level `weak`. If its version is not supported at all, resending
+    raises NotSupportedError.
     """
     is_linearizable = request.parameters.get("level") == "linearizable"
     return request.kind.repeatable and (is_linearizable or not capabilities.is_supported)
 
 
 def _endpoint_after(error: OperationalError, endpoint: Endpoint) -> Endpoint:
-    """Return the level strong if a linearizable read has waited in vain for the log. Raises any other error.
+    """Fall back to level `strong` after a linearizable read timed out. Re-raise other errors.
 
-    After a node has joined or left, rqlite waits for the next entry of the log. A read at the level strong is one.
+    After a membership change, rqlite's linearizable reads block until the next Raft entry. A strong
+    read creates that entry.
     """
     if endpoint.level != "linearizable" or "timeout waiting for fsm" not in str(error):
         raise error
@@ -397,9 +406,9 @@ def _endpoint_after(error: OperationalError, endpoint: Endpoint) -> Endpoint:
 def _check_leader(
     session: Session, request: Request, response: Response, wire_statements: Sequence[WireStatement]
 ) -> Flow[None]:
-    """Ask a new leader behind a proxy what its SQLite supports.
+    """Query the capabilities of a new leader behind a proxy.
 
-    The version header of a forwarded response is that of the forwarding node, not of the leader.
+    The version header of a forwarded response describes the forwarding node, not the leader.
     """
     capabilities = session.database.capabilities
     leader = response.headers.get("x-rqlite-served-by", "")
@@ -421,7 +430,7 @@ def _request_of(
     kind: RequestKind,
     share: Share | None,
 ) -> Request:
-    """Return the request with these statements. Raises NotSupportedError if the server is too old."""
+    """Build the HTTP request. Raises NotSupportedError if the server is too old."""
     capabilities = session.database.capabilities
     if not capabilities.has_linearizable_reads:
         if not capabilities.is_supported:
@@ -433,7 +442,7 @@ def _request_of(
     request = Request("POST", path, body, kind, timeout, parameters, kind.needs_leader, target)
     if share is not None:
         request.part = share(wire_statements)
-    if kind.repeatable:  # the answer to a write is never spooled
+    if kind.repeatable:  # write responses are never spooled
         for each in wire_statements:
             if type(each) is SpooledStatement:
                 request.download = Spool()
@@ -445,7 +454,7 @@ def _request_of(
 
 @lru_cache(64)
 def _url_of(endpoint: Endpoint, wants_redirect: bool) -> tuple[str, Parameters, str]:
-    """Return the path, the parameters and the target of requests to an endpoint."""
+    """Return an endpoint's path, query parameters and HTTP request target."""
     parameters = parameters_of(endpoint)
     return endpoint.path, parameters, target_of(endpoint.path, parameters, wants_redirect)
 
@@ -453,7 +462,7 @@ def _url_of(endpoint: Endpoint, wants_redirect: bool) -> tuple[str, Parameters, 
 def _batch_result_in(
     response: Response, request: Request, wire_statements: Sequence[WireStatement]
 ) -> BatchResult:
-    """Return the answer in a response. Raises the error of the request as a whole."""
+    """Parse a response, and raise any request-level error."""
     try:
         batch_result = parse_batch_result(response.body)
     except InternalError as error:
@@ -486,7 +495,7 @@ def _read_own_writes(
     timeout: float | None,
     share: Share | None,
 ) -> Flow[BatchResult]:
-    """Read at the level weak, with the clock; at a higher level if that may lack a write of this process."""
+    """Read at level `weak`, or at `linearizable` if the server may lack this process's writes."""
     cluster = session.cluster
     confirmed, sent_at = own.confirmation(), perf_counter()
     if confirmed is not None and cluster.failed_at < confirmed.at:
@@ -511,7 +520,7 @@ def _read_confirming(
     timeout: float | None,
     share: Share | None,
 ) -> Flow[BatchResult]:
-    """Read at a level at which the server has applied the complete log, and trust that server from now on."""
+    """Read at level `linearizable`, and mark the responding server as up to date."""
     sent_at = perf_counter()
     endpoint = endpoint._replace(level="linearizable")
     batch_result, clock = yield from _read_with_clock(
@@ -528,7 +537,7 @@ def _read_with_clock(
     timeout: float | None,
     share: Share | None,
 ) -> Flow[tuple[BatchResult, int]]:
-    """Return the answer to queries, and the clock of the server's version table."""
+    """Run queries, and return their results together with the server's version clock."""
     with_time = [version_table.TIME, *wire_statements]
     batch_result = yield from send_statements(
         session, endpoint, with_time, timeout, _READ, share, False
@@ -537,7 +546,7 @@ def _read_with_clock(
 
 
 def coalesce_identical(session: Session, *kind: Hashable) -> Share | None:
-    """Return a `Share` by which concurrent reads of the same `kind` and timeout use one request.
+    """Return a `Share` that coalesces concurrent requests with the same `kind` and timeout.
 
     Return None for an embedded server.
     """
@@ -552,7 +561,7 @@ def send_query(
     level: str = "weak",
     share: Share | None = None,
 ) -> Flow[BatchResult]:
-    """Ask the leader for the rows of these queries, in one snapshot."""
+    """Run queries on the leader, in a single snapshot."""
     endpoint = query_endpoint(level, len(wire_statements) > 1)
     return send_statements(
         session, endpoint, wire_statements, session.options.timeout, _READ, share
@@ -566,9 +575,9 @@ def send_repeatable(
     *,
     version_bump: WireStatement | None = None,
 ) -> Flow[BatchResult]:
-    """Send writes that do no harm if they are applied twice: they are sent again if an answer is lost.
+    """Send idempotent writes, and resend them if the response is lost.
 
-    If one of `wire_statements` updates the version table, also pass that statement as `version_bump`.
+    If one of the statements updates the version table, also pass it as `version_bump`.
     """
     timeout = session.options.timeout
     index = (

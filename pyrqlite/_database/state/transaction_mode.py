@@ -1,7 +1,7 @@
-"""The transaction mode of a connection: which statement begins a transaction, and how that is isolated.
+"""Transaction modes: which statements begin a transaction, and at which isolation level.
 
-The driver has two interfaces, PEP 249 and that of `sqlite3`, in which `autocommit` and `isolation_level` mean
-different things. Each difference is a named flag here, so other modules need not interpret these options.
+`autocommit` and `isolation_level` have different meanings in the driver's PEP 249 and `sqlite3`
+interfaces. Each difference is a named flag here, so other modules need not interpret the options.
 """
 
 from __future__ import annotations
@@ -23,19 +23,19 @@ class Isolation(enum.Enum):
 
 @dataclass(frozen=True, slots=True)
 class LockingPolicy:
-    """How transactions begin and wait. Only the two values below exist."""
+    """How transactions begin and take locks. The only instances are OPTIMISTIC and LEGACY."""
 
-    # Reads begin no transaction. INSERT, REPLACE, UPDATE and DELETE do, but not after WITH.
+    # Only a statement starting with INSERT, REPLACE, UPDATE or DELETE begins a transaction.
     begins_at_first_write: bool = False
-    # A writer takes the lock of the database first, and then reads only at the leader.
+    # A writer takes the database lock first, and then reads only from the leader.
     writers_lock: bool = False
-    # New rows get SQLite's next key, and no reserved one.
+    # New rows get SQLite's next key instead of a reserved key.
     gapless_keys: bool = False
-    # A write waits for a lock that its own thread holds: the other connection may be passed on.
+    # A write waits even for a lock taken by its own thread, since another thread may release it.
     waits_for_own_thread: bool = False
-    # Until a PRAGMA sets them, DROP TABLE and dumps act as with foreign keys off.
+    # DROP TABLE and dumps behave as if foreign keys were off, until a PRAGMA says otherwise.
     assumes_keys_off: bool = False
-    # After a conflict in the commit, statements fail until a rollback.
+    # After a conflict at commit, statements fail until `rollback()` is called.
     conflict_needs_rollback: bool = False
 
 
@@ -46,22 +46,22 @@ LEGACY = LockingPolicy(True, True, True, True, True, True)
 
 @dataclass(frozen=True, slots=True)
 class CompatibilityFlags:
-    """Where the interfaces of PEP 249 and of `sqlite3` differ, in any mode. Only the two values below exist."""
+    """Differences between the PEP 249 and `sqlite3` interfaces that apply in every mode."""
 
-    # `lastrowid` is that of the connection, and only `execute` sets it.
+    # `lastrowid` reports the connection's last rowid, and only `execute` updates it.
     connection_lastrowid: bool = False
     # `description` has None in place of each type.
     hides_type_codes: bool = False
-    # Foreign keys are off from the start, so that can still be applied to the earlier writes of a transaction.
+    # Foreign keys are off by default, so turning them off may cover a transaction's earlier writes.
     keys_start_off: bool = False
     # With `autocommit=False`, VACUUM and PRAGMA foreign_keys are always inside a transaction.
     always_in_transaction: bool = False
-    # A script that the client runs statement by statement keeps what has succeeded.
+    # A script that the client runs statement by statement keeps its earlier changes on failure.
     partial_scripts: bool = False
     allows_attach: bool = False
     # The client computes the mathematical functions that the server lacks.
     emulates_math: bool = False
-    # After a conflict in the commit, statements fail until a rollback, whatever the `LockingPolicy` say.
+    # After a conflict at commit, `rollback()` is required regardless of the `LockingPolicy`.
     conflict_needs_rollback: bool = False
 
 
@@ -71,22 +71,25 @@ SQLITE3 = CompatibilityFlags(True, True, True, True, True, True, True, True)
 
 @dataclass(frozen=True, slots=True)
 class Mode:
-    """What `autocommit` and `isolation_level` mean together. By default each statement is in a transaction."""
+    """The transaction behavior selected by `autocommit` and `isolation_level`.
+
+    By default, every statement runs inside a transaction.
+    """
 
     # Only BEGIN, SAVEPOINT and a transaction block begin a transaction.
     autocommit: bool = False
     isolation: Isolation = Isolation.SERIALIZABLE
     locking_policy: LockingPolicy = OPTIMISTIC
-    # The `isolation_level` of `sqlite3`. As there, it is kept while `autocommit` overrides it.
+    # The `sqlite3`-style `isolation_level`, which is retained while `autocommit` overrides it.
     sqlite3_level: str | None = ""
 
     @classmethod
-    @lru_cache(32)  # many programs connect for each request
+    @lru_cache(32)  # many applications connect once per request
     def of(cls, isolation_level: str | None, autocommit: int = False) -> Mode:
-        """Return the mode for these options of a connection. Raises InterfaceError for an unknown level."""
+        """Return the mode for these options. Raises InterfaceError for an unknown level."""
         name = isolation_level and isolation_level.upper().replace("_", " ")
         if autocommit == LEGACY_TRANSACTION_CONTROL and name == "SERIALIZABLE":
-            name = ""  # our default stands for that of `sqlite3`
+            name = ""  # map this driver's default to the `sqlite3` default
         if name is None or name in SQLITE3_LEVELS:
             return cls(sqlite3_level=name).with_autocommit(autocommit or LEGACY_TRANSACTION_CONTROL)
         if name == "AUTOCOMMIT":
@@ -102,7 +105,7 @@ class Mode:
             ) from None
 
     def with_autocommit(self, value: int) -> Mode:
-        """Return the mode after `Connection.autocommit` is set to True, False or LEGACY_TRANSACTION_CONTROL."""
+        """Return the mode that results from assigning `value` to `Connection.autocommit`."""
         if value == LEGACY_TRANSACTION_CONTROL:
             return replace(self, locking_policy=LEGACY, autocommit=self.sqlite3_level is None)
         if not self.is_legacy and self.autocommit == value:
@@ -111,7 +114,7 @@ class Mode:
 
     @property
     def is_legacy(self) -> bool:
-        """Whether `autocommit` and `isolation_level` have the values and the meanings of `sqlite3`."""
+        """Whether the connection follows `sqlite3`'s legacy transaction control."""
         return self.locking_policy is LEGACY
 
     @property
@@ -128,5 +131,5 @@ class Mode:
 
     @property
     def begins_with_lock(self) -> bool:
-        """Whether a transaction has only begun when it has the lock of the database."""
+        """Whether beginning a transaction acquires the database lock."""
         return self.is_legacy and self.sqlite3_level in ("IMMEDIATE", "EXCLUSIVE")

@@ -1,11 +1,11 @@
-"""The triggers that fill the change log, and the check of which tables have them.
+"""Generate and verify the triggers that fill the change log.
 
-The change log holds the primary key of each changed row of a tracked table, whichever program wrote it. A replica
-fetches these rows to catch up, so a missing key would leave it stale.
+The change log records the primary key of every changed row in a tracked table, whichever client
+wrote it. Replicas refetch these rows to catch up, so a missing key would leave a replica stale.
 
-The triggers only append, since the OR IGNORE or OR ABORT of a statement also holds inside of its triggers. An extra
-key does no harm, so they run BEFORE wherever the key is known: a cascade may delete the row, and then no AFTER
-trigger runs.
+The triggers only append, because a statement's OR IGNORE or OR ABORT also applies inside its
+triggers. They are BEFORE triggers wherever the key is already known: an extra key is harmless,
+whereas an AFTER trigger does not fire if a cascade has deleted the row.
 """
 
 from __future__ import annotations
@@ -25,35 +25,38 @@ from pyrqlite._sql.operator_chains import join_terms
 from pyrqlite._sql.schema import INTERNAL_PREFIX, ROWID_NAMES, Index, Schema, Table
 from pyrqlite.errors import NotSupportedError
 
-# Raise it in each release that changes the SQL or the names of any trigger. A driver leaves a higher format alone:
-# else two releases would replace each other's triggers without end. The names of the log's triggers end with it.
+# Increment this in any release that changes a trigger's SQL or name. The driver never modifies
+# triggers with a higher format; otherwise two releases would keep replacing each other's triggers.
+# The format is stored as a name suffix on the change log's own triggers.
 FORMAT = 1
 _BEFORE_FORMAT = "_format_"
 KEPT_ROWS = 1_000_000
-# The time of the driver's last write request: the same on all nodes, and another one after a restore.
+# Timestamp of the driver's last write request. It is equal on all nodes and differs after a
+# restore.
 STAMP = f"(SELECT n FROM {VERSIONS} WHERE name = 'watermark')"
-# The driver records a more exact write set itself. Between these statements the log's trigger sets no versions.
+# Between these statements, the change log's trigger does not bump versions, because the driver
+# records a more precise write set itself.
 BEGIN = f"REPLACE INTO {VERSIONS} VALUES ('driver', 1)"
 END = f"DELETE FROM {VERSIONS} WHERE name = 'driver'"
 
-Triggers = Mapping[str, str]  # by name, the SQL that follows it; in the order of their creation
+Triggers = Mapping[str, str]  # name -> SQL after `CREATE TRIGGER name`, in creation order
 
 
 class LoggedTable(NamedTuple):
-    """What the log holds of a table, and what a reader fetches."""
+    """A tracked table's logged key columns, and the columns that change log readers fetch."""
 
     name: str
-    # The primary key, else a name of the rowid; and the collations by which keys are equal.
+    # The primary key columns (or a rowid alias) and their collations.
     key: tuple[str, ...]
     collations: tuple[str, ...]
-    # All columns but the generated ones; then the rowid, if there is one and it is no column.
+    # All non-generated columns, followed by the rowid if no column is an alias for it.
     columns: tuple[str, ...]
 
 
 def logged_tables(schema: Schema) -> dict[str, LoggedTable]:
-    """Return the tables, by folded name, of which the log gets each change: their triggers are intact.
+    """Return the tables whose capture triggers are intact, keyed by case-folded name.
 
-    The schema may also be that of a file.
+    `schema` may come from the server or from a local database file.
     """
     if not has_log(schema):
         return {}
@@ -65,7 +68,7 @@ def logged_tables(schema: Schema) -> dict[str, LoggedTable]:
 
 
 def logged_table(table: Table) -> LoggedTable:
-    """Return the key and the columns of a table that has `triggers_of`."""
+    """Return the key and columns of a trackable table."""
     rowid = (table.rowid_name,) if table.rowid_name else ()
     columns = tuple(column.name for column in table.insertable)
     if table.rowid_column is None:
@@ -78,18 +81,18 @@ def logged_table(table: Table) -> LoggedTable:
 
 
 def has_log(schema: Schema) -> bool:
-    """Return whether the log is there, with its own triggers."""
+    """Return whether the change log exists and its own triggers are current."""
     return schema.tracked.get(CHANGES, {}).keys() == log_triggers().keys()
 
 
 def has_newer_format(schema: Schema) -> bool:
-    """Return whether a later release of the driver has made the triggers."""
+    """Return whether a newer driver release created the triggers."""
     numbers = (name.rpartition(_BEFORE_FORMAT)[2] for name in schema.tracked.get(CHANGES, ()))
     return any(number.isdecimal() and int(number) > FORMAT for number in numbers)
 
 
 def check_format(schema: Schema) -> None:
-    """Raise NotSupportedError if the triggers are too new for this driver to tell whether they log each change."""
+    """Raise NotSupportedError if the triggers are too new for this driver to verify."""
     if has_newer_format(schema):
         raise NotSupportedError(
             "a newer release of the driver tracks the tables of this database: upgrade pyrqlite"
@@ -97,9 +100,10 @@ def check_format(schema: Schema) -> None:
 
 
 def is_intact(schema: Schema, name: str) -> bool:
-    """Return whether a table (folded) has the triggers for its present definition, and no younger ones.
+    """Return whether a table's capture triggers are current and are its newest triggers.
 
-    The youngest trigger runs first. An older one is skipped after RAISE(IGNORE).
+    SQLite fires the newest trigger first, so a newer trigger could skip them with RAISE(IGNORE).
+    `name` must be case-folded.
     """
     expected = triggers_of(schema.tables[name])
     if not expected or schema.tracked.get(name, {}).keys() != expected.keys():
@@ -108,7 +112,7 @@ def is_intact(schema: Schema, name: str) -> bool:
 
 
 def log_triggers() -> Triggers:
-    """Return the triggers of the log itself. One trims it. One gives the writes of other programs a version."""
+    """Return the change log's own triggers, which trim it and version other drivers' writes."""
     conflict_ranges = ", ".join(
         f"new.name || {quote_string(conflict_range)}" for conflict_range in _write_set("")
     )
@@ -120,7 +124,7 @@ def log_triggers() -> Triggers:
             AND seq NOT IN (SELECT max(seq) FROM {CHANGES} WHERE seq <= new.seq - {KEPT_ROWS} GROUP BY name);
         END
     """)
-    # The server compiles it for each write, also for those of the driver. An upsert would take twice as long.
+    # The server compiles this for every write, even the driver's. An upsert takes twice as long.
     version_bump = one_line(f"""
         AFTER INSERT ON {CHANGES} WHEN NOT EXISTS (SELECT 1 FROM {VERSIONS} WHERE name = 'driver')
         BEGIN
@@ -135,7 +139,10 @@ def log_triggers() -> Triggers:
 
 
 def add_versions(table: str) -> str:
-    """Return the statement that makes the rows which the log's trigger updates for a table (folded)."""
+    """Return SQL that creates the version rows that the change log's trigger updates.
+
+    `table` must be case-folded.
+    """
     rows = ", ".join(f"({quote_string(conflict_range)}, 0)" for conflict_range in _write_set(table))
     return f"INSERT OR IGNORE INTO {VERSIONS} VALUES {rows}"
 
@@ -149,12 +156,11 @@ def _write_set(table: str) -> tuple[ConflictRange, ...]:
 
 
 def key_columns(count: int) -> list[str]:
-    """Return the columns of the log that hold a key of so many values."""
+    """Return the change log columns that store a key with `count` columns."""
     return [f"k{number}" for number in range(count)]
 
 
 def drop(trigger: str) -> str:
-    """Return the statement that drops a trigger."""
     return f"DROP TRIGGER IF EXISTS {quote_name(trigger)}"
 
 
@@ -162,39 +168,42 @@ _known: WeakKeyDictionary[Table, Triggers] = WeakKeyDictionary()
 
 
 def triggers_of(table: Table) -> Triggers:
-    """Return the triggers that a table needs; none if it cannot be tracked."""
+    """Return a table's capture triggers, or an empty mapping if it cannot be tracked."""
     if (found := _known.get(table)) is None:
         found = _known[table] = _TriggerWriter(table).triggers() if _can_track(table) else {}
     return found
 
 
 def _can_track(table: Table) -> bool:
-    # With a trigger on a shadow table, a defensive SQLite calls the schema malformed.
+    # In defensive mode, SQLite reports a malformed schema if a shadow table has a trigger.
     if table.kind != "table" or fold(table.name).startswith((INTERNAL_PREFIX, "sqlite_")):
         return False
     indexes = table.unique_indexes
     texts = [table.name, *(each.name for each in table.columns), *(each.sql for each in indexes)]
     return (
         bool(table.primary_key or table.rowid_name)
-        and "\ufffd" not in "".join(texts)  # it may stand for bytes that are not UTF-8
+        and "\ufffd" not in "".join(texts)  # U+FFFD may have replaced invalid UTF-8
         and not any(isinstance(index.definition, tree.Unknown) for index in indexes)
     )
 
 
 def _named(bodies: Sequence[str], *others: str) -> dict[str, str]:
-    """Name triggers by a digest of their SQL and of other texts. So the names tell whether they are outdated."""
+    """Name triggers after a digest of their SQL and `others`, so stale triggers are detectable."""
     data = repr((bodies, others)).encode()
     digest = f"{zlib.crc32(data):08x}{zlib.adler32(data):08x}"
     return {f"{INTERNAL_PREFIX}{digest}_{n}": body for n, body in enumerate(bodies)}
 
 
 def lookup_names(index: str) -> list[str]:
-    """Return the names of the triggers that search an index. DROP INDEX has to know them without a schema."""
+    """Return the names of the triggers that search `index`.
+
+    The names depend only on the index name, so DROP INDEX can find them without a schema.
+    """
     return [f"{INTERNAL_PREFIX}{event}_lookup_{fold(index)}" for event in ("insert", "update")]
 
 
 class _TriggerWriter:
-    """Writes the triggers of one table."""
+    """Generates the capture triggers for one table."""
 
     def __init__(self, table: Table) -> None:
         self._table, self._logged = table, logged_table(table)
@@ -233,10 +242,10 @@ class _TriggerWriter:
         return f"{self._append} VALUES ({self._head}, {', '.join(values)})"
 
     def _constraints(self) -> Iterator[Index]:
-        """Yield the unique keys of the table's definition in which a new row can meet one with another key."""
+        """Yield the table constraints on which rows with different logged keys can collide."""
         table = self._table
         for index in table.unique_indexes:
-            # With another collation, the key 'A' replaces the key 'a'.
+            # With a collation such as NOCASE, the key 'A' can replace the key 'a'.
             is_exact = {*map(fold, index.collations)} == {"binary"}
             if index.origin == "u" or (index.origin == "pk" and not is_exact):
                 yield index
@@ -244,7 +253,10 @@ class _TriggerWriter:
             yield Index("", True, "u", False, (table.rowid_name,), ("BINARY",), "")
 
     def _lookups(self, indexes: Sequence[Index]) -> list[str]:
-        """Return two triggers that log the rows which a new one collides with: REPLACE fires none for them."""
+        """Return INSERT and UPDATE triggers that log the rows that a new row collides with.
+
+        REPLACE deletes those rows without firing DELETE triggers.
+        """
         source = self._name
         if fold(self._table.name) in ("new", "old"):
             source += " AS found"
@@ -265,10 +277,13 @@ class _TriggerWriter:
         ]
 
     def _stale_generated_condition(self, names: Sequence[str]) -> str | None:
-        """Return the condition under which `new` may have a wrong generated value; None if no column is generated.
+        """Return an SQL condition that is true if a generated column of `new` may be wrong.
 
-        REPLACE stores a default for a NULL only after the triggers. The condition also names all these columns:
-        SQLite 3.53 computes `new` with NULL for those that neither the UPDATE nor a trigger names.
+        This happens because REPLACE substitutes the default for NULL only after the triggers run.
+        The condition also references every column in `names`, because SQLite 3.53 computes `new`
+        using NULL for columns that neither the UPDATE nor a trigger references.
+
+        Return None if none of the columns is generated.
         """
         if not any(column and column.generated for column in map(self._table.column, names)):
             return None
@@ -281,7 +296,7 @@ class _TriggerWriter:
         return f"coalesce({join_terms(' OR ', nulls) or 0}, {named})"
 
     def _collisions(self, index: Index) -> Iterator[str]:
-        """Yield the conditions for a row that has the new row's entry in an index. SQLite searches that index."""
+        """Yield indexable conditions that match rows with the same `index` entry as the new row."""
         definition = index.definition if isinstance(index.definition, tree.CreateIndex) else None
         where = None
         if definition is not None and definition.where is not None:
@@ -297,18 +312,21 @@ class _TriggerWriter:
             text = index.sql[value.start : value.stop]
             used = sorted(self._table.depends_on(index))
             row = ", ".join(f"{self._new(each)} AS {quote_name(each)}" for each in used) or "1"
-            # The expression may fail for a row that the index leaves out.
+            # The expression may raise an error for rows outside a partial index.
             of_new = f"SELECT {text} FROM (SELECT {row}) AS {self._name} WHERE {where or 1}"
             yield f"({text}) {collate} = ({of_new})"
 
     def _new(self, name: str) -> str:
-        """Return the value that a column gets. In a NOT NULL column, REPLACE stores the default for a NULL."""
+        """Return an SQL expression for the value that column `name` will store.
+
+        In a NOT NULL column, REPLACE substitutes the default for NULL.
+        """
         column, value = self._table.column(name), f"new.{quote_name(name)}"
         if column is None or not column.not_null or column.default_sql is None:
             return value
         default = column.default_sql
         match column.default:
-            case tree.Literal(value=str(text)):  # DEFAULT also takes a name for a text
+            case tree.Literal(value=str(text)):  # DEFAULT treats a bare identifier as a string
                 default = quote_string(text)
         return f"coalesce({value}, {default}\n)"  # it may end with a comment
 

@@ -1,19 +1,20 @@
-"""Idempotency keys, which keep a retried write from being applied twice. They take one row for each writer.
+"""Idempotency keys prevent a retried write from being applied twice, using one row per writer.
 
-A key is a slot and a sequence number. A process has a slot for each write that it runs at the same time, and uses
-it again when it knows the outcome, unless it was idle for some seconds. The row of a slot has its last key. A write
-fails unless its number is larger.
+A key consists of a *slot* and a sequence number. A process uses one slot per concurrent write, and
+reuses the slot once the outcome is known, unless it has been idle for a few seconds. The slot's row
+stores the last sequence number, and a write fails unless its own number is higher.
 
-The rows of processes that have ended must go. So the database counts generations, and each key names the one that
-its process has last heard of. When a generation expires, its rows are deleted and its keys are refused for ever.
-So a request is never applied twice, however late it is. Clocks only decide when a generation ends: at worst a wrong
-one makes an outcome unknown.
+To clean up after exited processes, the database counts *generations*. Each key carries the latest
+generation known to its process. When a generation expires, its rows are deleted and its keys are
+rejected permanently, so even a very late request cannot be applied twice. Wall clocks only decide
+when a generation ends; at worst, a wrong clock makes an outcome unknown.
 
-A copy of the database without the driver's tables has the writes, but not their keys. So the high bits of the first
-generation are a random *epoch*, and keys of other epochs are refused too.
+A database copied without the system tables contains the writes but not their keys. To detect this,
+the high bits of the generation hold a random *epoch*, and keys from other epochs are rejected.
 
-All nodes decide alike, even if a trigger has refused a write on some: the next number is larger on all of them, and
-generations change only in requests that have no statement of the user.
+All nodes accept the same keys, even if a trigger has rejected a write on only some nodes: the next
+sequence number is higher everywhere, and generations only change in requests that contain no
+application SQL.
 """
 
 from __future__ import annotations
@@ -32,13 +33,13 @@ from pyrqlite._sql.minify import one_line
 
 GENERATION_SECONDS = 600
 KEPT_GENERATIONS = 12
-# This ends a generation that a clock from the future has begun.
+# Ends a generation whose start time is in the future because of a wrong clock.
 MAX_RENEWALS = 10_000
-# A slot that was idle for so long is dropped. The process may have been restored from a snapshot, and its copies
-# would use up each other's keys. Only the wall clock shows such a pause.
+# Idle slots are dropped, because the process may have been cloned from a snapshot, and the clones
+# would consume each other's keys. Only the wall clock reveals such a suspension.
 IDLE_SLOT_SECONDS = 5
 
-# The low bits of a generation count. That is enough for 300 years.
+# The low bits of a generation are a counter, which lasts for 300 years.
 _COUNT_BITS = 24
 _EPOCH_BITS = 28
 
@@ -47,7 +48,8 @@ _LAST_EXPIRED = f"{_CURRENT} - {KEPT_GENERATIONS}"
 # The parameters are the slot, the sequence number and the generation.
 _IS_OF_EPOCH = f"?3 >> {_COUNT_BITS} = {_CURRENT} >> {_COUNT_BITS}"
 _IS_UNUSED = f"?2 > coalesce((SELECT sequence FROM {IDEMPOTENCY_KEYS} WHERE slot = ?1), 0) AND ?3 > {_LAST_EXPIRED}"
-# Unlike an upsert, REPLACE always sets last_insert_rowid(). That of an earlier write is lost when a node restarts.
+# Unlike an upsert, REPLACE always sets last_insert_rowid(). A value left by an earlier write would
+# be lost when a node restarts.
 _USE = one_line(f"""
     REPLACE INTO {IDEMPOTENCY_KEYS}
     VALUES (?1, iif({_IS_OF_EPOCH}, ?3, NULL), iif({_IS_UNUSED}, ?2, NULL), '[-1,null]')
@@ -57,7 +59,7 @@ REFUSED = f"NOT NULL constraint failed: {IDEMPOTENCY_KEYS}.sequence"
 _INVALIDATE = (
     f"REPLACE INTO {IDEMPOTENCY_KEYS} SELECT ?1, ?3, ?2, NULL WHERE {_IS_OF_EPOCH} AND {_IS_UNUSED}"
 )
-# A group commit checks the generation once for all keys that have it.
+# A group commit checks each distinct generation only once.
 _ASSERT_GENERATION = one_line(f"""
     SELECT {fail_with("old key")} WHERE ({_IS_OF_EPOCH} AND ?3 > {_LAST_EXPIRED}) IS NOT 1
 """)
@@ -77,9 +79,9 @@ _COUNT_RENEWAL = f"REPLACE INTO {GENERATION} SELECT number, began, renewals + 1 
 
 
 def renewal() -> list[WireStatement]:
-    """Return the statements that begin a new generation if it is time.
+    """Return the statements that start a new generation when it is due.
 
-    The rowid in the last result is the current generation. So a user who may not read learns it too.
+    The last result reports the current generation as its rowid, so no read permission is needed.
     """
     now, first = int(time.time()), _random_bits(_EPOCH_BITS) << _COUNT_BITS | 1
     return [
@@ -92,12 +94,12 @@ def renewal() -> list[WireStatement]:
 
 @dataclass(eq=False, slots=True)
 class IdempotencyKey:
-    """The key of one write."""
+    """Identifies one write across its retries."""
 
     slot: int
     sequence: int
     generation: int
-    # None until the outcome is known. After that, the row of the slot may be that of a later write.
+    # None until the outcome is known. After that, a later write may reuse the slot's row.
     is_applied: bool | None = None
 
     def use(self) -> WireStatement:
@@ -108,7 +110,7 @@ class IdempotencyKey:
         return [_USE, self.slot, self.sequence, self.generation]
 
     def use_in_group(self) -> tuple[WireStatement, str]:
-        """Return `use` as two statements: one that keys of the same generation can share, and a shorter one."""
+        """Split `use` into a generation check that a group can share, and a per-key statement."""
         slot, sequence = self.slot, self.sequence
         is_used = f"EXISTS (SELECT 1 FROM {IDEMPOTENCY_KEYS} WHERE slot = {slot} AND sequence >= {sequence})"
         row = f"{slot}, {self.generation}, iif({is_used}, NULL, {sequence}), '[-1,null]'"
@@ -120,19 +122,20 @@ class IdempotencyKey:
         ], f"REPLACE INTO {IDEMPOTENCY_KEYS} VALUES ({row})"
 
     def store_counts(self, makes_rowid: bool) -> WireStatement:
-        """Return the statement that stores changes() and the rowid of the preceding statement with this key.
+        """Return SQL that stores the preceding statement's row count and rowid with this key.
 
-        A client whose response was lost reads them from there.
+        The client reads them back if the response is lost.
         """
-        # Of several rows the last rowid depends on the order in which a node has made them.
+        # With several rows, the last rowid depends on the insertion order on each node.
         rowid = "iif(changes() = 1, last_insert_rowid(), NULL)" if makes_rowid else "NULL"
         update = f"UPDATE {IDEMPOTENCY_KEYS} SET counts = json_array(changes(), {rowid})"
         return f"{update} WHERE slot = {self.slot}"
 
     def store_rows(self) -> list[WireStatement]:
-        """Return two statements: one stores the counts, a line break and the captured rows; one returns that text.
+        """Return statements that store the counts and captured RETURNING rows, then return them.
 
-        They are two since old servers go on, and commit, after the failure of a statement that returns rows.
+        These are separate statements because older servers continue, and commit, after a failure in
+        a statement that returns rows.
         """
         stored = f"json_array(changes(), NULL)||char(10)||{CAPTURED_TEXT}"
         return [
@@ -141,9 +144,9 @@ class IdempotencyKey:
         ]
 
     def invalidate(self) -> list[WireStatement]:
-        """Return the statements that use up this key, and read its counts.
+        """Return the statements that consume this key and read its stored counts.
 
-        These are NULL if the write was not applied. There is no row if the key has expired.
+        The counts are NULL if the write was not applied. No row is returned if the key has expired.
         """
         return [
             [_INVALIDATE, self.slot, self.sequence, self.generation],
@@ -152,14 +155,14 @@ class IdempotencyKey:
 
 
 class IdempotencyKeys:
-    """The free slots of this process, and the generation that it knows. Thread safe."""
+    """A thread-safe pool of this process's free slots, and the latest known generation."""
 
     _lock: Any
 
     def __init__(self) -> None:
         self.generation = 0
         self._renewed_at: float | None = None
-        self._free: list[tuple[IdempotencyKey, float]] = []  # the last key of each, and its end
+        self._free: list[tuple[IdempotencyKey, float]] = []  # (last key, release time) per slot
         with_lock(self, lambda keys: keys._free.clear())
 
     def needs_renewal(self) -> bool:
@@ -169,11 +172,11 @@ class IdempotencyKeys:
         return renewed_at is None or abs(time.time() - renewed_at) >= GENERATION_SECONDS
 
     def set_generation(self, generation: int) -> None:
-        """Record the answer to a `renewal`."""
+        """Record the generation returned by a `renewal`."""
         self.generation, self._renewed_at = generation, time.time()
 
     def expire(self) -> None:
-        """Have the next write send a `renewal`."""
+        """Force a `renewal` before the next write."""
         self._renewed_at = None
 
     def take(self) -> IdempotencyKey:
@@ -187,7 +190,7 @@ class IdempotencyKeys:
             last = None
         if last is None or (last.generation ^ generation) >> _COUNT_BITS:
             last = IdempotencyKey(_random_bits(63), 0, generation)
-        # With steps of one, two copies of a virtual machine would take each other's writes for their own.
+        # Use a random increment, so that clones of a VM do not generate the same key.
         sequence = last.sequence + 1 + int.from_bytes(os.urandom(3))
         # A row must not expire before the earlier keys of its slot.
         return IdempotencyKey(

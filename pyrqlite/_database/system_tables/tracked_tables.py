@@ -1,7 +1,8 @@
-"""Which tables are *tracked* (triggers append their changes to the change log), and the DDL for these triggers.
+"""Record which tables are *tracked* in the change log, and build the DDL for their triggers.
 
-A migration that rebuilds a table drops its triggers. So the version table has a row for each tracked name. `track`
-and `untrack` change only these rows. Each load of the schema compares them with the triggers, and renews those.
+Rebuilding a table in a migration drops its triggers, so tracked names are stored separately, as
+rows in the version table. `track` and `untrack` only change these rows. Every schema load compares
+the rows with the installed triggers, and renews the triggers if necessary.
 """
 
 from __future__ import annotations
@@ -37,12 +38,12 @@ from pyrqlite._sql.statement import Statement
 
 _ROW = f"{INTERNAL_PREFIX}tracked "
 _IS_ROW = f"name GLOB '{_ROW}*'"
-# No table that can be tracked has this name.
+# Stands for all tables. No trackable table can have this name.
 _ALL = f"{INTERNAL_PREFIX}all"
-# The states of a name. LOGGED says that readers may have rows of a table with exactly this name.
-# RESET says the same, and that DDL has made these rows invalid.
+# Tracking states. LOGGED: readers may hold rows from a table with exactly this name. RESET: like
+# LOGGED, but DDL has invalidated those rows.
 _UNTRACKED, _WANTED, _LOGGED, _RESET = -1, 0, 1, 2
-# sqlite-vec does not declare all of its shadow tables, and writes them by blob I/O, which fires no trigger.
+# sqlite-vec has undeclared shadow tables that it writes through blob I/O, bypassing triggers.
 _INSIDE_OF_VEC0 = ("_vector_chunks", "_metadatachunks", "_metadatatext")  # a number follows
 _NAMES = f"json_group_object(substr(name, {len(_ROW) + 1}), n) FROM {VERSIONS} WHERE {_IS_ROW}"
 TRACKED_NAMES = f"SELECT substr(name, {len(_ROW) + 1}) AS tracked FROM {VERSIONS} WHERE {_IS_ROW}"
@@ -51,18 +52,18 @@ CLOCK_AND_NAMES = f"{version_table.TIME}, {_NAMES}"
 
 @dataclass(frozen=True)
 class TrackedNames:
-    """The rows of the version table that say what is tracked."""
+    """The tracking state of each table name, as stored in the version table."""
 
     text: str = "{}"
 
     @classmethod
     def read(cls, result: WireResult) -> TrackedNames:
-        """Return the names in the result of CLOCK_AND_NAMES; none if there is no version table yet."""
+        """Parse the result of CLOCK_AND_NAMES. Nothing is tracked without a version table."""
         return cls() if result.error is not None else cls(result.values[0][1])
 
     @cached_property
     def states(self) -> dict[str, int]:
-        """The state of each name, as it is spelled."""
+        """The tracking states, keyed by name in its original case."""
         return dict(json.loads(self.text))
 
     @cached_property
@@ -80,9 +81,10 @@ class TrackedNames:
         return any(state != _UNTRACKED for state in self.states.values())
 
     def includes(self, name: str, schema: Schema) -> bool:
-        """Return whether a folded name is tracked.
+        """Return whether the case-folded `name` is tracked.
 
-        After a rename both names are: some migrations move the old table away, and then make the new one.
+        After a rename, both names are tracked, because some migrations rename the old table and
+        then create its replacement.
         """
         if name in self._folded:
             return self._folded[name] != _UNTRACKED
@@ -90,7 +92,7 @@ class TrackedNames:
 
 
 def track(table: str | None) -> list[WireStatement]:
-    """Return the statements that make a name tracked; for None, all names."""
+    """Return the statements that mark `table` as tracked, or all tables if it is None."""
     return [
         f"DELETE FROM {VERSIONS} WHERE {_rows_of(table)} AND n = {_UNTRACKED}",
         f"INSERT OR IGNORE INTO {VERSIONS} VALUES ({_row(_ALL if table is None else table)}, {_WANTED})",
@@ -98,7 +100,7 @@ def track(table: str | None) -> list[WireStatement]:
 
 
 def untrack(table: str | None) -> list[WireStatement]:
-    """Return the statements that make a name untracked; for None, all names."""
+    """Return the statements that mark `table` as untracked, or all tables if it is None."""
     return [
         f"UPDATE {VERSIONS} SET n = {_UNTRACKED} WHERE {_rows_of(table)}",
         _forget(_ALL) if table is None else _set_state(table, _UNTRACKED),
@@ -117,14 +119,21 @@ def can_track(schema: Schema, table: Table) -> bool:
 
 
 def with_tracking(statement: Statement) -> str:
-    """Return the SQL to send for a statement: DDL comes after what the change log needs in the same transaction.
+    """Return a statement's SQL, prefixed with any change log maintenance that it requires.
 
-    That depends on no cached schema, since another client may have just begun to track the table.
+    The cached schema is not consulted, because another client may have just started tracking.
+
+    >>> from pyrqlite._sql.statement import parse
+    >>> print(with_tracking(parse("DROP INDEX by_email")))
+    DROP TRIGGER IF EXISTS "_pyrqlite_insert_lookup_by_email";
+    DROP TRIGGER IF EXISTS "_pyrqlite_update_lookup_by_email";
+    DROP INDEX by_email
     """
     if statement.verb == "DROP":
         match statement.tree:
             case tree.Drop(kind="index", name=index):
-                # These triggers would scan the table, and SQLite would refuse to drop a column that they name.
+                # Without the index, its lookup triggers would scan the table. They would also
+                # prevent the indexed columns from being dropped.
                 return "; ".join([*map(drop, lookup_names(index.name.text)), statement.text])
     reset = reset_before(statement)
     text = as_legacy_alter(statement.text) if statement.is_legacy_alter else statement.text
@@ -132,7 +141,7 @@ def with_tracking(statement: Statement) -> str:
 
 
 def reset_before(statement: Statement) -> str | None:
-    """Return the UPDATE that precedes DDL by which rows may change without being logged; else None."""
+    """Return an UPDATE that marks a table as reset if this DDL can cause unlogged changes."""
     if statement.verb in ("ALTER", "CREATE", "DROP"):
         match statement.tree:
             case tree.AlterTable(name=table) | tree.Drop(kind="table", name=table):
@@ -145,11 +154,11 @@ def reset_before(statement: Statement) -> str | None:
 
 
 def _record_reset(table: str, condition: str = "1") -> str:
-    """Return the statement that records the reset of a table, if it is tracked.
+    """Return the statement that marks a table as reset, if the table is tracked.
 
-    Comparing definitions is not enough: a column that is dropped and added again leaves the same text, and other
-    rows. The change log may not exist, so the reset waits in the version table until `renewal` moves it there. No
-    feed reads past DDL without a renewal.
+    Comparing definitions is not enough: dropping and re-adding a column changes the data but not
+    the definition. The change log may not exist, so the reset is stored in the version table until
+    `renewal` moves it to the log. Feeds always run a renewal before reading past DDL.
     """
     return (
         f"UPDATE {VERSIONS} SET n = {_RESET}"
@@ -158,7 +167,10 @@ def _record_reset(table: str, condition: str = "1") -> str:
 
 
 def _is_missing(kind: str, new: tree.Create) -> str:
-    """Return the condition that a CREATE has an effect. Programs repeat IF NOT EXISTS at each start."""
+    """Return an SQL condition that is true if the object does not exist yet.
+
+    Applications often rerun CREATE ... IF NOT EXISTS at startup, which must not cause a reset.
+    """
     name = quote_string(new.name.name.text)
     return f"NOT EXISTS (SELECT 1 FROM sqlite_schema WHERE type = '{kind}' AND name = {name} COLLATE NOCASE)"
 
@@ -180,7 +192,10 @@ def _forget(name: str) -> str:
 
 
 def log_resets(tables: Iterable[str]) -> list[WireStatement]:
-    """Return the statements that tell change log readers to reload these tables, spelled as in the schema."""
+    """Return statements that tell change log readers to reload `tables`.
+
+    The names must have the same case as in the schema.
+    """
     append = f"INSERT INTO {CHANGES} (stamp, name, reset)"
     return [
         f"{append} VALUES ({STAMP}, {quote_string(fold(name))}, {quote_string(name)})"
@@ -189,10 +204,10 @@ def log_resets(tables: Iterable[str]) -> list[WireStatement]:
 
 
 def renewal(schema: Schema, names: TrackedNames) -> list[WireStatement]:
-    """Return the statements that bring the log and the triggers up to date; none if they are.
+    """Return the statements, if any, that bring the change log and its triggers up to date.
 
-    They fail if the schema or the names have changed: SQLite accepts a trigger for an old definition, and then
-    refuses every write.
+    They fail if the schema or tracked names have changed in the meantime. SQLite would accept a
+    trigger written for an outdated table definition, and then reject every write to the table.
     """
     if not (names.has_any or schema.tracked) or has_newer_format(schema):
         return []
@@ -242,7 +257,7 @@ def _outdated(schema: Schema, names: TrackedNames, wanted: dict[str, Table]) -> 
 
 
 def _gone(names: TrackedNames, wanted: dict[str, Table]) -> list[str]:
-    """Return the names that were logged, and that no `wanted` table has now: it was dropped or renamed."""
+    """Return the names of previously logged tables that have been dropped or renamed."""
     present = {table.name for table in wanted.values()}
     return [
         name
@@ -252,7 +267,7 @@ def _gone(names: TrackedNames, wanted: dict[str, Table]) -> list[str]:
 
 
 def _keeps_unused_log(schema: Schema, names: TrackedNames, unwanted: Sequence[str]) -> bool:
-    """Return whether the change log is needed although no table is to be logged now: one may be created later."""
+    """Return whether to keep an unused change log for tracked tables that may be created later."""
     return names.has_all or (CHANGES in schema.tables and names.has_any and not unwanted)
 
 
@@ -261,7 +276,7 @@ def _drop_triggers(schema: Schema, tables: Iterable[str]) -> list[WireStatement]
 
 
 def _start_logging(schema: Schema, tables: dict[str, Table]) -> Iterator[str]:
-    """Yield the statements that prepare the change log, and give these tables their triggers."""
+    """Yield the statements that prepare the change log and install triggers on `tables`."""
     key_length = max((len(logged_table(each).key) for each in tables.values()), default=1)
     yield from _prepare_log(schema, key_length)
     for name, table in tables.items():
@@ -271,7 +286,7 @@ def _start_logging(schema: Schema, tables: dict[str, Table]) -> Iterator[str]:
 
 
 def _prepare_log(schema: Schema, key_length: int) -> Iterator[str]:
-    """Yield the statements that make the log, its triggers, and its columns for a key of this length."""
+    """Yield DDL for the change log, its triggers, and `key_length` key columns."""
     log = schema.tables.get(CHANGES)
     if log is None:
         yield create(CHANGES)
@@ -280,8 +295,9 @@ def _prepare_log(schema: Schema, key_length: int) -> Iterator[str]:
             yield f"ALTER TABLE {CHANGES} ADD COLUMN {column}"
     if not has_log(schema):
         yield from map(drop, schema.tracked.get(CHANGES, ()))
-        yield f"INSERT INTO {CHANGES} (stamp, name) VALUES ({STAMP}, '{CHANGES}')"  # a position needs a row
-        # Each page asks for all later resets. Without the index, that reads the whole rest of the log.
+        # A feed position must refer to an existing row.
+        yield f"INSERT INTO {CHANGES} (stamp, name) VALUES ({STAMP}, '{CHANGES}')"
+        # Each page query looks for later resets, which would otherwise scan the rest of the log.
         yield f"CREATE INDEX IF NOT EXISTS {CHANGES}_resets ON {CHANGES} (seq, reset) WHERE reset NOT NULL"
         yield from _create(log_triggers())
 

@@ -1,9 +1,9 @@
-"""Delete redundant rows from the version table after DDL, including the rows of dropped and renamed tables.
+"""Delete redundant version rows after DDL, including rows for dropped and renamed tables.
 
-Every read set contains the region WRITES_ALL. If a region is newer than a transaction but not newer than
-WRITES_ALL, then WRITES_ALL is newer than that transaction too, and reports the conflict. So the region's row can be
-deleted at any time, whether or not its table exists. DDL raises WRITES_ALL to the clock, which makes all table
-regions redundant. Deleting them all, not only those of dropped tables, leaves little for the next DDL to scan.
+Every read set contains the conflict range WRITES_ALL. A row whose version is not newer than
+WRITES_ALL is therefore redundant: WRITES_ALL reports any conflict that the row would report. DDL
+advances WRITES_ALL to the current clock, which makes the rows of all tables redundant. Deleting
+them all leaves little for the next DDL statement to scan.
 """
 
 from __future__ import annotations

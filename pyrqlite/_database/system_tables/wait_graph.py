@@ -1,16 +1,18 @@
-"""Statements that find cycles in the wait-for graph of the lock queue.
+"""SQL that finds cycles in the lock queue's wait-for graph.
 
-A ticket gets all its rows at once. So a ticket for rows 1 and 2 that waits for row 1 also keeps row 2 from the
-holder of row 1. As in PostgreSQL's deadlock detector, such an edge is *soft*: reordering the queue removes it. A
-wait for a query's condition is soft too, since that lock only orders waiters. A wait for any other granted lock is
-*hard*.
+A ticket acquires all its rows atomically. While a ticket for rows 1 and 2 waits for row 1, it also
+prevents row 1's holder from locking row 2. As in PostgreSQL's deadlock detector, such an edge is
+*soft*: reordering the queue removes it. Waiting for a lock on a query's condition is also soft,
+because that lock only orders waiters. Waiting for any other granted lock is a *hard* edge.
 
-A ticket moves to the front if all its edges are soft and lead back to its own transaction. Therefore:
+A ticket moves to the front if all its edges are soft and lead back to its own transaction. As a
+result:
 
-- No row is granted twice. The statement that moves a ticket checks the graph itself, so it may be late or repeated.
-- The queue stays fair. A waiter is overtaken only by a transaction that it was already waiting for.
-- Only cycles of hard edges remain. Among transactions that all wait for each other without such a cycle, following
-  hard edges leads to a lock holder with only soft edges, and that transaction moves.
+- No row is granted twice. The statement that moves a ticket rechecks the graph, so it is safe even
+  if delayed or repeated.
+- The queue stays fair. A waiter is only overtaken by a transaction that it was already waiting for.
+- Only cycles of hard edges remain. In any other cycle, following the hard edges leads to a lock
+  holder with only soft edges, which then moves to the front.
 """
 
 from __future__ import annotations
@@ -19,10 +21,11 @@ from pyrqlite._plan.binding.system_table_names import QUEUE
 from pyrqlite._protocol.messages import WireStatement
 from pyrqlite._sql.minify import one_line
 
-# The ticket ids of one transaction differ only in these low bits. The remaining bits identify the transaction.
+# A ticket id consists of a transaction id followed by a serial number with this many bits.
 _SERIAL_BITS = 20
 
-# The database lock is left out, because it never waits for rows. Conditions are regions, which end in * or a digit.
+# The database lock is omitted because it never waits for rows. Condition locks are named after
+# conflict ranges, which end in * or a digit.
 _EDGES = f"""
     request AS MATERIALIZED (
         SELECT ticket, ticket >> {_SERIAL_BITS} AS owner, number, name, ltrim(name, '~') AS resource

@@ -1,8 +1,8 @@
-"""Apply a write outside of transactions: choose keys, prepare, make a batch, send it, read its results.
+"""Apply a write in autocommit mode: choose keys, prepare, send, and interpret the results.
 
-A write is planned with the cached schema, and its request asserts the definitions that it relies on. If they
-have changed, nothing is applied, and the write is planned again. The request also records the write set in the
-version table: otherwise open transactions would miss the conflict.
+A write is planned against the cached schema, and its request asserts the definitions it depends on.
+If they have changed, nothing is applied and the write is replanned. The request also records the
+write set in the version table, so that open transactions can detect conflicts.
 """
 
 from __future__ import annotations
@@ -86,11 +86,14 @@ from pyrqlite._sql.statement import Statement, StatementKind
 from pyrqlite._transport.sans_io import Flow, RequestKind
 from pyrqlite.errors import DatabaseError, NotSupportedError, ProgrammingError
 
-# DDL that has nothing to do need not wait for the database lock. A query can find that out.
+# DDL that would have no effect need not wait for the database lock.
 
 
 def no_effect_query(statement: Statement) -> str | None:
-    """Return a query that is true if DDL with IF [NOT] EXISTS has nothing to do; None for other statements."""
+    """Return a query that is true if DDL with IF [NOT] EXISTS would be a no-op.
+
+    Return None for other statements.
+    """
     if statement.verb not in ("CREATE", "DROP"):
         return None
     match statement.tree:
@@ -109,7 +112,7 @@ _MISSING = ("no such column", "has no column named", "no such table")
 
 
 class NeedsTransactionError(Exception):
-    """A write with RETURNING cannot be a single request: nothing was applied."""
+    """A write with RETURNING must run in a transaction instead. Nothing was applied."""
 
     def __init__(self, plan: WritePlan) -> None:
         super().__init__()
@@ -119,10 +122,11 @@ class NeedsTransactionError(Exception):
 def write(
     session: Session, statement: Statement, rows: Rows, options: CallOptions
 ) -> Flow[CursorResult]:
-    """Apply an INSERT, REPLACE, UPDATE or DELETE once for each row of values: for all of them, or for none.
+    """Atomically apply an INSERT, REPLACE, UPDATE or DELETE for every parameter set in `rows`.
 
-    Raises NeedsTransactionError if it has RETURNING and needs a setting of the server, or a lost answer
-    would lose its rows. A transaction knows them before its commit.
+    Raises NeedsTransactionError for a write with RETURNING that needs a server PRAGMA, or whose
+    rows could not be recovered after a lost response. A transaction gets the rows before it
+    commits.
     """
     if not rows:
         return CursorResult(rowcount=0)
@@ -166,7 +170,7 @@ def wait_for_queue(session: Session, timeout: float | None) -> Flow[None]:
 
 
 def _may_be_stale_schema(session: Session, error: ProgrammingError) -> bool:
-    """Return whether the driver may have added the missing table or column itself, from an outdated schema."""
+    """Return whether a missing table or column may be due to SQL generated from a stale schema."""
     has_schema = session.database.schema_cache.schema is not None
     return has_schema and any(text in str(error) for text in _MISSING)
 
@@ -174,7 +178,7 @@ def _may_be_stale_schema(session: Session, error: ProgrammingError) -> bool:
 def _attempt_returning(
     session: Session, plan: WritePlan, schema: Schema | None, rows: Rows, options: CallOptions
 ) -> Flow[CursorResult]:
-    """Apply a write with RETURNING once. If that only asks for the new rowid, send the write without it."""
+    """Attempt a write with RETURNING. If only the new rowid is requested, omit the clause."""
     plain = None if options.multi_row_sql else plan.without_returning
     if plain is not None or options.queue:
         cursor_result = yield from _attempt(session, plain or plan, schema, rows, options)
@@ -198,14 +202,17 @@ def _attempt_returning(
 
 
 def record_if_idle(plan: WritePlan, rows: Rows, cursor_result: CursorResult) -> None:
-    """Remember whether a write with RETURNING has found no row. If so, its next run looks by a read first."""
+    """Record whether a write with RETURNING matched no rows.
+
+    If so, its next execution first checks for matching rows with a read.
+    """
     plan.idle_values = None if cursor_result.rowcount else tuple(rows[0])
 
 
 def _is_still_idle(
     session: Session, plan: WritePlan, rows: Rows, options: CallOptions
 ) -> Flow[bool]:
-    """Return whether a write has found no row the last time, and a read shows that it would find none now."""
+    """Return whether a write matched no rows last time, and a read confirms it still would not."""
     if plan.idle_values is None or plan.probe is None:
         return False
     if session.state.settings:
@@ -216,7 +223,7 @@ def _is_still_idle(
 
 
 def _show_rowid(cursor_result: CursorResult, plan: WritePlan) -> None:
-    """Give the outcome of an INSERT the row that its RETURNING would have shown."""
+    """Build an INSERT's RETURNING row from its `lastrowid`."""
     cursor_result.columns = columns = [*plan.returning.columns]
     cursor_result.rows = (
         [(cursor_result.lastrowid,) * len(columns)] if cursor_result.rowcount else []
@@ -231,8 +238,8 @@ def _attempt(
     options: CallOptions,
     capture: Capture | None = None,
 ) -> Flow[CursorResult]:
-    """Make one attempt at a write that was planned with the cached `schema`. `write` handles the retries."""
-    if session.state.settings:  # this may be a newer schema than the one that was checked
+    """Make one attempt at a write planned against `schema`. `write` handles retries."""
+    if session.state.settings:  # the schema may have changed since the earlier check
         refuse_other_effect(plan.statement, plan.schema, session.state.settings)
     is_queued = options.queue
     if is_queued:
@@ -271,17 +278,17 @@ def _attempt(
 
 
 def _probe_level(options: CallOptions, *, is_poll: bool) -> str:
-    """Return the level of the read that stands for a write which has found no row the last time.
+    """Return the consistency level for the read that checks whether a write would match rows.
 
-    A poll repeats the values of that run. It may be as late as any read at the leader, since the next poll finds
-    what it has missed. With other values it is a new write, which a deposed leader must not answer.
+    A poll (a write repeated with the same parameters) can use `weak`, because the next poll finds
+    anything it missed. With new parameters, a stale result from a deposed leader is unacceptable.
     """
     wants_latest = (options.level or "").lower() in ("linearizable", "strong")
     return "weak" if is_poll and not wants_latest else "linearizable"
 
 
 def _with_counts(cursor_result: CursorResult, plan: WritePlan, runs: int) -> CursorResult:
-    """Complete an outcome with what its row count implies for the counters of the connection."""
+    """Fill in the change counters and rowid that follow from the result's row count."""
     counts = plan.counts
     cursor_result.infer_changes(counts, runs)
     if cursor_result.lastrowid is None:
@@ -292,7 +299,7 @@ def _with_counts(cursor_result: CursorResult, plan: WritePlan, runs: int) -> Cur
 
 
 def _check_schema_before_queuing(session: Session, plan: WritePlan) -> Flow[None]:
-    """Raise OldSchemaError if the plan is outdated. Nobody would hear of a queued write's failed assertion."""
+    """Raise OldSchemaError if the plan is stale, which a queued write could not report itself."""
     if (yield from has_changed(session, _expected(plan))):
         raise OldSchemaError
 
@@ -300,20 +307,23 @@ def _check_schema_before_queuing(session: Session, plan: WritePlan) -> Flow[None
 def _count_last_run(
     cursor_result: CursorResult, batch: Batch, results: Sequence[WireResult], runs: int
 ) -> None:
-    """Set `changes` after `executemany`. It is known only if each run was a statement of its own."""
+    """Set `changes` after `executemany`, if each parameter set was a separate statement."""
     if cursor_result.rowcount >= 0 and len(batch.wire_statements) == runs:
         cursor_result.changes = results[-1].rows_affected
 
 
 def _expected(plan: WritePlan) -> Fingerprint | None:
-    # Once the table of reserved keys exists, inserts have to avoid those.
+    # Include the reserved key table: once it is created, INSERTs must avoid reserved keys.
     return expected_definitions(plan.schema, plan.asserted_names | {ROW_KEYS})
 
 
 def _uncached_form(
     session: Session, plan: WritePlan, capture: Capture | None, *, is_queued: bool
 ) -> WriteForm:
-    """Return the form of a queued write, or of one with RETURNING. It depends on the call, so no plan caches it."""
+    """Build the `WriteForm` for a queued write or a write with RETURNING.
+
+    These forms depend on the call, so they are not cached in the plan.
+    """
     if is_queued:
         return WriteForm(plan.schema)
     texts = capture_texts(session, capture) if capture else None
@@ -336,7 +346,10 @@ def _finish_form(plan: WritePlan) -> WriteForm:
 def change_database(
     session: Session, prepared: Prepared, options: CallOptions
 ) -> Flow[CursorResult]:
-    """Apply DDL, maintenance or a PRAGMA. These do not depend on the cached schema, and may change anything."""
+    """Apply DDL, a maintenance statement or a PRAGMA.
+
+    These statements do not depend on the cached schema, and may change any data.
+    """
     statement = prepared.statement
     if statement.verb == "VACUUM":
         lock = Lock(session)
@@ -354,9 +367,9 @@ def change_database(
 
 
 def _vacuum(session: Session, lock: Lock, text: str) -> Flow[None]:
-    """Send a VACUUM while holding the database lock, since it may give rows another rowid.
+    """Run VACUUM once the database lock is available, because it may renumber rowids.
 
-    VACUUM cannot run in a transaction, so a failed assertion that the database is unlocked would not stop it.
+    The usual lock check would not stop it, since VACUUM cannot run inside a transaction.
     """
     yield from lock.wait_for_grant()
     watermark, version_bump = version_table.watermark_and_record(
@@ -387,12 +400,12 @@ def send_with_versions(
     waits: bool = True,
     unless: str | None = None,
 ) -> Flow[BatchResult]:
-    """Send writes in one request that also raises the versions of their write set, for open transactions to see.
+    """Send writes and their version bumps in one request.
 
-    If it `waits`, it waits for a transaction that has locked the database. But if the query `unless` is true then,
-    it has nothing to do, and its answer has no results.
+    If `waits` is true and the database is locked, wait for the lock. Before waiting, run the
+    optional query `unless`; if it returns true, skip the write and return no results.
 
-    Raises VersionConflict, with nothing applied, if `schema` is not the current one.
+    Raises VersionConflict, with nothing applied, if `schema` is stale.
     """
     if options.pragmas or options.queue:
         endpoint = _with_options(endpoint, options)
@@ -412,7 +425,7 @@ def send_with_versions(
             yield from send_write(session, wire_statements, endpoint, timeout, version_bumps, form)
         )
     except LockedError:
-        pass  # it has to take a ticket
+        pass  # wait for the lock below
     if unless is not None:
         batch_result = yield from send_query(session, [unless], "strong")
         if batch_result.results[0].check().values[0][0]:
@@ -447,10 +460,11 @@ def _with_options(endpoint: Endpoint, options: CallOptions) -> Endpoint:
 def _queued_version_bumps(
     session: Session, rw_sets: ReadWriteSets, schema_time: int
 ) -> list[WireStatement]:
-    """Return the version records of a queued write. They assert nothing: it is applied even if they fail."""
+    """Return a queued write's version bumps, without checks, which could not abort the write."""
     write_set = rw_sets.write_set
     if rw_sets.inserted is not None:
-        # The note also follows an INSERT that has failed. The last rowid then differs between nodes.
+        # The bump runs even if the INSERT fails, and last_insert_rowid() then differs between
+        # nodes.
         write_set |= {ConflictRange.unspecified_rows(rw_sets.inserted)}
     version_bumps = checked_version_bumps(
         session, write_set, version_table.schema_assertion(None, False)
@@ -463,19 +477,19 @@ def _send_when_granted(
 ) -> Flow[BatchResult]:
     while True:
         yield from lock.wait_for_grant()
-        with suppress(LockedError):  # this process was frozen, and has lost its turn
+        with suppress(LockedError):  # the ticket was evicted while this process was frozen
             batch_result = yield from send(lock.ticket_id)
             lock.abandon(is_deleted=first_error(batch_result.results) is None)
             return batch_result
 
 
 def invalidate_transactions(session: Session, timeout: float | None) -> Flow[None]:
-    """Let open transactions validate all that they have read, and forget the name of the database, after a load."""
+    """After a restore, force open transactions to revalidate, and clear the database name."""
     session.database.checked_names.clear()
     session.database.recorded_names.clear()
     session = replace(session, options=replace(session.options, name=None))
     if (schema := (yield from current_schema(session))) is not None:
-        # A load fires no trigger, so the readers of the change log have to read all tables anew.
+        # A restore fires no triggers, so change log readers must reload every table.
         resets = log_resets(table.name for table in logged_tables(schema).values())
         wire_statements = [database_name.FORGET, *resets]
         yield from retry_missing_table(

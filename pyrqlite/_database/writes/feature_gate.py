@@ -1,7 +1,8 @@
-"""Keep a write from succeeding on some nodes only.
+"""Reject writes that would succeed on only some nodes.
 
-Each node compiles a write itself. If the leader refuses it, it is still in the Raft log, and a newer node applies
-it. If only another node refuses it, that one drops the whole transaction, and nobody hears of it.
+Each node compiles a write independently. A write that fails on the leader is still in the Raft log,
+so a newer node may apply it. An older follower that cannot compile a write silently drops the whole
+transaction.
 """
 
 from __future__ import annotations
@@ -15,16 +16,16 @@ from pyrqlite._sql.statement import Statement, StatementKind
 from pyrqlite._transport.sans_io import Flow
 from pyrqlite.errors import DeterminismWarning, NotSupportedError, warn
 
-# The statements that all nodes run.
+# Statement kinds that go through the Raft log and run on every node.
 LOGGED_KINDS = (
     StatementKind.WRITE,
     StatementKind.DDL,
     StatementKind.MAINTENANCE,
     StatementKind.UNKNOWN,
 )
-# A list of nodes may be so old if it decides about new DDL, or about a refusal.
+# Maximum age of the node list when rejecting a statement or accepting version-dependent DDL.
 _RECENT_SECONDS = 1.0
-# It makes the tables of statistics where they are missing, and changes none of their rows.
+# Creates any missing statistics tables without changing their rows.
 _MAKE_STATISTICS = "ANALYZE sqlite_schema"
 _COPIED_STATISTICS = (
     "each node may have other rows in {}, so this statement may store other values on each: "
@@ -33,7 +34,7 @@ _COPIED_STATISTICS = (
 
 
 def admit_write(session: Session, *statements: Statement) -> Flow[None]:
-    """Make sure that all nodes can run these statements. Raises NotSupportedError if not."""
+    """Raise NotSupportedError unless every node can run these statements."""
     if session.options.is_embedded:
         session.database.capabilities.next_listing = float("inf")
         return
@@ -53,7 +54,7 @@ def admit_write(session: Session, *statements: Statement) -> Flow[None]:
         if statement.statistics:
             _warn_of_copy(session, statement)
     if any(each.statistics for each in special):
-        # A node makes sqlite_stat1 when it optimizes its database, and each does that at another time.
+        # Each node creates sqlite_stat1 on its own optimization schedule, so some may lack it.
         batch_result = yield from send_repeatable(session, [_MAKE_STATISTICS])
         batch_result.results[0].check()
 
@@ -68,7 +69,8 @@ def _refusal(statement: Statement, capabilities: Capabilities) -> str | None:
             return f"{needs}, and one runs {version_text(oldest)}: upgrade all nodes first"
         if (capabilities.sqlite_version or sqlite) < sqlite:
             return f"{needs}, and one has an older SQLite: upgrade all nodes first"
-        # An application has to survive the loss of a node. Only the newest DDL waits for one that may be old.
+        # Applications must keep working while a node is down, so an unknown version only blocks DDL
+        # that uses the newest features.
         is_newest = oldest is None or oldest[0] == rqlite[0]
         if capabilities.unknown_nodes and is_newest and not statement.is_dml:
             node = min(capabilities.unknown_nodes)
@@ -82,7 +84,7 @@ def _refusal(statement: Statement, capabilities: Capabilities) -> str | None:
 
 
 def _warn_of_copy(session: Session, statement: Statement) -> None:
-    """Warn if statistics may get into another table."""
+    """Warn if the statement may copy node-specific planner statistics into another table."""
     node, name = statement.tree, min(statement.statistics)
     is_target = isinstance(node, tree.Write) and node.target.name.folded in statement.statistics
     if is_target or isinstance(node, tree.Drop | tree.Maintenance | tree.CreateView | tree.Query):

@@ -1,7 +1,8 @@
-"""Choose the primary keys of new rows before they are inserted. `_plan/keys/key_injection.py` explains why.
+"""Choose primary keys before rows are inserted. `_plan/keys/key_injection.py` explains why.
 
-A process reserves a range of keys on the server, and hands them out locally. An INSERT without reserved keys
-gets SQL that picks a key above all reservations: SQLite's own choice could be a key that another client holds.
+A process reserves a range of keys on the server and allocates them locally. An INSERT that does not
+use reserved keys is rewritten to pick a key above all reservations, because SQLite's default choice
+could collide with another client's range.
 """
 
 from __future__ import annotations
@@ -36,12 +37,12 @@ from pyrqlite._sql.schema import Table
 from pyrqlite._transport.sans_io import Flow, Sleep
 from pyrqlite.errors import DatabaseError
 
-# Waiting for the reservation of another thread only saves a request, so it is short.
+# Poll intervals while another thread reserves keys. Waiting only saves a request, so keep it short.
 _DELAYS = (0.001, 0.002, 0.002, 0.005, 0.01, 0.02, 0.04, 0.08, 0.16)
 
 
 class Piggyback(NamedTuple):
-    """Queries to send along with a check or reservation of keys, and the callback for their results."""
+    """Extra queries to send with a key check or reservation, and a callback for their results."""
 
     wire_statements: Sequence[WireStatement] = ()
     take: Callable[[Sequence[WireResult]], None] = lambda _: None
@@ -59,9 +60,10 @@ def reserve_keys(
     is_recent: bool = False,
     piggyback: Piggyback = NO_PIGGYBACK,
 ) -> Flow[int | None]:
-    """Return the first of `count` consecutive keys above `after` and all committed ones; None if there is no room.
+    """Allocate `count` consecutive keys greater than `after` and all committed keys.
 
-    If `after` `is_recent`, the caller knows that it is above the committed keys.
+    Return the first key, or None if the key space is exhausted. Pass `is_recent=True` if `after` is
+    already known to cover the committed keys.
     """
     ranges, name = session.database.row_keys, fold(table.name)
     if not is_recent:
@@ -89,28 +91,30 @@ def reserve_keys(
 
 
 def key_to_follow(session: Session, table: Table, piggyback: Piggyback) -> Flow[int]:
-    """Return a key that new ones must exceed, and end the range of this process if others have passed it.
+    """Return the value that new keys must exceed. Discard the local range if it was overtaken.
 
-    Keys follow time: else a reader of `WHERE id > last` would miss rows, even of writers that never overlap.
+    Keys must increase over time. Otherwise a reader polling with `WHERE id > last` would miss rows,
+    even if writers never overlap.
     """
     ranges, name = session.database.row_keys, fold(table.name)
     before = ranges.unused(name)
     if not before.stop and not ranges.is_reserving(name):
-        return 0  # any range will be newer than this call
+        return 0  # a future reservation will be above all current keys
     request = SqlRequest()
     last = request.add(last_keys(table))
-    # A program may have given one of these keys to a row, and deleted it. That leaves no other trace.
+    # A row may have been inserted with a reserved key and then deleted. Only its version shows
+    # that.
     may_be_spent = before and table.autoincrement
     deleted = request.extend([deleted_since_reservation(name, before)] if may_be_spent else ())
     carried = request.extend(piggyback.wire_statements)
     results = (yield from send_query(session, request.wire_statements)).results
     piggyback.take(results[carried])
     result = results[last]
-    # If a table is missing, the next reservation makes it or reports it.
+    # If a table is missing, the next reservation creates it or reports the error.
     largest, reserved = (0, 0) if result.error else (int(key or 0) for key in result.values[0])
     yield from _wait_for_range(session, name)
     stop = ranges.unused(name).stop
-    # A reserved key counts even without a row: that may have been read and deleted.
+    # Another client's reserved key counts even if no row has it: the row may have been deleted.
     if stop != before.stop:
         is_latest = reserved < stop
     else:
@@ -123,7 +127,7 @@ def key_to_follow(session: Session, table: Table, piggyback: Piggyback) -> Flow[
 
 
 def _wait_for_range(session: Session, table: str) -> Flow[None]:
-    """Wait while another thread or task reserves keys. Else each would end the range of the one before."""
+    """Wait briefly for a concurrent reservation, which a second reservation would invalidate."""
     for seconds in _DELAYS:
         if not session.database.row_keys.is_reserving(table):
             return
@@ -133,7 +137,10 @@ def _wait_for_range(session: Session, table: str) -> Flow[None]:
 def _reserve(
     session: Session, table: Table, size: int, after: int, piggyback: Piggyback
 ) -> Flow[int | None]:
-    """Reserve `size` keys on the server. Return the key after the last one; None if there is no room."""
+    """Reserve `size` keys on the server.
+
+    Return the exclusive end of the range, or None if the key space is exhausted.
+    """
     request = SqlRequest()
     reserving = request.extend(reservation(table, size, after))
     watermark, version_bump = _version_bumps(session, table)
@@ -152,24 +159,24 @@ def _reserve(
 def _version_bumps(session: Session, table: Table) -> list[WireStatement]:
     """Return the statements that record a reservation in the version table.
 
-    A dry run may have shown one of these keys to another transaction, which has to notice the conflict.
+    Another transaction may have seen one of these keys in a dry run, and must detect the conflict.
     """
     return watermark_and_record(session.database.clock, [ConflictRange.sequence(fold(table.name))])
 
 
 @dataclass(slots=True)
 class KeyedRows:
-    """A write, after the driver has decided where the keys of its new rows come from."""
+    """A write's plan and parameters after primary key assignment."""
 
     plan: WritePlan
     rows: Rows
-    keys: range | None = None  # the keys that the driver has put among the values
-    column: str = ""  # of these keys, as SQLite names it in an error
-    unkeyed: UnkeyedInsert | None = None  # if the server has to find keys after all reserved ones
+    keys: range | None = None  # reserved keys that were added to the parameters
+    column: str = ""  # the key column, as named in SQLite's error messages
+    unkeyed: UnkeyedInsert | None = None  # set if the server picks keys above all reservations
 
 
 class KeyTakenError(Exception):
-    """Another program seems to have inserted a row with a reserved key: nothing was inserted."""
+    """Another client appears to have used a reserved key. Nothing was inserted."""
 
     def __init__(self, error: DatabaseError) -> None:
         super().__init__(str(error))
@@ -177,14 +184,14 @@ class KeyTakenError(Exception):
 
 
 def check_key_taken(keyed: KeyedRows, error: DatabaseError) -> None:
-    """Raise KeyTakenError if an INSERT has failed because of a key that the driver has given to it."""
+    """Raise KeyTakenError if an INSERT failed because a driver-assigned key was already in use."""
     text = str(error)
     if keyed.keys and (KEY_TAKEN in text or text == f"UNIQUE constraint failed: {keyed.column}"):
         raise KeyTakenError(error) from None
 
 
 def with_keys(plan: WritePlan, rows: Rows, first: int) -> KeyedRows:
-    """Give the keys from `first` on to an INSERT that is run once for each of `rows`."""
+    """Add consecutive keys, starting at `first`, to an INSERT's parameter sets."""
     insert = plan.keys
     assert insert is not None
     per_run = len(insert.numbers)
@@ -200,7 +207,7 @@ def with_keys(plan: WritePlan, rows: Rows, first: int) -> KeyedRows:
 
 
 def with_next_key(plan: WritePlan, rows: Rows) -> KeyedRows:
-    """Let the server find keys after all reserved ones when it applies an INSERT. That cannot fail."""
+    """Make the server pick an INSERT's keys above all reservations, so they cannot collide."""
     insert = None if plan.schema is None or ROW_KEYS not in plan.schema.tables else plan.keys
     # With AUTOINCREMENT, keys are reserved in SQLite's own sequence.
     if insert is None or insert.table.autoincrement or insert.has_keys(rows):
@@ -209,9 +216,9 @@ def with_next_key(plan: WritePlan, rows: Rows) -> KeyedRows:
 
 
 def with_next_key_in_text(plan: WritePlan) -> WritePlan:
-    """Return the plan of a script's INSERT, with SQL in its text that picks a key above all reserved ones.
+    """Like `with_next_key`, but write the key expression into the SQL text, for use in scripts.
 
-    A statement that needs no such key is returned unchanged.
+    A plan that needs no generated key is returned unchanged.
     """
     keyed = with_next_key(plan, [()])
     insert = keyed.unkeyed
@@ -221,15 +228,16 @@ def with_next_key_in_text(plan: WritePlan) -> WritePlan:
 def avoid_reserved_keys(
     session: Session, plan: WritePlan, rows: Rows, keyed: KeyedRows
 ) -> Flow[KeyedRows]:
-    """Return `keyed`, of `with_next_key`; or reserved keys, if SQLite might give one of those to a later row.
+    """Use reserved keys if a multi-row INSERT could otherwise collide with a reservation.
 
-    It is not for a queued write: nobody would learn that this has failed on a taken key.
+    If it cannot, return `keyed`, the result of `with_next_key`. Do not use this for queued writes,
+    where a failure on a taken key would go unnoticed.
     """
     insert = keyed.unkeyed
-    # The server finds the key of the first row, and the others follow it, unless that row is skipped.
+    # Only the first row gets an explicit key. Later rows follow it, unless that row is skipped.
     if insert is None or len(insert.numbers) == 1 or not insert.may_skip_rows:
         return keyed
-    if session.mode.locking_policy.gapless_keys:  # its programs expect no gaps
+    if session.mode.locking_policy.gapless_keys:  # `sqlite3` applications expect no gaps
         return keyed
     first = yield from reserve_keys(session, insert.table, len(insert.numbers) * len(rows))
     return keyed if first is None else with_keys(plan, rows, first)

@@ -1,7 +1,7 @@
-"""Decide whether a multi-row INSERT can run on the plan of its first row (see `_sql/repeated_rows.py`).
+"""Decide whether a multi-row INSERT can use a single-row plan (see `_sql/repeated_rows.py`).
 
-The decision depends on the schema, so it is made again whenever the write is planned. After a concurrent schema
-change, the retry can therefore go back to the statement that the application wrote.
+The decision depends on the schema, so it is repeated whenever the write is planned. After a
+concurrent schema change, a retry can fall back to the application's original statement.
 """
 
 from __future__ import annotations

@@ -1,11 +1,12 @@
-"""Writes with RETURNING: the text to send, and the rows in its result.
+"""Build the SQL for a write with RETURNING, and decode the returned rows.
 
-rqlite's JSON does not preserve every value, and a write cannot be repeated to read its rows in another way. So
-the clause is rewritten beforehand to make SQLite encode them (`_plan/packing/packed_returning.py`).
+rqlite's JSON does not preserve every value, and a write cannot be rerun to fetch its rows in a
+different format. The clause is therefore rewritten so that SQLite encodes the rows
+(`_plan/packing/packed_returning.py`).
 
-Outside of transactions, the rows have to survive a lost answer. There, triggers capture them in place of the
-clause (`_plan/packing/captured_returning.py`). A text that begins with a semicolon is hidden from rqlite's parser,
-which might rewrite it.
+In autocommit mode the rows must survive a lost response, so triggers capture them instead
+(`_plan/packing/captured_returning.py`). A leading semicolon prevents rqlite from rewriting a
+statement.
 """
 
 from __future__ import annotations
@@ -31,16 +32,17 @@ from pyrqlite.errors import NotSupportedError
 
 
 def returning_text(session: Session, plan: WritePlan) -> Flow[tuple[str, PackedReturning]]:
-    """Return the text to send for a write with RETURNING, and how to unpack its rows.
+    """Return the SQL to send for a write with RETURNING, and the decoder for its rows.
 
-    Raises ProgrammingError for bad syntax or a missing table, and NotSupportedError if values would not be exact.
+    Raises ProgrammingError for a syntax error or missing table, and NotSupportedError if the values
+    cannot be returned exactly.
     """
     statement, schema = plan.statement, plan.schema
     write = statement.tree
     if not isinstance(write, tree.Write):
         return (yield from _refuse(session, statement))
     name = write.target.name
-    if _is_missing(name, schema):  # another program may just have created it
+    if _is_missing(name, schema):  # another client may have just created the table
         session.database.expire_schema()
         schema = yield from current_schema(session)
         plan = WritePlan.of(statement, schema)
@@ -60,16 +62,16 @@ def _packing(session: Session) -> str:
 
 
 def capture_texts(session: Session, capture: Capture) -> tuple[str, str]:
-    """Return the statements before and after a write whose rows are captured."""
+    """Return the statements that start and stop capturing a write's RETURNING rows."""
     return f";{capture.begin(_packing(session))}", f";{capture.end()}"
 
 
 def finds_no_row(
     session: Session, prepared: Prepared, expected: Fingerprint | None, level: str
 ) -> Flow[bool]:
-    """Return whether a read proves that a write would change nothing, and its definitions are the `expected` ones.
+    """Return whether a read shows that the write matches no rows and the schema is unchanged.
 
-    That saves a worker which polls an empty queue the entry in the Raft log.
+    This avoids a Raft entry each time a worker polls an empty job queue.
     """
     probe = WritePlan.of(prepared.statement, prepared.completed.schema).probe
     if probe is None or expected is None:
@@ -83,12 +85,12 @@ def finds_no_row(
     batch_result = yield from send_query(session, queries, level)
     if any(each.values or each.error for each in batch_result.results):
         return False
-    session.database.notify_replicas()  # later reads must show why there was no row
+    session.database.notify_replicas()  # later reads must be at least as recent as this check
     return True
 
 
 def returned(result: WireResult, packed: PackedReturning) -> CursorResult:
-    """Return the rows of a RETURNING. Raises NotSupportedError if the result lacks them."""
+    """Decode RETURNING rows. Raises NotSupportedError if the server did not send them."""
     if result.columns is None:
         raise NotSupportedError(
             "the statement was applied, but this server does not show the rows of its RETURNING: "
@@ -103,10 +105,10 @@ def _is_missing(name: tree.ObjectName, schema: Schema | None) -> bool:
 
 
 def _refuse(session: Session, statement: Statement) -> Flow[NoReturn]:
-    """Raise the error for syntax that the grammar does not know: SQLite's, if it has one."""
+    """Reject a statement that the driver cannot parse, with SQLite's own error if there is one."""
     explain = wire_statement(f"EXPLAIN {statement.text}", [None] * statement.placeholders.count)
     [result] = (yield from dry_run(session, [explain])).results
-    # What is missing may be in an open transaction.
+    # The missing object may have been created by an uncommitted transaction.
     if not (result.error or "").startswith("no such "):
         result.check()
     raise NotSupportedError(

@@ -1,7 +1,8 @@
-"""Build the statements for one `execute` or `executemany` of a write, and read their results.
+"""Build the wire statements for one `execute` or `executemany` write, and read the results.
 
-Writes inside and outside of transactions share this, so that both report the same `rowcount` and `lastrowid`.
-The rows of `executemany` are packed into a few statements if that means the same; else each gets its own.
+Autocommit and transactional writes share this code, so they report the same `rowcount` and
+`lastrowid`. `executemany` packs its parameter sets into a few statements when that is equivalent,
+and otherwise sends one statement per set.
 """
 
 from __future__ import annotations
@@ -26,20 +27,20 @@ from pyrqlite._transport.sans_io import Flow
 
 @dataclass(slots=True)
 class Batch:
-    """The statements that do one write."""
+    """The wire statements that implement one write."""
 
     wire_statements: list[WireStatement]
-    counts_rows: bool = True  # for DDL the server repeats the count of an earlier write
-    makes_rowid: bool = False  # if not, the server repeats the rowid of an earlier write
-    packed: PackedReturning | None = None  # how to unpack the rows of its RETURNING
+    counts_rows: bool = True  # false for DDL, where the server reports a stale row count
+    makes_rowid: bool = False  # if false, the server reports a stale rowid
+    packed: PackedReturning | None = None  # the decoder for RETURNING rows
 
     @property
     def returns_rows(self) -> bool:
-        """Whether its result has rows."""
+        """Whether the write returns rows."""
         return self.packed is not None
 
     def cursor_result(self, results: Sequence[WireResult]) -> CursorResult:
-        """Return what the results of the items mean, or raise the error of the first that failed."""
+        """Combine the wire results into a `CursorResult`, or raise the first error."""
         count = 0
         for result in results:
             count += result.check().rows_affected
@@ -49,7 +50,7 @@ class Batch:
             return CursorResult()
         if not self.makes_rowid or count <= 0:
             return CursorResult(rowcount=count)
-        # The server leaves out a rowid of 0. If an answer was lost, only that of a single row is there.
+        # The server omits a rowid of 0. After a lost response, only single-row writes have a rowid.
         lastrowid = results[-1].last_insert_id or (0 if count == 1 else None)
         return CursorResult(None, (), count, lastrowid)
 
@@ -62,10 +63,11 @@ def make_batch(
     *,
     is_captured: bool = False,
 ) -> Flow[Batch]:
-    """Return the batch for a write. An `unkeyed` INSERT gets SQL for keys after all reserved ones.
+    """Build the batch for a write.
 
-    If it `is_captured`, triggers collect its rows, and it goes without its RETURNING.
-    Raises DataError if many rows are too large for one request.
+    If `unkeyed` is given, the INSERT picks keys above all reservations. If `is_captured` is true,
+    the RETURNING clause is omitted because triggers collect the rows. Raises DataError if the
+    parameter sets are too large for one request.
     """
     completed = prepared.completed
     assert isinstance(completed, WritePlan)
@@ -111,7 +113,7 @@ def _with_next_key(plan: WritePlan, unkeyed: UnkeyedInsert | None) -> WritePlan:
 def _packed_statements(
     session: Session, prepared: Prepared, unkeyed: UnkeyedInsert | None, limit: int
 ) -> list[WireStatement] | None:
-    """Return a few statements for many rows; None if they would not mean the same."""
+    """Pack many parameter sets into a few statements, or return None if that is not equivalent."""
     try:
         packed = bulk_insert.pack(
             prepared.frozen,
