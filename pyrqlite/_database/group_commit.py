@@ -149,7 +149,7 @@ class Group:
         try:
             shares = [response] if self._split is None else self._split(response)
         except (ValueError, TypeError, LookupError, AttributeError) as error:
-            raise ResponseLost(f"the answer to a group is not rqlite's: {error}") from error
+            raise ResponseLost(f"invalid response to a merged request: {error}") from error
         for member, share in zip(self.members, shares, strict=True):
             member.finish(share)
 
@@ -157,7 +157,7 @@ class Group:
         """Fail every waiting member with its own copy of `error`."""
         if not isinstance(error, Exception):  # only the flusher was cancelled
             kind = NotSent if isinstance(error.__cause__, NotSent) else ResponseLost
-            error = kind(f"the request of a group has ended: {reason(error)}")
+            error = kind(f"a merged request was interrupted: {reason(error)}")
         for member in self.members:
             copy = type(error).__new__(type(error), *error.args)
             vars(copy).update(vars(error))
@@ -360,7 +360,7 @@ def raise_interruption(queues: GroupQueues, member: GroupMember, error: BaseExce
     queues.leave(member)
     if member.is_taken:
         raise error
-    raise error from NotSent("it was interrupted before it was sent")
+    raise error from NotSent("the request was interrupted before it was sent")
 
 
 def _start_thread(next_group: NextGroup) -> bool:

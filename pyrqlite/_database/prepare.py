@@ -37,8 +37,8 @@ from pyrqlite.types import NATIVE_TYPES, Value, adapt
 Rows = Sequence[Sequence[Value]]
 _SHORT_TEXT = 128  # characters
 _MIXED_REALS = (
-    "some nodes run rqlite 10 and others an older one. If a write makes a text or JSON of a REAL, as this one may, "
-    "they store other digits: upgrade all nodes, and then run `pyrqlite verify`"
+    "this write may convert a REAL to text or JSON. The cluster mixes rqlite 10 with older "
+    "versions, which store different digits: upgrade all nodes, then run `pyrqlite verify`"
 )
 
 
@@ -95,9 +95,9 @@ def drop_returning(statement: Statement, rows: Rows) -> tuple[Statement, Rows]:
 
     With the clause, the server would report the row count of the previous write.
 
-    >>> statement, rows = drop_returning(parse("DELETE FROM job WHERE id = ? RETURNING ?"), [(7, 0)])
+    >>> statement, rows = drop_returning(parse("DELETE FROM t WHERE id = ? RETURNING ?"), [(7, 0)])
     >>> statement.text.strip(), rows
-    ('DELETE FROM job WHERE id = ?', [(7,)])
+    ('DELETE FROM t WHERE id = ?', [(7,)])
     """
     if not ends_with_returning(statement):
         return statement, rows
@@ -189,7 +189,7 @@ def _freeze_calls(
 def _refuse_changing_state(plan: WritePlan, runs: int) -> None:
     if function := changing_call(plan.statement, plan.calls, plan.counts, runs):
         raise NotSupportedError(
-            f"this write changes {function}() from row to row, so the driver cannot replace it by one value: "
+            f"this write changes {function}() from row to row, so the driver cannot replace it with a constant: "
             f"run SELECT {function}() first, and bind the result"
         )
 
@@ -200,7 +200,7 @@ def _check(session: Session, constants: StaticRewrite, options: CallOptions) -> 
     Raises NotSupportedError for a queued write that needs a server-side row count check.
     """
     if constants.counts_rows and options.queue:  # a failed check would go unnoticed
-        raise NotSupportedError(f"a queued write cannot count its rows, and {MANY_ROWS}")
+        raise NotSupportedError(f"a queued write cannot check its row count; {MANY_ROWS}")
     warned = session.database.warned
     for cause in constants.causes:
         if cause.key not in warned:

@@ -186,7 +186,9 @@ def _load_and_renew(session: Session, level: str = "strong") -> Flow[DatabaseErr
                 return error
     except AccessDeniedError as denied:
         return denied
-    return OperationalError("the schema changes too often to renew the triggers: try again later")
+    return OperationalError(
+        "could not update the change tracking triggers because the schema keeps changing; retry later"
+    )
 
 
 def expire_after_ddl(session: Session, *, has_analyzed: bool = False) -> Flow[None]:

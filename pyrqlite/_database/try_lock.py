@@ -108,7 +108,7 @@ class Holders:
             if (yield from self.ask_stale(held)):
                 return False
             error = statement_error("database is locked")  # applications match this exact text
-            error.add_note("Another transaction has locked a row of this query, which has NOWAIT.")
+            error.add_note("A row requested with NOWAIT is locked by another transaction.")
             raise error
         earlier = self._lock.tickets
         got = yield from self.take_first(names, len(names), conflict_ranges)

@@ -137,7 +137,7 @@ class Capabilities:
         """Return the error for a server that is not supported."""
         found = version_text(self.rqlite_version or ())
         return NotSupportedError(
-            f"rqlite {found} would store blobs as texts: upgrade to rqlite 8.31 or later"
+            f"rqlite {found} is not supported because it stores blobs as text: upgrade to rqlite 8.31 or later"
         )
 
     def _add(self, version: str) -> None:

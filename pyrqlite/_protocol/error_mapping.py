@@ -29,7 +29,7 @@ _MATH = (
 )
 MATH_FUNCTIONS = frozenset(_MATH.split("|"))
 
-_EXTENSION_HAS_IT = "start rqlited with -extensions-path and an extension that has it"
+_EXTENSION_HAS_IT = "start rqlited with -extensions-path and an extension that provides it"
 
 # The first matching rule wins. Codes: https://www.sqlite.org/rescode.html
 _RULES = (
@@ -147,7 +147,8 @@ def statement_error(text: str, *, is_of_server: bool = True) -> errors.DatabaseE
                 and not rule.advice
             ):
                 error.add_note(
-                    f"The server cannot call Python: compute it in the program, or {_EXTENSION_HAS_IT}."
+                    f"The server cannot call Python functions or collations. Do this work in the "
+                    f"application, or {_EXTENSION_HAS_IT}."
                 )
             return error
     error = errors.OperationalError(text)
@@ -178,13 +179,13 @@ def trigger_error(text: str) -> errors.IntegrityError:
 
 
 _STATUS_ADVICE = {
-    403: "something between here and the node forbids this request: check the rules of the proxy",
-    404: "is this the HTTP address of an rqlite node, and does it run a version that has this?",
-    405: "is this the HTTP address of an rqlite node?",
-    408: "the queue did not take the write in time; it may still be applied, so look before you repeat it",
-    413: "something between here and the node limits the size of requests: send less at a time",
-    431: "the request's address is too long: name fewer tables or options",
-    503: "no leader: is a majority of the nodes up?",
+    403: "a proxy or firewall rejected the request; check its access rules",
+    404: "check that this is the HTTP address of an rqlite node whose version has this endpoint",
+    405: "check that this is the HTTP address of an rqlite node",
+    408: "the queued write timed out but may still be applied; check before retrying",
+    413: "the request exceeds a proxy's size limit; send less data per request",
+    431: "the request URL is too long; specify fewer tables or options",
+    503: "no leader; check that a majority of the voting nodes are running",
 }
 
 
@@ -215,7 +216,7 @@ def _access_denied(said: str, node: str, path: str) -> errors.AccessDeniedError:
     else:
         lacking = f"the permission {permission} that {path} needs"
     error = errors.AccessDeniedError(
-        f"{node} answered 401"
+        f"{node} returned HTTP 401"
         + (f" ({said})" if said else "")
         + f": the credentials are wrong, or the user lacks {lacking}; check user and password, and the node's "
         "credential file"
@@ -230,19 +231,19 @@ def http_error(status: int, body: str, node: str, path: str = "") -> errors.Data
     error: errors.DatabaseError
     if status == 500 and "unsupported value" in said:
         error = errors.DataError(
-            f"{node} cannot send an infinite REAL in this form; if this was a write, it has been applied. "
+            f"{node} cannot send an infinite REAL as JSON; if this was a write, it has been applied. "
             "Read the value as CAST(... AS TEXT)"
         )
     elif status == 401:
         error = _access_denied(said, node, path)
     elif status == 400 and "HTTP request to an HTTPS server" in said:
-        error = errors.OperationalError(f"{node} takes only HTTPS: write https:// in its address")
+        error = errors.OperationalError(f"{node} requires HTTPS: use https:// in its address")
     elif status == 400:
         error = errors.ProgrammingError(f"{node} refused the request: {said}")
     else:
         advice = _STATUS_ADVICE.get(status)
         error = errors.OperationalError(
-            f"{node} answered {status}"
+            f"{node} returned HTTP {status}"
             + (f" ({said})" if said else "")
             + (f": {advice}" if advice else "")
         )
@@ -268,6 +269,6 @@ def request_error(text: str, node: str) -> errors.DatabaseError:
     """Return the exception for a request-level error that the server reported with status 200."""
     error = statement_error(text)
     if not is_sqlite_error(text):
-        error = errors.OperationalError(f"{node} said: {text}")
+        error = errors.OperationalError(f"{node} reported an error: {text}")
     error.node, error.http_status = node, 200
     return error

@@ -49,7 +49,7 @@ _VIOLATION = re.compile("<<(a row of .*)>>")
 
 
 def is_expected(result: WireResult) -> bool:
-    """Return whether a RECORD_SETTING or RESTORE_SETTING statement failed on purpose, as a no-op."""
+    """Return whether a RECORD_SETTING or RESTORE_SETTING statement failed as intended."""
     return _FAILURE in (result.error or "")
 
 
@@ -88,5 +88,5 @@ def dry_run_result(batch_result: BatchResult) -> BatchResult:
     """Extract the caller's results from a `dry_run_request`, including results after an error."""
     is_off, *results = batch_result.results[len(TURN_OFF) : -1 - len(TURN_BACK)]
     if is_off.error is not None:
-        raise InternalError(f"the server has not turned foreign keys off: {is_off.error}")
+        raise InternalError(f"the server failed to turn foreign keys off: {is_off.error}")
     return BatchResult(results[1::2])

@@ -140,9 +140,7 @@ def parse_batch_result(body: bytes) -> BatchResult:
             results.append(result)
     except (ValueError, TypeError, KeyError, AttributeError):
         start = body[:200].decode(errors="replace")
-        raise InternalError(
-            f"the node's answer is not rqlite's: {start!r}; check the address"
-        ) from None
+        raise InternalError(f"not a valid rqlite response: {start!r}; check the address") from None
     return BatchResult(results, data.get("error"))
 
 
@@ -189,7 +187,7 @@ def _std_loads(data: bytes | str) -> Any:
         # Given bytes, `json.loads` first guesses their encoding.
         return json.loads(data if isinstance(data, str) else data.decode("utf-8", "surrogatepass"))
     except RecursionError:
-        raise ValueError("it is nested too deeply") from None
+        raise ValueError("the JSON is nested too deeply") from None
 
 
 def _fast_dumps(value: Any) -> bytes:

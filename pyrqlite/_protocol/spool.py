@@ -74,7 +74,8 @@ class ScratchFile:
                 yield
         except OSError as error:
             raise OperationalError(
-                f"a large result does not fit into a temporary file ({error}): set TMPDIR to a folder with room"
+                f"could not store a large result in a temporary file ({error}): "
+                "set TMPDIR to a writable directory with enough free space"
             ) from error
 
 

@@ -83,7 +83,7 @@ class TestWrongAddresses:
         plain, secured = rqlited_factory(), rqlited_factory(tls_options(files, verify_client=False))
         for url, text in (
             (f"https://{plain.http_address}", "this port does not use TLS, try http://"),
-            (f"http://{secured.http_address}", "takes only HTTPS: write https://"),
+            (f"http://{secured.http_address}", "requires HTTPS: use https://"),
         ):
             with pytest.raises(OperationalError, match=text):
                 connect(url, io_mode=io_mode).execute("SELECT 1")

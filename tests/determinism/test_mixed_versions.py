@@ -130,7 +130,7 @@ def test_a_reader_gets_the_fast_forms_again(cluster: Cluster) -> None:
 def test_a_node_that_was_never_seen_may_be_old(cluster: Cluster) -> None:
     cluster.connection._session.database.capabilities.record_nodes({"1": NEW})
     cluster.becomes(DOWN)
-    with pytest.raises(NotSupportedError, match="node other does not tell its version"):
+    with pytest.raises(NotSupportedError, match="version of node other is unknown"):
         cluster.connection.execute(NEW_DDL)
     assert not cluster.is_fast()
 
@@ -178,5 +178,5 @@ def test_statistics_are_made_before_a_write_names_them(cluster: Cluster, way: st
 
 def test_a_copy_of_statistics_warns(cluster: Cluster) -> None:
     cluster.connection.execute("UPDATE t SET doc = 'sqlite_stat1'")
-    with pytest.warns(DeterminismWarning, match="other rows in sqlite_stat1"):
+    with pytest.warns(DeterminismWarning, match="sqlite_stat1 can differ"):
         cluster.connection.execute("UPDATE t SET doc = (SELECT max(stat) FROM sqlite_stat1)")

@@ -69,7 +69,10 @@ class TestReadLevels:
         assert [level_of(target) for target in sent] == ["strong"]
 
     def test_faults(self, filled: Engine) -> None:
-        with filled.connect() as connection, pytest.raises(Exception, match="'sloppy' is none of"):
+        with (
+            filled.connect() as connection,
+            pytest.raises(Exception, match="'sloppy' is not one of"),
+        ):
             connection.execute(text("SELECT 1"), execution_options={"rqlite_level": "sloppy"})
 
 

@@ -287,7 +287,7 @@ class TestLostResponses:
     @pytest.mark.parametrize("last", [LOST, NotSent("refused"), Reply(401, b"")])
     def test_used_up_policy_leaves_it_unknown(self, last: Answering) -> None:
         nodes = Nodes(LOST, LOST, last)
-        with pytest.raises(OutcomeUnknownError, match="cannot be found out") as caught:
+        with pytest.raises(OutcomeUnknownError, match="outcome of a write is unknown") as caught:
             play(nodes)
         assert "not sent again" not in str(caught.value)
         assert nodes.slept == [7, 7]

@@ -131,7 +131,7 @@ def test_the_objects_of_the_driver_are_not_listed(
         ("INSERT INTO empty SELECT tbl FROM sqlite_stat1 ORDER BY 1", "empty"),
     ],
 )
-@pytest.mark.filterwarnings("ignore:each node may have other rows in sqlite_stat1")
+@pytest.mark.filterwarnings("ignore:the contents of sqlite_stat1 can differ")
 def test_no_write_copies_their_names(connection: sqlite3.Connection, sql: str, table: str) -> None:
     connection.execute("ANALYZE")
     connection.execute(sql)

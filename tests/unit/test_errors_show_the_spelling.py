@@ -30,7 +30,7 @@ def test_options_of_connections() -> None:
 
 @pytest.mark.parametrize(
     ("name", "words"),
-    [("levle", "Did you mean 'level'"), ("deadline", "give it to connect"), ("x", "'x'. The op")],
+    [("levle", "Did you mean 'level'"), ("deadline", "pass it to connect"), ("x", "'x'. The op")],
 )
 def test_options_of_statements(name: str, words: str) -> None:
     options: Any = {name: 1}

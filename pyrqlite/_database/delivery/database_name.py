@@ -41,9 +41,10 @@ def _other_name(session: Session, recorded: str) -> ProgrammingError:
     name = session.options.name
     session.database.checked_names.pop(name, None)
     return ProgrammingError(
-        f"the database of this cluster has the name {recorded!r}, not {name!r}: nothing was applied. A cluster "
-        f"has one database, so start another cluster for {name!r}. To use these data, give the name "
-        f"{recorded!r}, or no name"
+        f"this cluster's database has the name {recorded!r}, not {name!r}; nothing was "
+        f"applied. A cluster "
+        f"holds one database: start another cluster for {name!r}, or connect with the name "
+        f"{recorded!r} or without a name"
     )
 
 

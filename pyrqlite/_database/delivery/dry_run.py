@@ -104,8 +104,8 @@ def _dry_run(
     failed = results[-1].error if results else None
     if failed is None or len(results) > abort + 1 or (results[abort:] and _ABORT not in failed):
         raise InternalError(
-            "a dry run did not end as it must: it may have been applied. "
-            "Look whether the write took effect before you repeat it."
+            "the server did not confirm the rollback of a dry run, so it may have been applied. "
+            "Check whether the write took effect before retrying."
         )
     if len(results) <= own.start:
         results[-1].check()

@@ -295,7 +295,7 @@ class OldSchemaError(VersionConflict):
 def schema_keeps_changing() -> DatabaseError:
     """Return the error for a write that found a changed schema on every attempt."""
     error = statement_error("database schema has changed")  # applications match this text
-    error.add_note("Other clients change it all the time. Nothing was written: write again.")
+    error.add_note("Other clients kept changing the schema. Nothing was written; retry the write.")
     return error
 
 
@@ -525,10 +525,10 @@ class IdempotentWrite:
                 self._keys.release(key, is_applied=True)
                 return counts.batch_result(count)
             if is_refused:
-                raise self._unknown(OperationalError("the database was replaced meanwhile"))
+                raise self._unknown(OperationalError("the database was replaced during the write"))
         self._keys.release(key, is_applied=not has_failed)
         if OTHER_EPOCH in key_error:
-            raise _MissingTableError(OperationalError("the database was replaced: write again"))
+            raise _MissingTableError(OperationalError("the database was replaced; retry the write"))
         try:
             return _own_results(self._session, request, outcome)
         except _MissingTableError as missing:
@@ -612,15 +612,15 @@ class IdempotentWrite:
             raise self._unknown(error) from error
         if not batch_result.results[-1].values:
             self._keys.expire()
-            gone = "its idempotency key has expired, or the database was replaced"
+            gone = "the write's idempotency key has expired, or the database was replaced"
             raise self._unknown(OperationalError(gone))
         text = batch_result.results[-1].values[0][0]
         return None if text is None else _StoredCounts.read(text)
 
     def _unknown(self, error: Error) -> OutcomeUnknownError:
         unknown = OutcomeUnknownError(
-            "a write was sent, and whether it was applied, or may still be, cannot be found out. "
-            "Look whether it took effect before you repeat it. The cause: "
+            "the outcome of a write is unknown: it may have been applied, or may still be applied. "
+            "Check whether it took effect before retrying. Cause: "
             f"{error.__cause__ or error}"
         )
         unknown.node, unknown.attempts = error.node, tuple(self._attempts)

@@ -22,8 +22,9 @@ if TYPE_CHECKING:
     import tenacity
 
 _COMMITTED = (
-    "The function is not run again: it has already committed a write, or written to another database. "
-    "That write stays."
+    "The function was not retried because it has already committed a write or written to "
+    "another database. "
+    "That write was not rolled back."
 )
 
 # Retry helpers can be nested, and a commit stops all of them. Tasks inherit this variable; a new

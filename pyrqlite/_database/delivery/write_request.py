@@ -284,7 +284,7 @@ def _split(
         return [response] * len(parts)
     transactions = chain.split(batch_result["results"], counts)
     if transactions is None:
-        raise ValueError("the server has not given one result for each statement")
+        raise ValueError("the server did not return one result per statement")
     shares = [*map(WriteRequest.response_of, parts, transactions[1:], times)]
     if failed := [at for at, results in enumerate(transactions[1:]) if "error" in results[-1]]:
         errors = (result.get("error") for result in batch_result["results"])

@@ -250,8 +250,8 @@ def _other_form(
 def writing_query_error() -> NotSupportedError:
     """Return the error for a query that calls a function that writes."""
     return NotSupportedError(
-        "this query calls a function that writes, and rqlite does not keep the writes of a query: nothing was "
-        "applied. Run it with executescript(), which commits first and shows no result"
+        "this query calls a function that writes, but rqlite discards writes made by queries: nothing was "
+        "applied. Run it with executescript(), which commits first and returns no rows"
     )
 
 
@@ -306,9 +306,7 @@ def read_rows(
             return CursorResult(described, rows, len(rows))
         except WrongForm as wrong:
             read = _other_form(database, query, read, wrong)
-    raise InternalError(
-        "the columns of a query changed with every attempt to read it: run it again"
-    )
+    raise InternalError("the query's result columns changed on every attempt; retry the query")
 
 
 def read_plain(

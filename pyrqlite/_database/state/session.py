@@ -120,7 +120,7 @@ class CallOptions:
         check_timeout("timeout", self.timeout)
         if not isinstance(self.at_least, (int, type(None))):
             raise InterfaceError(
-                f"at_least={self.at_least!r} is not a number of last_write(): pass the int that it returned"
+                f"at_least={self.at_least!r} is invalid: pass the integer returned by last_write()"
             )
         kind = _KINDS.get((self.level or "").lower(), RequestKind.READ)
         object.__setattr__(self, "read_kind", kind)
@@ -138,10 +138,10 @@ class CallOptions:
     def _read_endpoint(self) -> Endpoint:
         level = None if self.level is None else self.level.lower()
         if level is not None and level not in LEVELS:
-            raise InterfaceError(f"level {self.level!r} is none of {', '.join(LEVELS)}")
+            raise InterfaceError(f"level {self.level!r} is not one of {', '.join(LEVELS)}")
         freshness = None if self.freshness is None else duration(self.freshness)
         if self.freshness_strict and freshness is None:
-            raise InterfaceError("freshness_strict needs freshness")
+            raise InterfaceError("freshness_strict requires the freshness option")
         return QUERY._replace(
             level=level, freshness=freshness, is_strict=bool(self.freshness_strict)
         )
@@ -168,7 +168,7 @@ def _check_names(names: Iterable[str]) -> None:
         if name in known:
             continue
         if name in Options.__dataclass_fields__:
-            raise TypeError(f"a statement has no option {name!r}: give it to connect()") from None
+            raise TypeError(f"a statement has no option {name!r}: pass it to connect()") from None
         raise TypeError(f"a statement has no option {name!r}. {suggest(name, known)}") from None
 
 
@@ -184,8 +184,8 @@ def call_options(options: Options) -> CallOptions:
         level = (options.level or ("none" if options.replica else "weak")).lower()
         if level not in ("none", "auto"):
             raise InterfaceError(
-                f"freshness has no effect at the level {level}, where the leader answers: "
-                'set level="none", or leave freshness out'
+                f"freshness has no effect at level {level}, which reads from the leader: "
+                'set level="none", or omit freshness'
             )
     return _cached_call_options(
         options.level,
@@ -480,7 +480,7 @@ def _batch_result_in(
         first_error(results) or "queue" in request.parameters
     ):
         raise InternalError(
-            f"the server gave {len(results)} results for {len(wire_statements)} statements"
+            f"the server returned {len(results)} results for {len(wire_statements)} statements"
         )
     if request.download is not None and isinstance(request.download, Spool):
         request.download.restore(wire_statements, results)

@@ -101,7 +101,7 @@ class Mode:
         except ValueError:
             raise InterfaceError(
                 f"isolation_level {isolation_level!r} is not one of SERIALIZABLE, READ COMMITTED, AUTOCOMMIT, "
-                "nor of sqlite3: None, '', DEFERRED, IMMEDIATE, EXCLUSIVE"
+                "or the sqlite3 values None, '', DEFERRED, IMMEDIATE, EXCLUSIVE"
             ) from None
 
     def with_autocommit(self, value: int) -> Mode:

@@ -95,7 +95,7 @@ def check_format(schema: Schema) -> None:
     """Raise NotSupportedError if the triggers are too new for this driver to verify."""
     if has_newer_format(schema):
         raise NotSupportedError(
-            "a newer release of the driver tracks the tables of this database: upgrade pyrqlite"
+            "change tracking in this database was set up by a newer driver release: upgrade pyrqlite"
         )
 
 
@@ -120,7 +120,7 @@ def log_triggers() -> Triggers:
         AFTER INSERT ON {CHANGES} WHEN new.seq % {min(KEPT_ROWS, 1024)} = 0
         BEGIN
             DELETE FROM {CHANGES} WHERE seq <= new.seq - {KEPT_ROWS}
-            -- The newest old row of each table stays. It shows a feed whether its tables have lost any change.
+            -- Keep the newest expired row of each table, so that a feed can detect missed changes.
             AND seq NOT IN (SELECT max(seq) FROM {CHANGES} WHERE seq <= new.seq - {KEPT_ROWS} GROUP BY name);
         END
     """)

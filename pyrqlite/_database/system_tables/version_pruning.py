@@ -17,8 +17,8 @@ from pyrqlite._sql.schema import INTERNAL_PREFIX
 PRUNE_VERSIONS = one_line(f"""
     DELETE FROM {VERSIONS}
     WHERE n <= (SELECT n FROM {VERSIONS} WHERE name = '{WRITES_ALL}') AND {is_table_range_sql("name")}
-    -- The database name and tracked table names may end like a region.
+    -- The database name and tracked table names may look like conflict ranges.
     AND name NOT GLOB '{INTERNAL_PREFIX}* *'
-    -- Capture triggers only update their rows, so these must exist, even while the table has another name.
+    -- Keep the rows of tracked tables, even after a rename: capture triggers cannot recreate them.
     AND {table_stem_sql("name")} COLLATE NOCASE NOT IN (SELECT {table_stem_sql("tracked")} FROM ({TRACKED_NAMES}))
 """)

@@ -445,11 +445,11 @@ def send_with_versions(
 def _with_options(endpoint: Endpoint, options: CallOptions) -> Endpoint:
     if FOREIGN_KEYS_OFF in options.pragmas and options.queue:
         raise NotSupportedError(
-            "foreign keys cannot be off for a write with `queue`: execute PRAGMA foreign_keys = ON"
+            "queued writes cannot run with foreign keys off: execute PRAGMA foreign_keys = ON"
         )
     if RECURSIVE_TRIGGERS in options.pragmas and options.queue:
         raise NotSupportedError(
-            "triggers cannot be recursive for a write with `queue`: execute PRAGMA recursive_triggers = OFF"
+            "queued writes cannot use recursive triggers: execute PRAGMA recursive_triggers = OFF"
         )
     return endpoint._replace(
         pragmas=options.pragmas,

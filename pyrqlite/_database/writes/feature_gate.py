@@ -28,8 +28,8 @@ _RECENT_SECONDS = 1.0
 # Creates any missing statistics tables without changing their rows.
 _MAKE_STATISTICS = "ANALYZE sqlite_schema"
 _COPIED_STATISTICS = (
-    "each node may have other rows in {}, so this statement may store other values on each: "
-    "read them by a SELECT, and bind the result"
+    "the contents of {} can differ between nodes, so this statement may store different values "
+    "on each node: SELECT the values first and pass them as parameters"
 )
 
 
@@ -66,18 +66,19 @@ def _refusal(statement: Statement, capabilities: Capabilities) -> str | None:
         rqlite, sqlite = feature.since
         needs = f"{feature.name} needs rqlite {version_text(rqlite)} on all nodes"
         if oldest is not None and oldest < rqlite:
-            return f"{needs}, and one runs {version_text(oldest)}: upgrade all nodes first"
+            return f"{needs}, but one runs {version_text(oldest)}: upgrade all nodes first"
         if (capabilities.sqlite_version or sqlite) < sqlite:
-            return f"{needs}, and one has an older SQLite: upgrade all nodes first"
+            return f"{needs}, but one has an older SQLite: upgrade all nodes first"
         # Applications must keep working while a node is down, so an unknown version only blocks DDL
         # that uses the newest features.
         is_newest = oldest is None or oldest[0] == rqlite[0]
         if capabilities.unknown_nodes and is_newest and not statement.is_dml:
             node = min(capabilities.unknown_nodes)
-            return f"{needs}, and the node {node} does not tell its version: start it, or remove it"
+            return f"{needs}, but the version of node {node} is unknown: start or remove that node"
     if capabilities.is_mixed and isinstance(statement.tree, tree.Unknown):
         return (
-            f"{statement.tree.reason}. If this is newer SQL, only some nodes may know it, since they run "
+            f"{statement.tree.reason}. This may be newer syntax that only some nodes support, "
+            "because they run "
             "different versions: upgrade all nodes first"
         )
     return None

@@ -93,8 +93,8 @@ def returned(result: WireResult, packed: PackedReturning) -> CursorResult:
     """Decode RETURNING rows. Raises NotSupportedError if the server did not send them."""
     if result.columns is None:
         raise NotSupportedError(
-            "the statement was applied, but this server does not show the rows of its RETURNING: "
-            "read them by a SELECT"
+            "the statement was applied, but this server did not send its RETURNING rows: "
+            "read them with a SELECT"
         )
     rows, lastrowid = packed.rows(result.values)
     return CursorResult(list(packed.columns), rows, len(rows), lastrowid)
@@ -112,6 +112,6 @@ def _refuse(session: Session, statement: Statement) -> Flow[NoReturn]:
     if not (result.error or "").startswith("no such "):
         result.check()
     raise NotSupportedError(
-        "the driver cannot parse this statement, so the values of its RETURNING would not be exact: "
-        "nothing was applied; nest it less deeply, or read the rows by a SELECT"
+        "the driver cannot parse this statement, so its RETURNING values would not be exact; "
+        "nothing was applied. Reduce its nesting depth, or read the rows with a SELECT"
     )

@@ -64,7 +64,7 @@ def test_committed_write_is_not_repeated(
         other.execute("INSERT INTO plain VALUES (1, 1)")
         wrap(error)
 
-    with pytest.raises(LookupError, match="not run again"):
+    with pytest.raises(LookupError, match="not retried"):
         io_mode.run_transaction(one, incrementing(other, log))
 
 

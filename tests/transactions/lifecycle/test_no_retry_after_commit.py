@@ -44,7 +44,7 @@ def test_write_of_another_connection(
     }
     with pytest.raises(SerializationError) as raised:
         io_mode.run_transaction(one, with_conflict(other, writes[way]))
-    assert "not run again" in raised.value.__notes__[0]
+    assert "not retried" in raised.value.__notes__[0]
     assert query(other, "SELECT count(*) FROM plain") == [(1,)]
 
 

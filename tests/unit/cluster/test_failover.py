@@ -401,7 +401,7 @@ NOT_RQLITES = [b"", b"<html>", b"[]", b"null", b'{"results":null}', b'{"results"
 @pytest.mark.parametrize("body", NOT_RQLITES)
 def test_answers_that_are_not_rqlites(body: bytes) -> None:
     nodes = Nodes(Reply(200, body))
-    with pytest.raises(Error, match="not rqlite's"):
+    with pytest.raises(Error, match="not a valid rqlite response"):
         nodes.play(send_statements(session(), EXECUTE, ["SELECT"], 3.0, RequestKind.READ))
 
 

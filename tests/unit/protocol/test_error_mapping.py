@@ -205,4 +205,4 @@ def test_http_in_place_of_https() -> None:
     said = "Client sent an HTTP request to an HTTPS server.\n"
     error = http_error(400, said, "http://h:1")
     assert type(error) is errors.OperationalError
-    assert "write https://" in str(error)
+    assert "use https://" in str(error)
