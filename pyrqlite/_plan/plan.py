@@ -229,7 +229,7 @@ class Plan:
     def sandbox(self) -> SandboxPlan | str:
         """The sandbox plan, or a string explaining why the sandbox cannot run the statement."""
         if self.schema is None or not self.rw_sets.wide.has_known_tables:
-            return "the driver cannot tell its tables"
+            return "the driver cannot determine which tables it uses"
         try:
             return plan_sandbox(self.statement, self.schema, self.rw_sets.wide.written)
         except NeedsServer as reason:

@@ -79,9 +79,9 @@ def check_use(plan: Plan, provisional: frozenset[ColumnName]) -> None:
     computed_from = {name.name.folded for each in clauses for name in each.walk(tree.Reference)}
     for table, column in sorted(provisional & read):
         message = (
-            f"{table}.{column} may hold a time or a random number from a trigger of this transaction, and the "
-            "commit stores another one: use it only after the commit, or set it in the write itself and not in a "
-            "trigger"
+            f"{table}.{column} may hold a time or a random number set by a trigger in this "
+            "transaction, and the commit will store a different value: use it only after the "
+            "commit, or set it in the statement instead of a trigger"
         )
         is_only_returned = isinstance(node, tree.Write) and not (
             column in computed_from or node.has(tree.TableRef)

@@ -99,7 +99,7 @@ class SplitWrite:
     ) -> None:
         write = statement.tree
         if not isinstance(write, tree.Write):
-            raise NeedsServer("the driver cannot read its syntax")
+            raise NeedsServer("the driver cannot parse its syntax")
         self.statement, self.schema, self._write, self._draws = statement, schema, write, draws
         self._views = views
         # The columns that identify an updated or deleted row. The query returns them first.
@@ -123,7 +123,7 @@ class SplitWrite:
             self._query = self._query_of_change(write, table)
         self.query = statement.variant(self._query.text)
         if _passes_json(write, schema):
-            raise NeedsServer("a trigger or RETURNING would take its JSON for a plain text")
+            raise NeedsServer("a trigger or RETURNING would treat its JSON value as plain text")
 
     @property
     def is_random(self) -> bool:
@@ -266,7 +266,7 @@ class SplitWrite:
                 head = f"(WITH _pyrqlite_row({', '.join(names)}) AS MATERIALIZED"
                 tails = (f"SELECT {name} FROM _pyrqlite_row)" for name in names)
                 return [_join([head, self._part(row), tail]) for tail in tails]
-        raise NeedsServer("the driver cannot take a row value of its SET apart")
+        raise NeedsServer("the driver cannot split a row value in its SET clause")
 
     # Random values
 
@@ -329,7 +329,7 @@ class SplitWrite:
             # If FROM has several matches for a row, SQLite takes the last one.
             found = [*{tuple(row[:size]): row for row in found}.values()]
         if self.allows_one_row and len(found) > 1:
-            raise NeedsServer("its SET may read what the statement itself changes in other rows")
+            raise NeedsServer("its SET clause may read the statement's own changes to other rows")
         if found and (self._drawn or self._defaults):
             found = self._with_drawn(values, found, width)
         width += len(self._defaults)
@@ -351,8 +351,8 @@ class SplitWrite:
             except NotPackable:
                 if not fits:
                     raise NeedsServer(
-                        f"it has more than {_MAX_VALUES:,} values, and JSON cannot carry them: write fewer "
-                        "rows at a time"
+                        f"it has more than {_MAX_VALUES:,} values that cannot be sent as JSON: "
+                        "write fewer rows at a time"
                     ) from None
             else:
                 named = ", ".join(f"{cell} AS column{n}" for n, cell in enumerate(cells, 1))
@@ -449,7 +449,7 @@ def _key_of(table: Table, schema: Schema, *, by_rowid: bool) -> Sequence[str]:
     if not by_rowid and (keys := layouts_of(schema)[fold(table.name)].keys):
         return next(filter(required.issuperset, keys), keys[0])
     if table.rowid_name is None:
-        raise NeedsServer(f"the driver cannot tell the rows of {table.name} apart")
+        raise NeedsServer(f"{table.name} has no usable key or rowid")
     return [table.rowid_name]
 
 

@@ -134,7 +134,7 @@ class TableLayout:
         if table.kind != "table" or self.name.startswith("sqlite_"):
             raise NeedsServer(f"{table.name} is a virtual or internal table")
         if isinstance(table.definition, tree.Unknown):
-            raise NeedsServer(f"the driver cannot read the definition of {table.name}")
+            raise NeedsServer(f"the driver cannot parse the definition of {table.name}")
         # The folded names of the fetched columns. Generated columns are recomputed locally.
         self.columns = [fold(column.name) for column in table.insertable]
         # The name of the implicit rowid, if any. It is fetched to preserve row order.
@@ -142,7 +142,7 @@ class TableLayout:
         identity = [fold(column.name) for column in table.primary_key]
         if table.rowid_column is None and not table.without_rowid:
             if table.rowid_name is None:
-                raise NeedsServer(f"the rowid of {table.name} has no name")
+                raise NeedsServer(f"columns of {table.name} shadow every rowid alias")
             self.implicit_rowid = table.rowid_name
             self.columns.append(table.rowid_name)
             identity = [table.rowid_name]

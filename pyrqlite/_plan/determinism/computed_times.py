@@ -71,8 +71,8 @@ def guard_computed_times(statement: Statement, schema: Schema | None) -> Stateme
     for argument in sorted(guards, key=lambda argument: argument.stop):
         if sources_of(argument) & Volatility.RANDOM:
             raise NotSupportedError(
-                f"the random text {statement.text_of(argument)} could make a date function read the clock of "
-                "each node: compute the time in the program and bind it"
+                f"the random argument {statement.text_of(argument)} could make a date function "
+                "read the clock of each node: compute the time in the application and bind it"
             )
         before, after = guards[argument]
         copy = _copy(statement, argument, edits)

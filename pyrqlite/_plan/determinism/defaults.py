@@ -106,9 +106,9 @@ def _refuse_random(table: Table, omitted: list[Column]) -> None:
     for column in omitted:
         if column.default_source & Volatility.RANDOM:
             raise NotSupportedError(
-                f"column {column.name} of {table.name} has a random DEFAULT, which would differ on every "
-                "node for rows that come from a query: list the column and give its values, or read "
-                "the rows first and insert them with executemany()"
+                f"column {column.name} of {table.name} has a random DEFAULT, which would "
+                "differ between nodes in this INSERT ... SELECT: supply values for the "
+                "column, or read the rows first and insert them with executemany()"
             )
 
 
@@ -147,8 +147,8 @@ def _replace_assigned_nulls(update: tree.Update, table: Table) -> Iterator[Edit]
             edits = _or_default(assignment.value, column)
             if edits and (len(assignment.columns) > 1 or column.default_source & ~Volatility.CLOCK):
                 raise NotSupportedError(
-                    f"a NULL for {table.name}.{column.name} would be replaced by its DEFAULT, which differs on "
-                    "every node: write UPDATE OR ABORT"
+                    f"a NULL for {table.name}.{column.name} would be replaced by its DEFAULT, "
+                    "which can differ between nodes: use UPDATE OR ABORT"
                 )
             yield from edits
 

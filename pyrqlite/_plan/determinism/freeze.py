@@ -186,8 +186,8 @@ def _freeze_bound_clocks(
             edits += _show_milliseconds(call, meaning)
             if edits and len(rows) > 1:  # the edits would affect the other rows too
                 raise NotSupportedError(
-                    f"a value of {statement.text_of(time)} would be read as the current time of every "
-                    "node: bind the time itself"
+                    f"a value bound to {statement.text_of(time)} means the current time, which "
+                    "is different on every node: bind an explicit timestamp"
                 )
     return edits
 
@@ -223,13 +223,13 @@ def unknown_state(function: str) -> NotSupportedError:
     """Return the error for a counter function whose value is unknown."""
     advice = {
         "last_insert_rowid": "Get the key with RETURNING, or with a query",
-        "changes": "Nor does it tell the count of each run of executemany. Use cursor.rowcount",
-        "total_changes": "Nor does it count the rows of triggers, foreign keys and virtual tables. "
-        "Add up cursor.rowcount",
+        "changes": "It also omits per-row counts for executemany(). Use cursor.rowcount",
+        "total_changes": "It also omits rows changed by triggers, foreign keys and virtual tables. Sum "
+        "cursor.rowcount instead",
     }
     return NotSupportedError(
-        f"{function}() is not known here. The server does not tell it for a write that was queued, in a pipeline, "
-        f"sent again or undone. {advice[function]}"
+        f"{function}() is not known here. The server does not report it for queued, pipelined, "
+        f"retried or rolled-back writes. {advice[function]}"
     )
 
 
@@ -256,14 +256,15 @@ def _draw(call: tree.FunctionCall, context: Context) -> int | bytes:
         return -(number & _MAX_INTEGER) if number < 0 else number
     if call.function != "randomblob":
         raise NotSupportedError(
-            f"{call.function}() would give another value on every node: "
-            "make the value in the program (with uuid.uuid4(), say) and bind it"
+            f"{call.function}() would give another value on every node: generate the "
+            "value in the application (for example with uuid.uuid4()) and bind it"
         )
     size = blob_size(call)
     if size is None or size > _MAX_BLOB:
         raise NotSupportedError(
-            "randomblob() would give another value on every node; it can be replaced only with a "
-            f"literal size up to {_MAX_BLOB}: bind os.urandom(n) instead"
+            "randomblob() would give another value on every node, and the driver can "
+            f"replace it only if its size is a literal of at most {_MAX_BLOB}: bind "
+            "os.urandom(n) instead"
         )
     return context.random_bytes(int(size))
 
@@ -324,8 +325,8 @@ def _refuse_column(statement: Statement, time: tree.Expression, schema: Schema |
         table = schema.table(name.folded) if schema else None
         if (table and table.column(word)) or (name.folded == word and name not in harmless):
             raise ProgrammingError(
-                f"{statement.text_of(time)} may be a column or the text {word!r} here: "
-                "write a text in single quotes, and the table's name before a column"
+                f"{statement.text_of(time)} may be a column or the string {word!r} here: use "
+                "single quotes for a string, or qualify the column with its table name"
             )
 
 
@@ -334,6 +335,7 @@ def _refuse_zones(statement: Statement, calls: VolatileCalls, values: Sequence[V
         for modifier in modifiers_of(call):
             if known_meaning(modifier, values) is TimeArgument.ZONE:
                 raise NotSupportedError(
-                    f"{call.function}() with the modifier {statement.text_of(modifier)} depends on the time "
-                    "zone of each node: convert the time in the program and bind it"
+                    f"{call.function}() with the modifier {statement.text_of(modifier)} "
+                    "depends on the time zone of each node: convert the time in the "
+                    "application and bind it"
                 )

@@ -97,9 +97,9 @@ def refusal(unknown: tree.Unknown) -> DatabaseError:
     is_mistyped = isinstance(statement_error(unknown.reason), InvalidStatementError)
     error = InvalidStatementError if is_mistyped else NotSupportedError
     return error(
-        f"{unknown.reason} (not sent: the statement may read a clock, a random source or the state of the "
-        "connection, and the driver cannot put constants into it; if it is valid, compute such values in "
-        "the program and bind them)"
+        f"{unknown.reason} (not sent: the driver cannot parse the statement, so it cannot "
+        "replace clock, random or connection-state functions with constants; if the SQL is "
+        "valid, compute those values in the application and bind them)"
     )
 
 

@@ -24,34 +24,39 @@ from pyrqlite._sql.statement import STATE_FUNCTIONS, Statement
 from pyrqlite._sql.volatile_functions import EXTENSION_CLOCKS, Volatility, sources_of
 
 _VARIES = Volatility.CLOCK | Volatility.RANDOM | Volatility.ZONE
-_INSTEAD = "make the value in the program and bind it"
+_INSTEAD = "compute the value in the application and bind it"
 _MESSAGES = {
     "extension": "{}() reads the clock of each node, and the driver cannot replace it: " + _INSTEAD,
-    "trigger": "trigger {} reads a clock, a random source or a time zone, perhaps through a DEFAULT, and so writes "
-    "other values on every node, and others again when a node restarts: " + _INSTEAD,
+    "trigger": "trigger {} reads a clock, a random source or a time zone, directly or through "
+    "a DEFAULT, so the values it writes can differ between nodes and change after "
+    "a restart: " + _INSTEAD,
     "counter": "{} {} calls last_insert_rowid(), changes() or total_changes(). All clients share these counters "
     "on the server, so the value may come from another write and differ between nodes: use the columns of NEW "
     "or OLD, or bind the value",
-    "view": "view {} reads a clock, a random source or a time zone: what is written from it differs between nodes; "
-    "bind the value instead",
-    "check": "a CHECK of {} reads a clock, a random source or a time zone, and so one node may refuse what another "
-    "accepts: check the value in the program",
+    "view": "view {} reads a clock, a random source or a time zone, so values copied from "
+    "it can differ between nodes: bind the value instead",
+    "check": "a CHECK constraint on {} reads a clock, a random source or a time zone, so "
+    "one node may reject a row that another accepts: validate the value in the "
+    "application",
     "zone": "the DEFAULT of {}.{} depends on the time zone of each node: " + _INSTEAD,
-    "default": "a NULL for {}.{} would be replaced by its DEFAULT, which differs on every node: give the column a "
-    "value",
-    "order": "INSERT ... SELECT into {} has no ORDER BY: each node takes the rows in an order of its own, which "
-    "decides their keys or which of them conflict; ORDER BY a unique key, or give the keys",
-    "from": "UPDATE {} ... FROM takes one of several matching rows, on each node perhaps another: make sure that "
-    "no more than one matches",
-    "ties": "a write to {} takes the first rows of a query in which rows can tie, and the driver cannot add a key "
-    "to its order: each node may take other rows; ORDER BY columns that are unique together",
-    "stored ties": "{} {} takes the first rows of a query in which rows can tie: each node may take other rows; "
-    "end its ORDER BY with a unique key",
-    "steps": "UPDATE {} moves rows along a unique index one by one: on a node that takes them in another order the "
-    "whole transaction may fail, and be missing there; update row by row, or move the values out of the way first",
-    "rowid": "a write uses the rowid of {}, because it names that or because the driver has no key to find the "
-    "rows by: a node with -auto-vacuum-int numbers them anew, and may then write others, or fail; give the "
-    "table an INTEGER PRIMARY KEY, or do without that flag",
+    "default": "a NULL for {}.{} would be replaced by its DEFAULT, which can differ between "
+    "nodes: supply a non-NULL value",
+    "order": "INSERT ... SELECT into {} has no ORDER BY, so nodes may generate different "
+    "keys or resolve conflicts differently: ORDER BY a unique key, or supply the "
+    "keys",
+    "from": "UPDATE {} ... FROM may match several source rows per target row, and nodes "
+    "may choose different matches: make sure that at most one row matches",
+    "ties": "a write to {} uses the first rows of a query in which rows can tie, and the "
+    "driver cannot add a tie-breaker, so nodes may choose different rows: ORDER BY "
+    "a unique combination of columns",
+    "stored ties": "{} {} uses the first rows of a query in which rows can tie, so nodes may "
+    "choose different rows: end its ORDER BY with a unique key",
+    "steps": "UPDATE {} shifts values in a unique index. A node that visits the rows in a "
+    "different order may violate the constraint and lose the whole transaction: "
+    "update one row at a time, or first move the values to an unused range",
+    "rowid": "a write uses the rowid of {}, either explicitly or because the table has no "
+    "usable key. A node running with -auto-vacuum-int may renumber rowids, then "
+    "change the wrong rows or fail: add an INTEGER PRIMARY KEY, or remove that flag",
 }
 
 

@@ -56,8 +56,8 @@ def refuse_other_effect(statement: Statement, schema: Schema | None, settings: S
     find: Callable[..., str | None] = schema.keep if statement.recurs else call
     if name := find(definition_with_like, statement, schema):
         raise NotSupportedError(
-            f"the server has no case_sensitive_like, so the LIKE in {name} would ignore case: use GLOB there, or "
-            "PRAGMA case_sensitive_like = OFF"
+            f"the server does not support case_sensitive_like, so the LIKE in {name} would "
+            "ignore case: use GLOB there, or set PRAGMA case_sensitive_like = OFF"
         )
 
 
@@ -90,8 +90,8 @@ def may_recurse(statement: Statement, schema: Schema | None) -> bool:
 def mixed_recursion() -> NotSupportedError:
     """Return the error for a transaction that needs recursive triggers both on and off."""
     return NotSupportedError(
-        "triggers are recursive for all writes of a transaction or script, or for none: commit before you "
-        "change PRAGMA recursive_triggers"
+        "all writes in a transaction or script must use the same trigger recursion setting: "
+        "commit before you change PRAGMA recursive_triggers"
     )
 
 

@@ -203,8 +203,9 @@ def pack(
 def too_large(limit: int) -> DataError:
     """Return the error for an executemany that is too large for one request."""
     return DataError(
-        f"these rows make a request of more than {limit} bytes, and an executemany is one request, applied "
-        "whole or not at all: nothing was sent; pass the rows in smaller slices, or raise max_request_bytes"
+        "executemany() sends all rows in one atomic request, and these rows need more than "
+        f"{limit} bytes, so nothing was sent: pass the rows in smaller batches, or raise "
+        "max_request_bytes"
     )
 
 

@@ -186,12 +186,13 @@ class PackedRead:
             return OldSchema()  # the column is no longer a rowid
         if "too many terms in compound SELECT" in text:
             return NotSupportedError(
-                "too many terms in compound SELECT: the driver adds one to read exact values, so use at most 499"
+                "too many terms in compound SELECT: use at most 499, because the driver adds "
+                "a term of its own"
             )
         if "string or blob too big" in text:
             return DataError(
-                "the rows of this query are larger than SQLite's longest string (1e9 bytes): read them in parts, "
-                "with LIMIT"
+                "the query result exceeds SQLite's maximum string length (1e9 bytes): use "
+                "LIMIT to read it in parts"
             )
         return statement_error(text)
 

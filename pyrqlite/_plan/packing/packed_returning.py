@@ -179,8 +179,8 @@ def _output_columns(
             raise statement_error('RETURNING may not use "TABLE.*" wildcards')
         elif table is None:
             raise NotSupportedError(
-                "the driver cannot read the columns of this table, and needs them for exact values: "
-                "nothing was sent; name the columns after RETURNING"
+                "cannot expand RETURNING * because the table's columns are unknown, so "
+                "nothing was sent: name the columns after RETURNING"
             )
         else:
             yield from (

@@ -29,7 +29,7 @@ _GIVE_NO_REAL = _TAKE_STRINGS | words(
     "char count current_date current_time current_timestamp date datetime json_remove strftime time typeof"
 )
 _MAX_ARGUMENTS = 127
-_REASON = "the server's SQLite writes a REAL as another text"
+_REASON = "the server's SQLite converts REAL values to text differently"
 
 
 def check_for_old_server(
@@ -67,7 +67,7 @@ class _Conversions:
         self._never_real = (self._texts | rowids).difference(others, *map(_new_names, nodes))
         for each in nodes:
             if _is_newer(each):
-                raise NeedsServer("the server's SQLite is too old to do the same")
+                raise NeedsServer("the server's older SQLite may return a different result")
             for value in self._computed_strings(each):
                 self._check(value)
 

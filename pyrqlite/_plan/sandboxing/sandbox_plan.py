@@ -104,7 +104,7 @@ def plan_sandbox(statement: Statement, schema: Schema, written: frozenset[str]) 
     if isinstance(node, tree.Query):
         return SandboxPlan(statement.text, schema, scans.all)
     if not isinstance(node, tree.Write):
-        raise NeedsServer("it is neither a query nor a write of rows")
+        raise NeedsServer("it is not a SELECT, INSERT, UPDATE or DELETE")
     return _plan_write(statement, node, schema, written, scans)
 
 
@@ -177,15 +177,13 @@ def plan_on_new_tables(statement: Statement, schema: Schema) -> SandboxPlan:
     node, layouts, found = statement.tree, layouts_of(schema), used_tables(statement, schema)
     check_supported(node)
     if found is None or not found.is_direct:
-        raise NeedsServer(
-            "it uses a view, a trigger or WITH in a way that the driver cannot follow"
-        )
+        raise NeedsServer("it uses a view, trigger or CTE that the driver cannot analyze")
     names = {each.name.folded for each in node.walk(tree.TableRef)} | found.read | found.written
     scans = [Scan(layouts[name]) for name in sorted(names)]
     if not isinstance(node, tree.Write):
         return SandboxPlan(statement.text, schema, scans)
     if isinstance(node, tree.Update | tree.Delete) and node.limit:
-        raise NeedsServer("not every SQLite allows its LIMIT")
+        raise NeedsServer("some SQLite builds do not support LIMIT in UPDATE or DELETE")
     target = layouts[node.target.name.folded]
     check_resolutions(node, target.table)
     for upsert in node.walk(tree.Upsert):

@@ -63,7 +63,7 @@ def check_supported(node: tree.AstNode) -> None:
     for each in node.walk(tree.AstNode):
         match each:
             case tree.Unknown():
-                raise NeedsServer("the driver cannot read its syntax")
+                raise NeedsServer("the driver cannot parse its syntax")
             case tree.FunctionCall(function) if function not in FUNCTIONS:
                 raise NeedsServer(f"it calls {function}()")
             case tree.Like(operator="MATCH" | "REGEXP" as operator):
@@ -71,9 +71,11 @@ def check_supported(node: tree.AstNode) -> None:
             case tree.Unary(
                 "+", tree.FunctionCall()
             ):  # an index on the call may lose its JSON subtype
-                raise NeedsServer("versions of SQLite differ in a unary plus before a function")
+                raise NeedsServer(
+                    "SQLite versions handle a unary plus before a function differently"
+                )
             case tree.Binary(tree.Subquery(), _, tree.Parentheses([_, _, *_])):
-                raise NeedsServer("versions of SQLite differ in the collation of a row value")
+                raise NeedsServer("SQLite versions disagree on the collation of a row value")
             # Elsewhere, as in a plain WHERE, it does not matter whether IN returns 0 or NULL.
             case (
                 tree.In(is_negated=True)
@@ -82,9 +84,7 @@ def check_supported(node: tree.AstNode) -> None:
                 | tree.Assignment()
             ):
                 if any(map(_is_row_in_table, each.walk(tree.In))):
-                    raise NeedsServer(
-                        "versions of SQLite differ in a row value with NULL before IN"
-                    )
+                    raise NeedsServer("SQLite versions handle NULL in a row-value IN differently")
 
 
 def _is_row_in_table(node: tree.In) -> bool:
@@ -102,7 +102,10 @@ def check_parent_keys(write: tree.Write, schema: Schema) -> None:
     for change in consequences(schema, changes_of(write)):
         for child, _, _ in actions_after(schema, change) if change.event == "UPDATE" else ():
             if child == change.table or may_replace(schema, change):
-                raise NeedsServer(f"versions of SQLite differ in a new key of {change.table}")
+                raise NeedsServer(
+                    f"SQLite versions handle updates to a referenced key of {change.table} "
+                    "differently"
+                )
 
 
 # Functions on which the client and server agree for most arguments
@@ -178,9 +181,7 @@ def check_upsert(upsert: tree.Upsert, table: Table) -> None:
         if column is not None and each.table is not None and each.table.folded == "excluded":
             is_plain = is_converted and _ignores_column(each, parents[each], column, table)
             if not (is_plain or _meets_own_column(each, parents, column)):
-                raise NeedsServer(
-                    f"versions of SQLite differ in the type of excluded.{column.name}"
-                )
+                raise NeedsServer(f"SQLite versions disagree on the type of excluded.{column.name}")
 
 
 def _meets_own_column(

@@ -157,7 +157,7 @@ class TestOwnDDL:
 
     def test_warn_of_clocks(self, one: Connection) -> None:
         one.execute("CREATE TABLE made (a)")
-        with pytest.warns(DeterminismWarning, match="a CHECK of clocked"):
+        with pytest.warns(DeterminismWarning, match="CHECK constraint on clocked"):
             one.execute("CREATE TABLE clocked (a CHECK (a < datetime('now')))")
         with pytest.warns(DeterminismWarning, match="trigger ticks"):
             one.execute(

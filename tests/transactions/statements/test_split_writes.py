@@ -181,7 +181,7 @@ def test_a_temporary_view_may_show_the_changes_too(connect: Connect) -> None:
     connection = connect(autocommit=True)
     connection.execute("CREATE TEMP VIEW seen AS SELECT id, a FROM t")
     before = contents(connection)
-    with pytest.raises(pyrqlite.NotSupportedError, match="itself changes"):
+    with pytest.raises(pyrqlite.NotSupportedError, match="own changes"):
         connection.execute("UPDATE t SET a = (SELECT sum(a) FROM seen WHERE seen.id < t.id)")
     assert contents(connection) == before
 

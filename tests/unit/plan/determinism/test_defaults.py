@@ -194,7 +194,7 @@ def test_each_row_gets_random_values_of_its_own() -> None:
     ],
 )
 def test_random_defaults_for_the_rows_of_a_query_are_refused(sql: str) -> None:
-    with pytest.raises(NotSupportedError, match=r"column token of chance .* give its values"):
+    with pytest.raises(NotSupportedError, match=r"column token of chance .* supply values"):
         expand_defaults(parse(sql), SCHEMA)
 
 
@@ -206,7 +206,7 @@ def test_random_defaults_for_the_rows_of_a_query_are_refused(sql: str) -> None:
     ],
 )
 def test_defaults_for_a_null_that_cannot_be_written_out_are_refused(sql: str) -> None:
-    with pytest.raises(NotSupportedError, match="write UPDATE OR ABORT"):
+    with pytest.raises(NotSupportedError, match="use UPDATE OR ABORT"):
         expand_defaults(parse(sql), SCHEMA)
     abort = parse(sql.replace("REPLACE", "ABORT"))
     assert expand_defaults(abort, SCHEMA) is abort

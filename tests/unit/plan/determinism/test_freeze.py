@@ -558,7 +558,7 @@ def test_queries_stay_random(sql: str) -> None:
         ("CREATE TABLE x AS SELECT date(a, 'localtime') FROM t", [], "time zone"),
         ("DELETE FROM t WHERE a < datetime(b, 'local' || 'time')", [], "time zone"),
         ("INSERT INTO t(a) VALUES (datetime(iif(1, 'subsec', 0)))", [], "subsec"),
-        ("INSERT INTO t(a) VALUES (date(iif(random() > 0, 'now', 0)))", [], "random text"),
+        ("INSERT INTO t(a) VALUES (date(iif(random() > 0, 'now', 0)))", [], "random argument"),
         ("INSERT INTO t VALUES (uuid4())", [], "bind it"),
         ("INSERT INTO t VALUES (randomblob(?))", [4], "os.urandom"),
         ("INSERT INTO t VALUES (randomblob(9999999))", [], "os.urandom"),
