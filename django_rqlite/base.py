@@ -1,4 +1,4 @@
-"""The connection: Django's SQLite backend over rqlite, with transactions of the driver."""
+"""The database wrapper and cursor, derived from Django's SQLite backend."""
 
 from __future__ import annotations
 
@@ -45,10 +45,10 @@ from pyrqlite.row import RowFactory
 
 Parameters = Sequence[Any] | Mapping[str, Any]
 
-# For so long after an answer, an open socket counts as evidence that the cluster is there.
+# Skip the ping if a socket is open and the cluster has responded within this many seconds.
 _TRUSTED_SECONDS = 3.0
-# The driver ignores these usual settings of `init_command`, but asks the server for the value to return. That would
-# cost each page of a site several requests.
+# These PRAGMAs are common in `init_command`. The driver ignores them but still queries their
+# current values, which would add several round trips to every web request.
 _IGNORED_SETTING = re.compile(
     r"\s*PRAGMA\s+(journal_mode|journal_size_limit|mmap_size|wal_autocheckpoint)\s*=", re.IGNORECASE
 )
@@ -64,9 +64,9 @@ _CONVERTERS: dict[str, Callable[[str], Any]] = {
 
 
 class Cursor(pyrqlite.Cursor):
-    """The driver's cursor, with Django's placeholders `%s` and `%(name)s`; `%%` is then a percent sign."""
+    """A cursor that accepts Django's `%s` and `%(name)s` placeholders and the `%%` escape."""
 
-    # It gets the text of each statement before that runs.
+    # Called with each statement's SQL before the statement runs.
     before_statement: Callable[[str], None]
 
     def execute(  # type: ignore[override]  # the options of a call are the driver's, not Django's
@@ -111,7 +111,7 @@ _DECLARED_TYPE = itemgetter(1)
 
 @lru_cache(maxsize=256)
 def _row_factory(types: tuple[object, ...]) -> RowFactory[Any] | None:
-    """Return what converts the values of rows as Django's SQLite backend does; None if nothing is converted."""
+    """Return a row factory that converts booleans, dates and times, or None if none is needed."""
     found = [_converter(str(declared or "")) for declared in types]
 
     def convert_row(cursor: object, row: tuple[Any, ...]) -> tuple[Any, ...]:
@@ -137,7 +137,7 @@ def _with_question_marks(query: str, params: Parameters) -> str:
 
 @dataclass(frozen=True)
 class ServerInfo:
-    """The version of a server's SQLite, its usable functions in lower case, and if it enforces foreign keys."""
+    """A server's SQLite version, usable functions (lowercase) and foreign key enforcement."""
 
     version: tuple[int, ...]
     functions: UsableFunctions
@@ -150,7 +150,10 @@ _servers: WeakKeyDictionary[object, ServerInfo] = WeakKeyDictionary()
 def server_of(
     connection: pyrqlite.Connection, connect: Callable[[], pyrqlite.Connection]
 ) -> ServerInfo:
-    """Return what the cluster can do. The first call of a process asks it, and needs autocommit mode."""
+    """Return the cluster's capabilities, cached per process.
+
+    The first call queries the server, so `connection` must be in autocommit mode.
+    """
     database = hooks.database_key(connection)
     if database not in _servers:
         _servers[database] = _load_server(connection, connect)
@@ -169,19 +172,22 @@ def _load_server(
 
 
 def _needs_ping(connection: pyrqlite.Connection) -> bool:
-    """Return whether a new connection has to ask if the cluster is there, as health checks expect of it."""
+    """Return whether a new connection must ping the cluster.
+
+    Health checks expect connecting to fail when the cluster is down.
+    """
     options = connection.options
     allows_stale = options.freshness is not None or (options.level or "").lower() == "none"
     if options.is_embedded or (options.replica is not None and allows_stale):
-        return False  # it can read without a cluster
+        return False  # reads work without a cluster
     return not hooks.has_responded_within(connection, _TRUSTED_SECONDS)
 
 
 class DatabaseWrapper(SQLiteWrapper):
     """Django's connection to an rqlite cluster.
 
-    Outside of transactions the driver's connection is in autocommit mode. Beginning a transaction sends nothing.
-    `vendor` stays "sqlite", because Django's expressions choose their SQL by it.
+    Outside transactions, the driver connection is in autocommit mode. `vendor` remains "sqlite"
+    because Django's expressions use it to choose their SQL.
     """
 
     display_name = "rqlite"
@@ -194,21 +200,22 @@ class DatabaseWrapper(SQLiteWrapper):
     ops_class = DatabaseOperations
     validation_class = DatabaseValidation
 
-    # The outermost block, if Django has opened it by itself.
+    # Set if the outermost atomic block was opened by Django rather than by the application.
     internal_atomic: InternalAtomic | None = None
     _waits_for_restart = False
 
     def get_connection_params(self) -> dict[str, Any]:
-        """Return the keyword arguments of the driver's `connect`."""
+        """Return the keyword arguments for `pyrqlite.connect`."""
         self.transaction_mode = transaction_mode(self.settings_dict)
         return with_secrets(connection_parameters(self.settings_dict, self.alias))
 
     @hides_locals
     @async_unsafe
     def get_new_connection(self, conn_params: dict[str, Any]) -> pyrqlite.Connection:
-        """Open a connection, and run `init_command`. Raises OperationalError if the cluster is gone.
+        """Open a connection and run `init_command`.
 
-        The first connection of a process also asks what the server can do.
+        The first connection in a process also loads the server's capabilities. Raises
+        OperationalError if the cluster is unreachable.
         """
         connect = partial(pyrqlite.connect, **conn_params, autocommit=True)
         try:
@@ -233,7 +240,10 @@ class DatabaseWrapper(SQLiteWrapper):
         return connection
 
     def _connect_for_query(self) -> None:
-        """Connect if necessary. Unlike `ensure_connection()`, which health checks call, wait for a restart."""
+        """Connect if necessary, waiting for the cluster if it is restarting.
+
+        Health checks call `ensure_connection()` instead, which fails without waiting.
+        """
         if self.connection is None:
             self._waits_for_restart = True
             try:
@@ -252,14 +262,15 @@ class DatabaseWrapper(SQLiteWrapper):
         return bool(super().get_autocommit())
 
     def set_autocommit(self, autocommit: bool, *args: Any, **kwargs: Any) -> None:
-        """Turn autocommit on or off. If the health check fails, wait for a restart."""
+        """Turn autocommit on or off, reconnecting first if the health check fails."""
         self.close_if_health_check_failed()
         self._connect_for_query()
         restores_autocommit = autocommit or self.get_autocommit()
         try:
             super().set_autocommit(autocommit, *args, **kwargs)
         except BaseException as error:
-            # If a signal handler raises here, atomic() does not clean up. Later writes would never be committed.
+            # If a signal handler raises here, atomic() does not clean up, and later writes would
+            # never be committed.
             if restores_autocommit and not isinstance(error, Error) and self.connection is not None:
                 self.connection.rollback()
                 self._set_autocommit(True)
@@ -267,22 +278,22 @@ class DatabaseWrapper(SQLiteWrapper):
             raise
 
     def prepare_database(self) -> None:
-        """Make sure that `migrate`, which calls this first, applies migrations only under its lock."""
+        """Ensure that the calling `migrate` command holds the migration lock."""
         lock_running_command(sys._getframe(1))
 
     @cached_property
     def wrap_database_errors(self) -> ErrorWrapper:
-        """The context manager that raises Django's errors in place of the driver's."""
+        """The context manager that translates driver exceptions into Django exceptions."""
         return ErrorWrapper(self)
 
     @property
     def server(self) -> ServerInfo:
-        """What the server can do; it opens the connection if necessary."""
+        """The server's capabilities. Opens the connection if necessary."""
         self._connect_for_query()
         return self._server
 
     def get_database_version(self) -> tuple[int, ...]:
-        """Return the version of the server's SQLite."""
+        """Return the server's SQLite version."""
         return self.server.version
 
     @property
@@ -292,8 +303,9 @@ class DatabaseWrapper(SQLiteWrapper):
         return bool(self.connection.options.isolation_level.upper() == "SERIALIZABLE")
 
     def create_cursor(self, name: str | None = None) -> Cursor:
-        """Return a new cursor. If it has a name, its result is a stream, as with PostgreSQL."""
-        # Test suites rely on SQLite's primary keys, but a key reservation would outlive a TestCase's rollback.
+        """Return a new cursor. A named cursor streams its result, as in PostgreSQL."""
+        # Tests often expect consecutive primary keys. A key reservation would survive the TestCase
+        # rollback and leave a gap.
         in_test_case = bool(self.atomic_blocks) and self.atomic_blocks[0]._from_testcase
         hooks.set_gapless_keys(self.connection, in_test_case or self.creation.is_creating)
         cursor = Cursor(self.connection)
@@ -307,27 +319,27 @@ class DatabaseWrapper(SQLiteWrapper):
 
     @async_unsafe
     def close(self) -> None:
-        """Close the connection. Writes that were not committed are lost, with a warning."""
+        """Close the connection. Uncommitted writes are discarded with a warning."""
         BaseDatabaseWrapper.close(self)
 
     def close_if_unusable_or_obsolete(self) -> None:
-        """Close the connection if it is old, or has had an error. Django calls this between two requests.
+        """Close the connection if it has expired or had an error. Called between web requests.
 
-        A new connection seldom costs a request. A ping would wait for a missing leader, and delay the next page.
-        With CONN_HEALTH_CHECKS the user has asked for pings.
+        After an error, reconnecting rarely needs a round trip, whereas a ping could block on a
+        leader election. The connection is therefore pinged only if CONN_HEALTH_CHECKS is set.
         """
         if self.errors_occurred and not self.settings_dict["CONN_HEALTH_CHECKS"]:
             self.close()
         driver = self.connection
         if not (driver is None or driver.closed or driver.in_transaction or self.in_atomic_block):
-            driver.rollback()  # the next request must not hear of a write that was interrupted
+            driver.rollback()  # do not report an interrupted write to the next web request
         if not (driver is None or driver.closed):
             # Another machine may have served the user's last request.
             hooks.begin_consistency_scope(driver)
         super().close_if_unusable_or_obsolete()
 
     def is_usable(self) -> bool:
-        """Return whether the cluster answers; it opens the connection if necessary."""
+        """Return whether the cluster responds. Opens the connection if necessary."""
         try:
             self.ensure_connection()
             self.connection.ping()
@@ -341,7 +353,7 @@ class DatabaseWrapper(SQLiteWrapper):
         try:
             super()._commit()
         except BaseException as error:
-            # Django rolls back only after its own errors, not after that of a signal handler.
+            # Django rolls back after database errors, but not when a signal handler raises.
             if not isinstance(error, Error) and self.connection is not None:
                 self.connection.rollback()
             raise
@@ -356,37 +368,38 @@ class DatabaseWrapper(SQLiteWrapper):
 
     def _start_transaction_under_autocommit(self) -> None:
         with debug_transaction(self, "BEGIN"):
-            # The application has sent a BEGIN. Turning autocommit off would commit that transaction.
+            # The application executed BEGIN itself. Turning autocommit off would commit that
+            # transaction.
             if self.connection.in_transaction:
                 raise OperationalError("cannot start a transaction within a transaction")
             mode = self.transaction_mode or "DEFERRED"
             block = internal_atomic() if mode == "DEFERRED" else None
             if block is None:
-                # Only an explicit transaction validates each result before it shows it.
+                # Only explicit transactions validate each result before returning it.
                 with self.wrap_database_errors:
                     self.connection.execute(f"BEGIN {mode}")
             self._set_autocommit(block is InternalAtomic.SHOWS)
             self.internal_atomic = block
 
     def _begin_internal_atomic(self, sql: str) -> None:
-        """Begin the transaction of a block that Django has opened, if this statement is the first to need it."""
+        """In a Django-internal atomic block, begin the transaction once `sql` requires it."""
         if self.internal_atomic is None or self.connection.in_transaction:
             return
         if begin := self.internal_atomic.begin_before(sql):
             self.connection.execute(begin)
             self.connection.autocommit = False
 
-    # Foreign keys. Django declares them as deferred, so the server checks them at the commit.
+    # Foreign keys. Django declares them as deferred, so the server checks them at commit.
 
     def disable_constraint_checking(self) -> bool:
-        """Return False: the checks stay on, and wait for the commit."""
+        """Return False, because foreign key checks stay enabled and are deferred until commit."""
         return False
 
     def enable_constraint_checking(self) -> None:
         """Do nothing, since the checks are always on."""
 
     def check_constraints(self, table_names: Iterable[str] | None = None) -> None:
-        """Raise IntegrityError if a row violates a foreign key. By default, all tables are checked."""
+        """Raise IntegrityError on a foreign key violation in `table_names` (default: all)."""
         in_test_case = bool(self.atomic_blocks) and self.atomic_blocks[0]._from_testcase
         if in_test_case and table_names is None and not self.needs_rollback:
             with self.wrap_database_errors:
@@ -395,5 +408,5 @@ class DatabaseWrapper(SQLiteWrapper):
         super().check_constraints(table_names)
 
     def is_in_memory_db(self) -> bool:
-        """Return False, since threads can share the server in this process, even if its database is in memory."""
+        """Return False, so that each thread opens its own connection to an in-memory database."""
         return False

@@ -1,4 +1,4 @@
-"""`manage.py dbshell`."""
+"""The client for `manage.py dbshell`."""
 
 from __future__ import annotations
 
@@ -28,9 +28,10 @@ class DatabaseClient(BaseDatabaseClient):
     def settings_to_cmd_args_env(
         cls, settings_dict: Mapping[str, Any], parameters: Iterable[str]
     ) -> tuple[list[str], dict[str, str] | None]:
-        """Return the command line of the shell, and its environment.
+        """Return the shell's command line and environment variables.
 
-        Raises NotSupportedError for a password without Harlequin: `rqlite` takes it only on its command line.
+        Raises NotSupportedError if a password is set and Harlequin is not installed, because the
+        `rqlite` shell would expose the password on its command line.
         """
         from django_rqlite.settings import connection_parameters
 
@@ -62,7 +63,10 @@ class DatabaseClient(BaseDatabaseClient):
 
 
 def _environment(target: str, password: str | Callable[[], str] | None) -> dict[str, str]:
-    """Return the variables for Harlequin. Tools that print them hide the password because of its name."""
+    """Return the environment variables for Harlequin.
+
+    The password goes in RQLITE_PASSWORD, not the URL, because tools redact variables by name.
+    """
     if not target.startswith("file:"):
         target, in_url = split_password(target)
         password = in_url or password
@@ -77,7 +81,7 @@ def _nodes(params: Mapping[str, Any]) -> list[Node]:
 
 
 def _url(params: Mapping[str, Any]) -> str:
-    """Return the URL of the cluster, with the user and the options for TLS."""
+    """Return the cluster URL, including the user name and TLS options."""
     nodes = _nodes(params)
     user = quote(str(params.get("user") or ""), safe="")
     hosts = ",".join(node.netloc for node in nodes)

@@ -1,4 +1,14 @@
-"""Django's compilers, with plain SQL for the functions that the server lacks."""
+"""SQL compilers that replace the functions rqlite lacks with plain SQL.
+
+>>> from django.db import connection
+>>> from django.db.models.functions import Degrees
+>>> from django.db.models.sql import Query
+>>> sql_compiler = Query(None).get_compiler(connection=connection)
+>>> Degrees(1.5).as_sql(sql_compiler, connection)[0]
+'DEGREES(%s)'
+>>> sql_compiler.compile(Degrees(1.5))[0]
+'((%s)*57.29577951308232)'
+"""
 
 from __future__ import annotations
 
@@ -26,20 +36,20 @@ from django_rqlite.functions import (
 )
 from django_rqlite.let_expressions import Place, has_let_expressions, has_subquery, inline
 
-# SQLite does not enforce max_length, and a function may make a text longer.
+# A margin, because SQLite does not enforce max_length and functions can lengthen a string.
 _SPARE_CHARACTERS = 64
 
 
 class SQLCompiler(compiler.SQLCompiler):
-    """Compiles queries, and the expressions of queries and of the schema."""
+    """Compiles queries and expressions, including expressions stored in the schema."""
 
     is_for_default = False
-    # The driver draws the random values of a write, or refuses it.
+    # In writes, the driver replaces random functions with constants or rejects the statement.
     is_write = False
     _correlates_random = False
 
     def compile(self, node: Any) -> Any:
-        """Return the SQL of an expression, and its parameters."""
+        """Return an expression's SQL and parameters."""
         sql, params = self._compile_with_let_expressions(node)
         if has_let_expressions(sql):
             sql, params = inline(sql, params, self._place(node))
@@ -76,7 +86,7 @@ class SQLCompiler(compiler.SQLCompiler):
         return super().compile(node)
 
     def _place(self, node: Any) -> Place:
-        # Django leaves out the names of tables in generated fields, indexes and constraints, and only there.
+        # Django omits table names only in generated fields, indexes and constraints.
         if not self.query.alias_cols:
             return Place.SCHEMA
         return Place.WINDOW if _needs_own_query(node) else Place.QUERY
@@ -100,12 +110,13 @@ class SQLCompiler(compiler.SQLCompiler):
         return template
 
     def _correlated(self, template: str, node: Any) -> str:
-        """Return a template with the same value that names a column of this query.
+        """Wrap `template` in a no-op reference to a column of this query.
 
-        SQLite runs a subquery only once if it names none, and lets an aggregate in it see only one row.
+        This makes any enclosing subquery correlated. SQLite evaluates an uncorrelated subquery only
+        once, and an aggregate inside it would not see the outer query's rows.
         """
         query = self.query
-        if query.model is None:  # it has one row
+        if query.model is None:  # a query without a table has only one row
             return template
         alias = next(iter(query.alias_map), None)
         if not query.alias_refcount.get(alias):
@@ -130,7 +141,7 @@ class SQLDeleteCompiler(compiler.SQLDeleteCompiler, SQLCompiler):
     is_write = True
 
     def as_sql(self) -> Any:
-        """Return the statement. Raises NotSupportedError if it relies on an ON DELETE that the server ignores."""
+        """Compile the DELETE, or raise NotSupportedError if it needs an unenforced ON DELETE."""
         if not self.connection.server.foreign_keys:
             for relation in get_candidate_relations_to_delete(self.query.get_meta()):
                 if hasattr(relation.on_delete, "on_delete_sql") and self._has_table(relation):
@@ -156,7 +167,7 @@ class SQLAggregateCompiler(compiler.SQLAggregateCompiler, SQLCompiler):
 
 
 def _name(node: Any) -> str:
-    """Return the name of a function in upper case; an empty text if it has a template of its own."""
+    """Return a function's uppercase SQL name, or "" for other nodes and custom templates."""
     if not isinstance(node, Func):
         return ""
     if isinstance(node, Random):
@@ -168,7 +179,7 @@ def _name(node: Any) -> str:
 
 
 def _sources(node: Any) -> list[Any]:
-    """Return the operands of an expression. Those in a subquery are not among them."""
+    """Return an expression's operands, without descending into subqueries."""
     return list(getattr(node, "get_source_expressions", list)())
 
 
@@ -183,14 +194,14 @@ def _has_column(node: Any) -> bool:
 
 
 def _needs_own_query(node: Any) -> bool:
-    """Return whether an expression would take the rows of a subquery, if it were in one."""
+    """Return whether moving the expression into a subquery would change the rows it sees."""
     if isinstance(node, Window | Aggregate):
         return isinstance(node, Window) or not node.contains_column_references
     return any(map(_needs_own_query, _sources(node)))
 
 
 def _field_of(node: Any) -> Any:
-    """Return the field that describes the values of an expression; None if Django cannot tell."""
+    """Return an expression's output field, or None if Django cannot infer it."""
     try:
         field = node.output_field
     except FieldError:
@@ -203,7 +214,10 @@ def _takes_integers(node: Any) -> bool:
 
 
 def _max_text_length(node: Any) -> int:
-    """Return the length of all texts in an expression together. Raises NotSupportedError if one has no limit."""
+    """Return the combined maximum length of the strings in an expression.
+
+    Raises NotSupportedError if a string field has no `max_length`.
+    """
     if isinstance(node, Value):
         return len(str(node.value))
     field = _field_of(node)
@@ -221,7 +235,7 @@ def _max_text_length(node: Any) -> int:
 
 
 def _without_filter(node: Any) -> Any:
-    """Return the aggregate without its filter; the values that the filter leaves out are NULL instead."""
+    """Rewrite `agg(x) FILTER (WHERE c)` as `agg(CASE WHEN c THEN x END)`."""
     if node.filter is None:
         return node
     copy = node.copy()

@@ -1,12 +1,14 @@
 """Check foreign keys after a test without replaying its fixture.
 
-Django's TestCase runs `PRAGMA foreign_key_check` after each test. In a transaction, the PRAGMA needs a dry run,
-which sends all writes of `setUpTestData` to the server again. Two cheaper checks cover the same rows:
+Django's TestCase runs `PRAGMA foreign_key_check` after each test. Inside a transaction, the PRAGMA
+needs a dry run, which resends every write from `setUpTestData`. Two cheaper checks cover the same
+rows:
 
-- An ordinary query, which can run in the sandbox, checks the foreign keys from and to the written tables.
-- The PRAGMA, on a second connection, checks the committed rows and the definitions of all foreign keys.
+- An ordinary query, which can run in the sandbox, checks foreign keys that involve written tables.
+- The PRAGMA, on a second connection, checks committed rows and all foreign key definitions.
 
-The second check is not part of the transaction's read set, so this is only for transactions that are rolled back.
+The second check is outside the transaction's read set, so use this module only for transactions
+that will be rolled back.
 """
 
 from __future__ import annotations
@@ -22,7 +24,7 @@ _MIN_ROWS = 50
 
 
 def passes_quick_check(wrapper: Any) -> bool:
-    """Return True if a Django connection's transaction violates no foreign key; False if the PRAGMA must decide."""
+    """Return True if no foreign key is violated, or False if the full check is needed."""
     query = _orphan_query(wrapper.connection)
     if query is None:
         return False
@@ -33,7 +35,7 @@ def passes_quick_check(wrapper: Any) -> bool:
 
 
 def _orphan_query(connection: pyrqlite.Connection) -> str | None:
-    """Return a query for whether the transaction's writes have left an orphan, or None to use the PRAGMA."""
+    """Return a query that detects rows orphaned by the transaction, or None to use the PRAGMA."""
     keys = hooks.affected_foreign_keys(connection, min_rows=_MIN_ROWS)
     if keys is None:
         return None
@@ -42,7 +44,8 @@ def _orphan_query(connection: pyrqlite.Connection) -> str | None:
 
 
 def _has_orphan(child: str, column: str, parent: str, parent_column: str) -> str:
-    # As in a foreign key, only the parent column's affinity and collation apply: https://sqlite.org/foreignkeys.html
+    # The unary plus makes the parent column's affinity apply, as it does in a foreign key:
+    # https://sqlite.org/foreignkeys.html
     match = f"SELECT 1 FROM main.{parent} AS p WHERE p.{parent_column} = +c.{column}"
     return f"EXISTS (SELECT 1 FROM main.{child} AS c WHERE c.{column} NOT NULL AND NOT EXISTS ({match}))"
 

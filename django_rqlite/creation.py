@@ -1,4 +1,4 @@
-"""Test databases. They use a server in this process, unless TEST NAME is the address of another one."""
+"""Create and destroy Django's test databases."""
 
 from __future__ import annotations
 
@@ -27,22 +27,24 @@ _SERVER = ("HOST", "PORT", "USER", "PASSWORD")
 
 
 class DatabaseCreation(BaseDatabaseCreation):
-    """Creates and removes test databases.
+    """Creates and destroys test databases.
 
-    A cluster has only one database, so tests need another server. TEST NAME is `:memory:` (the default) or a path,
-    for a server in this process; or the URL of a server. The tests delete everything on that server.
+    A cluster holds only one database, so tests need a separate server. If TEST NAME is `:memory:`
+    (the default) or a path, they use an embedded server. If it is a URL, they use that server and
+    delete all of its data.
     """
 
     def __init__(self, connection: Any) -> None:
         super().__init__(connection)
-        # The settings that _create_test_db has replaced; a list, since Django's own tests nest test databases.
+        # Settings overwritten by _create_test_db. This is a stack because Django's test suite nests
+        # test databases.
         self._replaced: list[dict[str, Any]] = []
-        # The settings from before the first test database.
+        # The original, non-test settings.
         self._real: dict[str, Any] = {}
         self.is_creating = False
 
     def create_test_db(self, *arguments: Any, **options: Any) -> Any:
-        """Create the test database and return its name. Its data migrations leave no gaps in primary keys."""
+        """Create the test database and return its name. Data migrations get gapless keys."""
         self.is_creating = True
         try:
             return super().create_test_db(*arguments, **options)
@@ -53,13 +55,13 @@ class DatabaseCreation(BaseDatabaseCreation):
         settings_dict = self.connection.settings_dict
         name: str = os.fspath(settings_dict["TEST"]["NAME"] or ":memory:")
         real = self._real if self._replaced else settings_dict
-        # These names are no paths, and aliases of different clusters may have the same one.
-        # pytest-django generates a name for each worker, by appending to TEST NAME or to "test_" and NAME.
+        # Two kinds of name are not file paths: a cluster's database name, which aliases may share,
+        # and the per-worker names that pytest-django derives from TEST NAME or "test_" + NAME.
         is_generated = name.startswith((":memory:_", f"test_{real['NAME']}_"))
         return ":memory:" if is_generated or (real["HOST"] and is_database_name(name)) else name
 
     def _get_database_display_str(self, verbosity: int, database_name: str) -> str:
-        # From verbosity 2 on Django prints the name, which may be a URL with a password.
+        # At verbosity 2 and above, Django prints the name, which may be a URL with a password.
         is_url = ":/" in str(database_name) or "@" in str(database_name)
         return str(super()._get_database_display_str(1 if is_url else verbosity, database_name))
 
@@ -70,19 +72,25 @@ class DatabaseCreation(BaseDatabaseCreation):
         keepdb: bool = False,
         suffix: str | None = None,
     ) -> None:
-        """Remove the test database, and connect to the real one again; with a `suffix`, remove only this copy."""
+        """Destroy the test database and restore the real settings.
+
+        If `suffix` is given, destroy only that clone.
+        """
         super().destroy_test_db(old_database_name, verbosity, keepdb, suffix)
         if self._replaced and suffix is None:
             settings_dict, replaced = self.connection.settings_dict, self._replaced.pop()
             settings_dict["TEST"][RUNNING] = replaced.pop(RUNNING)
             settings_dict.update(replaced)
         if _CLONES in os.environ:
-            with contextlib.suppress(OSError):  # it still has other copies in it
+            with contextlib.suppress(OSError):  # the directory still contains other clones
                 os.rmdir(os.environ[_CLONES])
                 del os.environ[_CLONES]
 
     def set_as_test_mirror(self, primary_settings_dict: Mapping[str, Any]) -> None:
-        """Use the test database of another alias. With its own HOST, a mirror would use the real cluster."""
+        """Point this alias at another alias's test database.
+
+        HOST and the credentials are copied too, or the mirror would connect to the real cluster.
+        """
         settings_dict = self.connection.settings_dict
         name = primary_settings_dict["NAME"]
         if name == ":memory:":
@@ -104,7 +112,7 @@ class DatabaseCreation(BaseDatabaseCreation):
     def _create_test_db(self, verbosity: int, autoclobber: bool, keepdb: bool = False) -> str:
         settings_dict = self.connection.settings_dict
         is_running = settings_dict["TEST"].get(RUNNING, False)
-        if not is_running:  # if it is, this is a test database already
+        if not is_running:  # otherwise the settings already point to a test database
             self._refuse_real_database()
         self.connection.close()
         if not self._replaced:
@@ -128,10 +136,10 @@ class DatabaseCreation(BaseDatabaseCreation):
                 with contextlib.suppress(FileNotFoundError):
                     os.remove(path + suffix)
 
-    # Copies for parallel tests: each process has its own server, with a file.
+    # Clones for parallel tests. Each worker has its own embedded server and database file.
 
     def get_test_db_clone_settings(self, suffix: str) -> dict[str, Any]:
-        """Return the settings for the copy of one process."""
+        """Return the settings for a worker's clone of the test database."""
         settings_dict = self.connection.settings_dict
         name = os.fspath(settings_dict["NAME"])
         if name.startswith(("http://", "https://")):
@@ -140,7 +148,7 @@ class DatabaseCreation(BaseDatabaseCreation):
             )
         if name == ":memory:":
             folder = os.environ.get(_CLONES) or tempfile.mkdtemp(prefix="django-rqlite-")
-            os.environ[_CLONES] = folder  # for the processes that this one starts
+            os.environ[_CLONES] = folder  # inherited by the worker processes
             name = os.path.join(folder, f"{self.connection.alias}.db")
         root, extension = os.path.splitext(name)
         options = settings_dict["OPTIONS"]
@@ -161,14 +169,14 @@ class DatabaseCreation(BaseDatabaseCreation):
             self.connection.connection.admin.backup(file)
 
     def setup_worker_connection(self, _worker_id: int) -> None:
-        """Connect a worker process to its copy. The parent closes the connection that the worker has inherited."""
+        """Point a worker at its clone, leaving the inherited connection for the parent to close."""
         self.connection.settings_dict.update(self.get_test_db_clone_settings(str(_worker_id)))
         self.connection.connection = None
 
     def _delete_everything(self, address: str) -> None:
-        """Delete everything on a server, by loading an empty database.
+        """Delete all data on a server by loading an empty database.
 
-        Tables that refer to each other could not be dropped one by one.
+        Dropping tables individually would fail on circular foreign keys.
         """
         options = {
             key: value
@@ -180,13 +188,13 @@ class DatabaseCreation(BaseDatabaseCreation):
             connection.admin.load(file)
 
     def test_db_signature(self) -> tuple[Any, ...]:
-        """Return a value that only connections to the same test database have in common."""
+        """Return a tuple that uniquely identifies the test database."""
         name = self._get_test_db_name()
         return (name, self.connection.alias) if name == ":memory:" else (name,)
 
 
 def _locations(settings_dict: Mapping[str, Any]) -> set[object]:
-    """Return where the data of these settings is: nodes, or a file; an empty set for a database in memory."""
+    """Return the node addresses or file path in the settings, or an empty set if in memory."""
     params = connection_parameters(settings_dict)
     options = Options(**{key: params[key] for key in ("target", "host", "port") if key in params})
     if not options.is_embedded:
@@ -197,7 +205,7 @@ def _locations(settings_dict: Mapping[str, Any]) -> set[object]:
 
 @contextlib.contextmanager
 def _empty_database() -> Iterator[str]:
-    """Create an empty SQLite file, and return its path."""
+    """Yield the path of a temporary, empty SQLite database."""
     import apsw
 
     with tempfile.TemporaryDirectory() as folder:

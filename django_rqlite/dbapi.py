@@ -1,6 +1,7 @@
-"""The database module that Django's backend expects: the names of PEP 249, and a version of SQLite.
+"""The PEP 249 module that Django accesses as `connection.Database`.
 
-The version is the oldest one that the backend supports. `ServerInfo.version` has that of the server.
+`sqlite_version_info` is the oldest SQLite version the backend supports. For the server's actual
+version, see `ServerInfo.version`.
 """
 
 from __future__ import annotations

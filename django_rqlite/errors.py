@@ -1,4 +1,4 @@
-"""Errors: Django's own classes, and three that only this backend has."""
+"""Backend-specific exceptions, and translation of driver exceptions into Django's hierarchy."""
 
 from __future__ import annotations
 
@@ -11,22 +11,30 @@ from django_rqlite.internal_atomics import InternalAtomic
 
 
 class SerializationError(OperationalError):
-    """Another client has changed what this transaction has read. Nothing was applied: run the transaction again."""
+    """Another client changed data that this transaction read.
+
+    None of the transaction's writes were applied, so it is safe to retry. See
+    `~django_rqlite.retry_on_conflict`.
+    """
 
 
 class UniqueConflictError(SerializationError, IntegrityError):
-    """Another client has inserted a row with the same unique value since this transaction began.
+    """Another client inserted a row with the same unique value during this transaction.
 
-    It is an IntegrityError too, so that `get_or_create` then finds that row.
+    This is also an `~django.db.IntegrityError`, so `get_or_create()` catches it and fetches the
+    existing row.
     """
 
 
 class OutcomeUnknownError(OperationalError):
-    """The response to a write was lost. The write may have been applied, or may be applied later."""
+    """The response to a write was lost.
+
+    The write may have been applied, or may still be applied later.
+    """
 
 
 class ErrorWrapper(DatabaseErrorWrapper):
-    """Django's wrapper for errors, which also raises the classes of this module."""
+    """Extends Django's exception translation with the backend-specific exceptions."""
 
     def __exit__(
         self,
@@ -42,7 +50,8 @@ class ErrorWrapper(DatabaseErrorWrapper):
             known is UniqueConflictError
             and self.wrapper.internal_atomic is InternalAtomic.MAY_ONLY_INSERT
         ):
-            # The program has seen nothing of the block, which is as if it began now.
+            # The block returned no data to the application, so it can be ordered after the other
+            # client's insert. That makes this an ordinary constraint violation.
             known, shown = IntegrityError, exc_value.__cause__ or exc_value
         if known is None:
             super().__exit__(exc_type, exc_value, traceback)

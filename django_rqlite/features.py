@@ -1,4 +1,4 @@
-"""The features that differ from those of Django's SQLite backend, with the reasons."""
+"""Feature flags that differ from Django's SQLite backend."""
 
 from __future__ import annotations
 
@@ -12,28 +12,29 @@ from django_rqlite.skips import skips
 
 
 class DatabaseFeatures(SQLiteFeatures):
-    """All other features are those of the SQLite backend."""
+    """Feature flags for rqlite. Flags not listed here are inherited from the SQLite backend."""
 
-    # The driver reads and writes values with SQLite's JSON functions. They are exact since this version.
+    # The driver transfers values with SQLite's JSON functions, which are lossless from this version
+    # on.
     minimum_database_version = MINIMUM_VERSION
 
-    # Each connection has its own transactions, also with a server in this process.
+    # Each connection has its own transactions, even with an embedded server.
     test_db_allows_multiple_connections = True
-    # DDL is part of the transaction, and the schema editor needs no PRAGMA outside of it.
+    # DDL is transactional, and the schema editor needs no PRAGMA outside the transaction.
     atomic_transactions = True
-    # the limit of rqlite's build of SQLite
+    # The limit in rqlite's SQLite build.
     max_query_params = 32766
     can_alter_table_drop_column = True
     can_return_columns_from_insert = True
     can_return_rows_from_bulk_insert = True
-    # SQLite has no DEFAULT keyword in VALUES. With this flag, bulk_create() resolves a db_default itself.
+    # SQLite has no DEFAULT keyword in VALUES, so bulk_create() must resolve db_default itself.
     supports_default_keyword_in_bulk_insert = False
     supports_json_field = True
     can_introspect_json_field = True
     has_json_object_function = True
-    # Django 6 has this feature. SQLite supports it since 3.44; the version is known only after connecting.
+    # Used by Django 6. Requires SQLite 3.44, but the server version is unknown until we connect.
     supports_aggregate_order_by_clause = True
-    # The driver draws the random values of a write.
+    # The driver generates a write's random values on the client.
     supports_uuid4_function = True
     supports_uuid4_function_in_default = True
     supports_uuid7_function = True
@@ -44,7 +45,7 @@ class DatabaseFeatures(SQLiteFeatures):
     has_select_for_no_key_update = True
 
     django_test_expected_failures: ClassVar[set[str]] = {
-        # As on SQLite, a date plus a duration is a date; the test compares it with a date and time.
+        # As on SQLite, a date plus a duration is a date, but the test expects a datetime.
         "expressions.tests.FTimeDeltaTests.test_mixed_comparisons1",
     }
 
@@ -56,7 +57,7 @@ class DatabaseFeatures(SQLiteFeatures):
 
     @cached_property
     def django_test_skips(self) -> dict[str, set[str]]:
-        """The tests of Django that cannot pass with this backend, by reason."""
+        """Tests to skip in Django's test suite, keyed by reason."""
         return skips(self.connection.server.functions, self.connection.server.foreign_keys)
 
     @cached_property
@@ -66,7 +67,7 @@ class DatabaseFeatures(SQLiteFeatures):
 
     @property
     def supports_on_delete_db_cascade(self) -> bool:
-        """Whether the server runs ON DELETE. If not, a field that relies on it is the error fields.E324."""
+        """Whether the server enforces ON DELETE. If not, Django reports fields.E324 for its use."""
         return bool(self.connection.server.foreign_keys)
 
     supports_on_delete_db_null = supports_on_delete_db_default = supports_on_delete_db_cascade

@@ -1,4 +1,7 @@
-"""Convert stored values when a field changes its type. Django's SQLite backend copies them unchanged."""
+"""Convert stored values when a migration changes a field's type.
+
+Django's SQLite backend copies the values unchanged, which can leave them unreadable.
+"""
 
 from __future__ import annotations
 
@@ -7,7 +10,8 @@ from typing import Any
 from pyrqlite import quote_name
 from pyrqlite.hooks import conversion_sql
 
-# By the end of the internal type, so "IntegerField" includes "PositiveBigIntegerField". The first match counts.
+# Keys are suffixes of the internal type, so "IntegerField" also matches "PositiveBigIntegerField".
+# The first match wins.
 _FAMILIES = {
     ("CharField", "TextField", "SlugField", "FileField", "PathField", "IPAddressField"): "text",
     ("IntegerField", "AutoField"): "integer",
@@ -24,7 +28,7 @@ _FAMILIES = {
 
 
 def conversion_update(table: str, old_field: Any, new_field: Any) -> str | None:
-    """Return the UPDATE that converts a rebuilt table's column, or None if its values stay readable."""
+    """Return the UPDATE that converts a rebuilt table's column, or None if none is needed."""
     (source, old_digits), (target, digits) = _storage(old_field), _storage(new_field)
     is_narrower = digits is not None and (
         old_digits is None or digits[0] < old_digits[0] or digits[1] < old_digits[1]

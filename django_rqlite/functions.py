@@ -1,8 +1,13 @@
-"""Plain SQL for the functions that Django's SQLite backend writes in Python.
+"""Plain SQL replacements for the functions that Django's SQLite backend implements in Python.
 
-A template has `%(expressions)s` once; a binding then names the arguments a, b and c.
-Some functions cannot be written as plain SQL. rqlite's build of SQLite has no mathematical functions, no REGEXP and
-no hashes, but a node may load extensions that have them.
+A template contains `%(expressions)s` at most once. To reuse its arguments, it names them a, b and c
+in a let-expression.
+
+Some functions have no plain SQL equivalent. rqlite's SQLite build lacks math functions, REGEXP and
+hashes, so these require server extensions. On a server that has `tan()`, `COT(angle)` becomes:
+
+>>> template_of("COT", {"tan"}) % {"expressions": "angle"}
+'(1.0/tan(angle))'
 """
 
 from __future__ import annotations
@@ -19,9 +24,10 @@ _LIST = "json_group_array(%(distinct)s%(expressions)s)"
 
 
 class FunctionTemplate(NamedTuple):
-    """SQL with a place for the arguments, and the functions of the server that it needs, in lower case.
+    """An SQL template and the lowercase names of the server functions it requires.
 
-    A loop is a subquery that cannot be inlined. So a schema takes the next template of the function.
+    `has_loop` marks a template that uses a recursive CTE. Schema expressions cannot contain
+    subqueries, so they fall back to the function's next template.
     """
 
     sql: str
@@ -30,14 +36,14 @@ class FunctionTemplate(NamedTuple):
 
 
 def _with_names(arguments: str, body: str, *needs: str) -> FunctionTemplate:
-    """Return the template of an expression. Its arguments are named, for example `a,b`."""
+    """Return a template whose `body` refers to its arguments by name, such as `a,b`."""
     return FunctionTemplate(
         bind(arguments, "%(expressions)s", body.replace("%", "%%")), frozenset(needs)
     )
 
 
 def _refusal(message: str) -> str:
-    """Return SQL that fails its statement. The driver raises NotSupportedError with the message."""
+    """Return an SQL expression that makes the driver raise NotSupportedError with `message`."""
     # See pyrqlite/_protocol/sql_errors.py. Keep this spelling: schemas store these expressions.
     return f"json_extract('{{}}','pyrqlite refuses: {message}')"
 
@@ -51,22 +57,22 @@ def _plain(needs: str) -> FunctionTemplate:
 
 
 def _upper_half(value: str) -> str:
-    """Return the SQL for a REAL, rounded to 26 bits. The product of two such numbers is exact."""
+    """Return SQL that rounds a REAL to 26 bits. The product of two such numbers is exact."""
     return f"({value}*{2**27 + 1}.0-{value}*{2**27}.0)"
 
 
-# Between these, a REAL can be split and multiplied without overflow or underflow.
+# In this range, a REAL can be split and multiplied without overflow or underflow.
 _SPLITTABLE = "BETWEEN 1e-290 AND 1e290"
 
 
 def _last_digits(value: str, estimate: str) -> str:
-    """Return the SQL for a square root, rounded as C's sqrt rounds it. `estimate` has eight good digits."""
+    """Return SQL that refines an eight-digit square root `estimate` to match C's `sqrt`."""
     root = _upper_half(estimate)
     return f"{root}+({value}-{root}*{root})/(1.5*{root}+{value}/(2*{root}))"
 
 
 def _root(value: str) -> str:
-    """Return the SQL for Newton's method, from above. It ends when the value no longer decreases."""
+    """Return SQL for a square root, iterating Newton's method until it stops decreasing."""
     return (
         f"(WITH RECURSIVE _root(v,x) AS (SELECT {value}+0.0,max({value}+0.0,1.0) UNION ALL "
         "SELECT v,(x+v/x)/2 FROM _root WHERE (x+v/x)/2<x) "
@@ -76,7 +82,10 @@ def _root(value: str) -> str:
 
 
 def _root_without_loop() -> FunctionTemplate:
-    """Return the template of Newton's method in five steps, from half of the decimal exponent."""
+    """Return a square root template that unrolls five iterations of Newton's method.
+
+    The initial estimate halves the argument's decimal exponent.
+    """
     estimate = "('3.1e'||(substr(printf('%%.0e',a),3)>>1))"
     for _ in range(5):
         estimate = f"(({estimate}+a/{estimate})/2)"
@@ -87,18 +96,18 @@ def _root_without_loop() -> FunctionTemplate:
     )
 
 
-# For REALs, SQLite's operator gives the remainder of their whole parts, as a REAL.
+# SQLite's % operator truncates REAL operands, so it is correct only for whole numbers.
 _OF_WHOLE_NUMBERS = (
     "WHEN a=CAST(a AS INTEGER) AND b=CAST(b AS INTEGER) "
     f"AND max(abs(a+0.0),abs(b+0.0))<{2**63}.0 THEN (a+0.0)%%(b+0.0)"
 )
-# The SQL of a template for MOD without a loop. It repeats its arguments far less than that for any number.
+# A non-recursive MOD for integers. It repeats its arguments far less than the general template.
 REMAINDER_OF_INTEGERS = _with_names(
     "a,b",
     f"CASE {_OF_WHOLE_NUMBERS} WHEN a+b IS NOT NULL "
     f"THEN {_refusal('Mod of integer fields takes only integers here')} END",
 ).sql
-# Long division: subtract the largest b * 2^n that fits, then the next one. Every step is exact.
+# Binary long division: repeatedly subtract the largest b * 2^n that fits. Every step is exact.
 _REMAINDER = (
     "(WITH RECURSIVE _given(a,b) AS (SELECT %(expressions)s),"
     "_mod(r,p,up) AS (SELECT abs(a+0.0),abs(b+0.0),1 FROM _given WHERE b<>0 AND abs(a+0.0)<9e999 UNION ALL "
@@ -110,7 +119,10 @@ _REMAINDER = (
 
 
 def _remainder_without_loop() -> FunctionTemplate:
-    """Return the template that subtracts quotient times divisor, as four exact products of their halves."""
+    """Return a non-recursive MOD template that computes `a - quotient * b`.
+
+    Both factors are split into high and low halves, so the four partial products are exact.
+    """
     quotient, upper = "CAST((a+0.0)/b AS INTEGER)", _upper_half("b")
     rest = "a" + "".join(
         f"-{factor}*{half}"
@@ -129,7 +141,7 @@ def _remainder_without_loop() -> FunctionTemplate:
 
 
 def _rounded(compared: str, step: str) -> FunctionTemplate:
-    """Return the template of floor or ceiling. As SQLite's own, it keeps the type of its argument."""
+    """Return a FLOOR or CEILING template that preserves the argument's type, as SQLite does."""
     return _with_names(
         "a",
         "CASE WHEN typeof(a+0)='integer' OR abs(a+0)>=9007199254740992 THEN a+0 "
@@ -138,7 +150,7 @@ def _rounded(compared: str, step: str) -> FunctionTemplate:
 
 
 def reverse_without_loop(longest: int) -> str:
-    """Return the SQL of a template for REVERSE. It refuses a text with more than `longest` characters."""
+    """Return a non-recursive REVERSE template that rejects strings over `longest` characters."""
     parts = [f"substr(a,-{place},1)" for place in range(1, longest + 1)]
     while len(parts) > 1:  # SQLite limits the depth of an expression
         parts = [f"({'||'.join(parts[at : at + 16])})" for at in range(0, len(parts), 16)]
@@ -147,7 +159,7 @@ def reverse_without_loop(longest: int) -> str:
 
 
 def _variance(divisor: str, root: bool) -> tuple[FunctionTemplate, ...]:
-    """Return the templates of a variance, or with `root` of a standard deviation. They ignore NULL."""
+    """Return templates for variance, or standard deviation if `root` is true. NULLs are ignored."""
     square = f"sum((value-_mean)*(value-_mean))/nullif({divisor},0)"
     given = f"WITH _given(a) AS (SELECT {_LIST})"
     source = "(SELECT a,(SELECT avg(value) FROM json_each(a)) AS _mean FROM _given),json_each(a)"
@@ -162,7 +174,7 @@ def _variance(divisor: str, root: bool) -> tuple[FunctionTemplate, ...]:
 
 
 def _bitwise(of_bit: str) -> tuple[FunctionTemplate, ...]:
-    """Return the template of an aggregate that combines each of the 64 bits by itself, in one pass."""
+    """Return a bitwise aggregate template that applies `of_bit` to each of the 64 bits."""
     bits = "|".join(f"({of_bit.format(f'value>>{place}&1')}<<{place})" for place in range(64))
     return (
         FunctionTemplate(
@@ -172,7 +184,10 @@ def _bitwise(of_bit: str) -> tuple[FunctionTemplate, ...]:
 
 
 def _hash(name: str) -> tuple[FunctionTemplate, ...]:
-    """Return the templates for sqlean's function, which gives a blob, and for one that may give a text."""
+    """Return hex digest templates for sqlean's `crypto_NAME()` and for a plain `NAME()`.
+
+    sqlean returns a BLOB. Other extensions may return a BLOB or a hex string.
+    """
     either = f"lower(CASE typeof({name}(a)) WHEN 'blob' THEN hex({name}(a)) ELSE {name}(a) END)"
     return (
         _with_names("a", f"nullif(lower(hex(crypto_{name}(a))),'')", f"crypto_{name}"),
@@ -181,7 +196,7 @@ def _hash(name: str) -> tuple[FunctionTemplate, ...]:
 
 
 def _uuid(first: str, version: int) -> tuple[FunctionTemplate, ...]:
-    """Return the template of a UUID (RFC 9562) that begins with these 12 digits."""
+    """Return a UUID template (RFC 9562). `first` is the SQL for the first 12 hex digits."""
     variant = "substr('89ab',1+(random()&3),1)"
     rest = f"substr(hex(randomblob(2)),2)||{variant}||substr(hex(randomblob(8)),2)"
     return (FunctionTemplate(f"lower({first}||'{version}'||{rest})"),)
@@ -233,7 +248,7 @@ TEMPLATES: dict[str, tuple[FunctionTemplate, ...]] = {
     "BIT_XOR": _bitwise("(sum({})&1)"),
     "UUIDV4": _uuid("hex(randomblob(6))", 4),
     "UUIDV7": _uuid(f"printf('%%%%012x',{_MILLISECONDS})", 7),
-    # 53 random bits, as Python's random() makes them.
+    # 53 random bits, like Python's random().
     "RAND": (FunctionTemplate("(((random()>>11)&9007199254740991)/9007199254740992.0)"),),
     "COT": (FunctionTemplate("(1.0/tan(%(expressions)s))", frozenset({"tan"})),),
     "SIGN": (_plain("sign"), _with_names("a", "(a+0>0)-(a+0<0)")),
@@ -247,7 +262,7 @@ TEMPLATES: dict[str, tuple[FunctionTemplate, ...]] = {
         for name in ("MD5", "SHA1", "SHA224", "SHA256", "SHA384", "SHA512")
     },
 }
-# Their templates collect the values in a subquery.
+# Aggregates whose templates collect their input in a subquery.
 SUBQUERY_AGGREGATES = frozenset(
     {"VAR_POP", "VAR_SAMP", "STDDEV_POP", "STDDEV_SAMP", "BIT_AND", "BIT_OR", "BIT_XOR"}
 )
@@ -260,14 +275,14 @@ _EXTENSIONS = {
 
 
 def is_available(name: str, functions: Container[str]) -> bool:
-    """Return whether a server with these functions can run this one: a key of TEMPLATES, or REGEXP."""
+    """Return whether the server's `functions` can implement `name`, a TEMPLATES key or REGEXP."""
     if name == "REGEXP":
         return "regexp" in functions
     return any(_has_all(functions, template) for template in TEMPLATES[name])
 
 
 def missing_extensions(functions: Container[str]) -> dict[str, list[str]]:
-    """Return the sqlean extensions that a server needs, each with the Django functions that fail without it."""
+    """Map each missing sqlean extension to the Django functions that require it."""
     missing: dict[str, list[str]] = {}
     for name in sorted({"REGEXP", *TEMPLATES} - {"SHA224"}):  # sqlean has no SHA-224
         if not is_available(name, functions):
@@ -280,9 +295,10 @@ def _has_all(functions: Container[str], template: FunctionTemplate) -> bool:
 
 
 def template_of(name: str, functions: Container[str], *, loops: bool = True) -> str:
-    """Return the SQL for a key of TEMPLATES; NotSupportedError if the server lacks what all its templates need.
+    """Return the first SQL template for `name` that the server's `functions` support.
 
-    Without `loops`, all its subqueries are bindings. For REVERSE, use `reverse_without_loop` then.
+    If `loops` is false, skip recursive templates. REVERSE then needs `reverse_without_loop`
+    instead. Raises NotSupportedError if no template is usable.
     """
     for template in TEMPLATES[name]:
         if _has_all(functions, template) and (loops or not template.has_loop):

@@ -1,7 +1,8 @@
-"""The atomic blocks that Django opens by itself, as in `add()` or `delete()`.
+"""Detect the atomic blocks that Django opens internally, as in `add()` and `delete()`.
 
-The program has not asked for a transaction, so it expects no conflict. The block cannot run again, since it sends
-signals. So it takes the lock of the whole database, unless it cannot conflict.
+The application did not ask for these transactions, so it does not expect conflicts. They cannot be
+retried either, because they send signals. A block that could conflict therefore takes the database
+lock.
 """
 
 from __future__ import annotations
@@ -16,26 +17,31 @@ from django.db.models import Model, QuerySet
 from django.db.models.signals import post_save, pre_save
 from django.db.transaction import Atomic
 
-# Not migrations, commands and ATOMIC_REQUESTS: they are long, and the program has asked for them.
+# Excludes migrations, commands and ATOMIC_REQUESTS, which are long and explicitly requested.
 _MODULES = ("django.db.models.", "django.contrib.", "django.core.cache.")
-# A session is one write of one row. If it was deleted meanwhile, Django raises UpdateError with any backend.
+# Saving a session writes one row. If it was deleted concurrently, Django raises UpdateError on
+# every backend.
 _SESSIONS = "django.contrib.sessions."
-# Their blocks send no signal. If they begin with a plain INSERT, only such follow.
+# These methods send no signals inside their blocks. If the first statement is a plain INSERT, all
+# later statements are too.
 _INSERTING = frozenset({"bulk_create", "_batched_insert", "save_base"})
 _PLAIN_INSERT = re.compile(r"INSERT INTO (?!.*(?:\(SELECT | ON CONFLICT))", re.DOTALL)
 _SAFE_METHODS = ("GET", "HEAD", "OPTIONS", "TRACE")
 
 
 class InternalAtomic(enum.Enum):
-    """What an outermost block of Django's own code does. It begins with a statement, so an empty one is free."""
+    """The kind of a Django-internal outermost atomic block.
+
+    Its transaction begins lazily, so an empty block costs nothing.
+    """
 
     WRITES = enum.auto()
     MAY_ONLY_INSERT = enum.auto()
-    # Django 5.2 opens it for a page of the admin that only shows a form.
+    # Django 5.2's admin opens a block even when it only displays a form.
     SHOWS = enum.auto()
 
     def begin_before(self, sql: str) -> str | None:
-        """Return the BEGIN that is due before this statement; None if the statement needs no transaction."""
+        """Return the BEGIN statement to run before `sql`, or None if it needs no transaction."""
         if self is InternalAtomic.SHOWS and sql.startswith("SELECT "):
             return None
         if self is InternalAtomic.MAY_ONLY_INSERT and _PLAIN_INSERT.match(sql):
@@ -44,7 +50,7 @@ class InternalAtomic(enum.Enum):
 
 
 def internal_atomic() -> InternalAtomic | None:
-    """Return the kind of the block that is being entered; None if it is the program's."""
+    """Classify the atomic block being entered. Return None if the application opened it."""
     opener = _opener()
     if opener is None:
         return None
@@ -62,7 +68,10 @@ def internal_atomic() -> InternalAtomic | None:
 
 
 def _creates_plainly(queryset: Any) -> bool:
-    """Return whether `create()` runs no code of the program. That might read, or act on a lost row."""
+    """Return whether `create()` runs no overridden methods or signal handlers.
+
+    Such code might read from the database, or act on a row whose commit later fails.
+    """
     model = queryset.model
     return (
         type(queryset).create is QuerySet.create
@@ -72,7 +81,7 @@ def _creates_plainly(queryset: Any) -> bool:
 
 
 def _opener() -> FrameType | None:
-    """Return the frame with `with atomic()`. Django tells a backend in no other way who opens a block."""
+    """Return the stack frame that is entering `atomic()`. Django has no hook that exposes it."""
     frame = inspect.currentframe()
     while frame is not None:
         if frame.f_code is Atomic.__enter__.__code__:

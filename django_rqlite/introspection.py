@@ -1,4 +1,4 @@
-"""Introspection: what `inspectdb` and migrations read from the schema."""
+"""Schema introspection for `inspectdb` and migrations."""
 
 from __future__ import annotations
 
@@ -14,9 +14,10 @@ from pyrqlite import INTERNAL_PREFIX
 
 
 class DatabaseIntrospection(SQLiteIntrospection):
-    """SQLite's introspection, without the driver's own tables.
+    """SQLite introspection that hides the driver's internal tables.
 
-    Django reads definitions with sqlparse, which refuses long ones. So it gets only their outlines.
+    Django parses DDL with sqlparse, which rejects very long statements, so the DDL is shortened
+    first.
     """
 
     def get_table_list(self, cursor: Any) -> list[TableInfo]:
@@ -47,7 +48,7 @@ class DatabaseIntrospection(SQLiteIntrospection):
 
 
 def _tokens(sql: str) -> Iterator[tuple[str, int]]:
-    """Yield each token, with the number of parentheses around it."""
+    """Yield each token with its parenthesis depth."""
     depth = 0
     for token in TOKEN.findall(sql):
         depth -= token == ")"
@@ -56,7 +57,7 @@ def _tokens(sql: str) -> Iterator[tuple[str, int]]:
 
 
 def _outline(sql: str) -> str:
-    """Return a definition in which the inner parts of expressions are only their names, each once."""
+    """Shorten DDL by reducing each deeply nested expression to its distinct identifiers."""
     kept: list[str] = []
     names: dict[str, None] = {}
     tokens = [*_tokens(sql), ("", 0)]

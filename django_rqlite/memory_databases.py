@@ -1,7 +1,8 @@
 """Keep in-memory databases alive between connections.
 
-Such a database is deleted with its last connection, and Django closes connections after each request.
-So we hold one more, until the process ends or the test database is destroyed.
+An in-memory database is deleted when its last connection closes, and Django closes connections
+after each request. This module holds an extra connection until the process exits or the test
+database is destroyed.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ _kept_lock = threading.Lock()
 
 
 def keep_in_memory(conn_params: dict[str, Any]) -> None:
-    """Keep a database in memory until the process ends, even while no connection is open."""
+    """Hold an extra connection to an in-memory database to keep it alive."""
     target = conn_params["target"]
     with _kept_lock:
         if target not in _kept:
@@ -24,7 +25,7 @@ def keep_in_memory(conn_params: dict[str, Any]) -> None:
 
 
 def drop_from_memory(target: str) -> None:
-    """Stop keeping a database in memory. It is deleted when its last connection is closed."""
+    """Close the extra connection, so the database is deleted once all others are closed."""
     with _kept_lock:
         kept = _kept.pop(target, None)
     if kept is not None:

@@ -1,8 +1,10 @@
-"""Let one `migrate` run at a time in a cluster, so that each machine may run it when it starts.
+"""Serialize `migrate` across the cluster, so that every machine can run it at startup.
 
-The command reads which migrations are missing, and then applies each in a transaction of its own. So a second
-connection holds a named lock for the whole command. Django tells a backend when the command begins, but not when it
-fails, and only an installed app can replace a command. That is why this module wraps `Command.handle`.
+The command finds the unapplied migrations and applies each in its own transaction. To cover them
+all, a second connection holds a named lock for the whole command.
+
+This module patches `Command.handle` because Django does not notify a backend when the command
+fails, and only an installed app can override a command.
 """
 
 from __future__ import annotations
@@ -25,7 +27,8 @@ from pyrqlite import hooks
 
 LOCK_NAME = "django migrate"
 _STALE_READ_OPTIONS = frozenset({"replica", "level", "freshness", "freshness_strict"})
-# The databases whose lock the caller has: a migration or a signal handler may call the command again.
+# Databases already locked in this context. A migration or signal handler may call `migrate`
+# recursively.
 _locked: ContextVar[tuple[object, ...]] = ContextVar("locked", default=())
 _django_handle = Command.handle
 
@@ -45,9 +48,10 @@ Command.handle = _handle
 
 
 def lock_running_command(caller: FrameType) -> None:
-    """Cover a command that has itself imported the backend, and so began before `handle` was wrapped.
+    """Apply the lock to a `migrate` command that started before `handle` was patched.
 
-    It runs here under the lock. The `caller` then finds nothing left to apply.
+    This happens when the command is the first code to import the backend. The command is rerun here
+    under the lock, so the original call finds nothing left to apply.
     """
     if caller.f_globals.get("__name__") == Command.__module__:
         given = caller.f_locals
@@ -71,7 +75,7 @@ def _address(connection: Any) -> object:
 
 @contextmanager
 def _lock(connection: Any) -> Iterator[None]:
-    """Return a block that waits for the lock for as long as its holder lives. The lock stops no write."""
+    """Hold the migration lock, waiting for it without a timeout. It does not block writes."""
     with connection.wrap_database_errors:
         holder = connection.get_new_connection(connection.get_connection_params())
     with closing(holder):
@@ -88,7 +92,7 @@ def _lock(connection: Any) -> Iterator[None]:
 
 @contextmanager
 def _fresh_reads(connection: Any) -> Iterator[None]:
-    """Return a block that reads from the leader: a follower or a replica may lack the latest migrations."""
+    """Temporarily read from the leader, since followers and replicas may miss recent migrations."""
     settings = connection.settings_dict
     options = {k: v for k, v in settings["OPTIONS"].items() if k not in _STALE_READ_OPTIONS}
     if options == settings["OPTIONS"] or not connection.get_autocommit():
@@ -111,9 +115,10 @@ def _record_once(
     many: bool,
     context: Mapping[str, Any],
 ) -> Any:
-    """Fail the transaction of a migration that another process has recorded. A process that freezes loses its lock.
+    """Abort a migration's transaction if another process has already recorded the migration.
 
-    `known` has the records from before this command, and its own. Django may repeat those, because of `replaces`.
+    This can happen if this process stalled and lost the lock. `known` holds the migrations recorded
+    before or by this command. Django may legitimately record them again for squashed migrations.
     """
     if not many and sql.startswith(
         'INSERT INTO "django_migrations" ("app", "name", "applied") VALUES (%s, %s'

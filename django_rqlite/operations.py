@@ -1,4 +1,4 @@
-"""SQL that differs from that of Django's SQLite backend: plain SQL in place of Python functions."""
+"""Database operations that use plain SQL where Django's SQLite backend calls Python functions."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ _TEXT_LENGTH = 14_000  # the driver caches statements of up to 16 KiB
 
 
 class DatabaseOperations(SQLiteOperations):
-    """Returns the SQL for what each database writes differently."""
+    """Generates rqlite-specific SQL fragments."""
 
     compiler_module = "django_rqlite.compiler"
 
@@ -91,10 +91,10 @@ class DatabaseOperations(SQLiteOperations):
         return template % {"expressions": ",".join(sub_expressions)}
 
     def bulk_batch_size(self, fields: Sequence[Any], objs: Sequence[Any]) -> int:
-        """Return how many rows one statement inserts.
+        """Return the maximum number of rows per bulk statement.
 
-        SQLite limits its parameters, and the driver caches only shorter texts, which it then parses once for all
-        batches.
+        Besides respecting SQLite's parameter limit, this keeps the SQL short enough for the
+        driver's statement cache, so it is parsed once for all batches.
         """
         columns = sum(len(getattr(field, "fields", None) or [field]) for field in fields)
         if not columns:
@@ -109,13 +109,13 @@ class DatabaseOperations(SQLiteOperations):
         return []
 
     def _quote_params_for_last_executed_query(self, params: Iterable[object]) -> tuple[str, ...]:
-        # SQLite's own quote() would need a request, inside the transaction.
+        # Calling SQLite's quote() would cost a round trip inside the transaction.
         return tuple(map(quoted, params))
 
     # Emptying tables.
 
     def _references_graph(self, table_name: str) -> list[str]:
-        """Return the table and all tables that refer to it, directly or through others."""
+        """Return the table and all tables that reference it, directly or indirectly."""
         query = (
             "WITH RECURSIVE referring(name) AS (SELECT %s UNION SELECT t.name FROM referring, sqlite_master t, "
             "pragma_foreign_key_list(t.name) k WHERE t.type = 'table' AND k.\"table\" = referring.name "
@@ -126,7 +126,7 @@ class DatabaseOperations(SQLiteOperations):
             return [name for (name,) in cursor.fetchall()]
 
     def execute_sql_flush(self, sql_list: Iterable[str]) -> None:
-        """Run the statements as one request, which empties all tables or none."""
+        """Run the flush statements atomically in one request."""
         with (
             transaction.atomic(using=self.connection.alias),
             self.connection.cursor() as cursor,

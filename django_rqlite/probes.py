@@ -1,7 +1,7 @@
-"""Find the functions of a server that compute what Django expects.
+"""Check that the server's SQL functions behave as Django expects.
 
-A name does not tell that. In SpatiaLite, `log` takes its base last, and integers lose their upper half.
-The `regexp` of ICU has to match the whole text.
+A matching name is not enough. SpatiaLite's `log` takes the base last, and its functions truncate
+integers to 32 bits. ICU's `regexp` must match the whole string.
 """
 
 from __future__ import annotations
@@ -18,11 +18,11 @@ from django.db.utils import DatabaseErrorWrapper
 import pyrqlite
 from django_rqlite import dbapi
 
-_LARGE = 10**10  # it does not fit into 32 bits
+_LARGE = 10**10  # exceeds 32 bits
 
 
 def _near(name: str, *calls: tuple[float | None, ...]) -> str:
-    """Return the condition that each call has its result. A call is its arguments, and then that result."""
+    """Return an SQL condition that tests function `name` on each `(*arguments, expected)` tuple."""
     conditions = []
     for *arguments, result in calls:
         call = f"{name}({','.join(map(repr, arguments))})"
@@ -38,7 +38,7 @@ def _hash(name: str, algorithm: str) -> str:
     return f"'{digest}' IN (lower(hex({call})), lower({call}))"
 
 
-# For each function that the backend may use, a condition that holds if it is right.
+# For each function the backend may use, an SQL condition that is true if it behaves correctly.
 PROBES = {
     **{
         name: _near(name, *((x, getattr(math, name)(x)) for x in (0.5, _LARGE)))
@@ -64,9 +64,9 @@ PROBES = {
 
 
 class UsableFunctions:
-    """The functions that a server lists, without those that fail their trial.
+    """The set of server functions, excluding any that fail their probe.
 
-    They are tried when a query first needs one. So a process with a replica can start while no node answers.
+    Probes run on first use, so a process with a replica can start while the cluster is down.
     """
 
     def __init__(self, listed: Collection[str], connect: Callable[[], pyrqlite.Connection]) -> None:
@@ -77,7 +77,8 @@ class UsableFunctions:
         if name not in self._listed:
             return False
         if self._failing is None:
-            # Django converts no errors while it compiles a query, whose connection may be in a transaction.
+            # Django does not translate errors during query compilation. Use a separate connection,
+            # because the query's connection may be in a transaction.
             as_django_errors = DatabaseErrorWrapper(SimpleNamespace(Database=dbapi))
             with as_django_errors, closing(self._connect()) as connection:
                 self._failing = _failing(connection, sorted(self._listed & PROBES.keys()))
@@ -92,7 +93,8 @@ def _failing(connection: pyrqlite.Connection, names: Sequence[str]) -> set[str]:
     except pyrqlite.DatabaseError as error:
         if error.sqlite_errorcode != sqlite3.SQLITE_ERROR:
             raise
-        # A function takes other arguments. Or an embedded server without extensions lists one that it hides.
+        # Either a function has a different signature, or an embedded server lists a function that
+        # it has disabled. Probe each function separately.
         if len(names) == 1:
             return {*names}
         return set[str]().union(*(_failing(connection, [name]) for name in names))

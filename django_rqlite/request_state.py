@@ -1,4 +1,4 @@
-"""Give a repeated view the request that its first attempt got, with objects that are loaded anew."""
+"""Restore an HTTP request to its original state before a view is retried."""
 
 from __future__ import annotations
 
@@ -18,13 +18,13 @@ from django.utils.datastructures import MultiValueDict
 from django.utils.functional import SimpleLazyObject, empty
 from django.views import View
 
-# Where Django's middleware keeps the user of `request.user` and `request.auser`.
+# The attributes in which Django's middleware caches `request.user` and `request.auser`.
 _USER_CACHES = ("_cached_user", "_acached_user")
 _PERMISSION_CACHES = ("_perm_cache", "_user_perm_cache", "_group_perm_cache")
 
 
 class RequestState:
-    """The requests and class-based views among some arguments, as they are before the first attempt."""
+    """A snapshot of the requests and class-based views in `arguments` before the first attempt."""
 
     def __init__(self, arguments: Iterable[object]) -> None:
         holders = _holders(arguments)
@@ -51,7 +51,7 @@ class RequestState:
         session.save = record_and_save
 
     def obstacle(self) -> str | None:
-        """Return why the request cannot be restored; None if it can."""
+        """Return the reason the request cannot be restored, or None if it can."""
         if any(map(_is_used_up, (file for file, _ in self._files))):
             return "it has closed or moved an uploaded file"
         if self._has_saved_session:
@@ -59,7 +59,10 @@ class RequestState:
         return None
 
     def restore(self) -> None:
-        """Undo what an attempt has changed. Call it in the new transaction, whose commit checks what it loads."""
+        """Undo the previous attempt's changes to the request.
+
+        Call this inside the new transaction, so that reloaded objects are validated at commit.
+        """
         kept = [file for file, _ in self._files]
         for request in self._requests:
             for file in _files(request):
@@ -72,7 +75,7 @@ class RequestState:
 
 
 def _holders(arguments: Iterable[object]) -> list[Any]:
-    """Return the requests, and what wraps them: views of classes, and the requests of Django REST framework."""
+    """Return the requests, class-based views and Django REST framework requests in `arguments`."""
     found: dict[int, Any] = {}
     for value in arguments:
         # Not isinstance, which would evaluate a lazy object.
@@ -88,14 +91,14 @@ def _holders(arguments: Iterable[object]) -> list[Any]:
 
 
 def _is_rolled_back(session: SessionBase) -> bool:
-    """Return whether a failed attempt leaves nothing of a session that it has saved. A cache or a file keeps it."""
+    """Return whether a failed attempt also undoes `session.save()`. Caches and files keep it."""
     if isinstance(session, cached_db.SessionStore):
         return False
     return isinstance(session, (db.SessionStore, signed_cookies.SessionStore))
 
 
 def _files(request: HttpRequest) -> list[UploadedFile]:
-    """Return the open files that were uploaded, if the body is parsed."""
+    """Return the open uploaded files, without triggering parsing of the body."""
     parsed = vars(request).get("_files") or MultiValueDict()
     return [file for _, files in parsed.lists() for file in files if not file.closed]
 
@@ -106,18 +109,18 @@ def _is_used_up(file: UploadedFile) -> bool:
 
 
 class _Attributes:
-    """The attributes of an object, with the contents of its dicts and lists."""
+    """A snapshot of an object's attributes, including the contents of dicts and lists."""
 
     def __init__(self, holder: object) -> None:
         self._holder = holder
         self._values = dict(vars(holder))
         self._saved = {name: _saved(value) for name, value in self._values.items()}
         if isinstance(holder, SessionBase):
-            # Changes of a middleware have to stay. Without any, the session is loaded again.
+            # Preserve changes made by middleware. An unmodified session is simply reloaded.
             self._values.pop("_session_cache", None)
             self._saved.pop("_session_cache", None)
             self._session = copy.deepcopy(holder._session) if holder.modified else None
-        # The objects that lazy attributes have given to an attempt.
+        # Model instances that lazy attributes returned during earlier attempts.
         self._used: list[Model] = []
 
     def restore(self) -> None:
@@ -137,7 +140,7 @@ class _Attributes:
             return SimpleLazyObject(lambda: self._reevaluate(value))
         if isinstance(value, Model):
             return _reloaded(saved)
-        # In place, since others refer to these: META is the environment of WSGI.
+        # Restore in place, because these objects are shared. For example, META is the WSGI environ.
         if isinstance(value, dict) and saved is not None:
             dict.clear(value)
             dict.update(value, _saved_items(value, saved))
@@ -147,7 +150,7 @@ class _Attributes:
 
     def _reevaluate(self, lazy: SimpleLazyObject) -> Any:
         value = lazy._setupfunc()
-        # A middleware may keep its object where the request does not show it.
+        # Middleware may have cached the instance somewhere other than the request.
         if any(_evaluated(value) is each for each in self._used):
             return _reloaded(_evaluated(value))
         return value
@@ -167,14 +170,14 @@ def _saved_items(original: dict[Any, Any], items: dict[Any, Any]) -> dict[Any, A
 
 
 def _evaluated(value: Any) -> Any:
-    """Return the object behind a lazy one; None if it has none yet."""
+    """Unwrap a lazy object, or return None if it has not been evaluated."""
     while isinstance(value, SimpleLazyObject):
         value = value._wrapped
     return None if value is empty else value
 
 
 def _reloaded(instance: Model) -> Model:
-    """Return a copy with the fields that the database has now, and without cached relations and permissions."""
+    """Return a copy refreshed from the database, without cached relations or permissions."""
     fresh = copy.copy(instance)
     if not fresh._state.adding:
         fresh.refresh_from_db()
@@ -185,7 +188,7 @@ def _reloaded(instance: Model) -> Model:
 
 
 def _recorded_body(request: HttpRequest) -> Any:
-    """Return the stream of the body, after making sure that it can seek; None if there is none to read."""
+    """Make the request's body stream rewindable and return it, or None if no stream is open."""
     stream = vars(request).get("_stream")
     if stream is None or getattr(stream, "closed", False):
         return None
@@ -195,7 +198,7 @@ def _recorded_body(request: HttpRequest) -> Any:
 
 
 class _NonClosingStream:
-    """A stream that can seek. It stays open when Django has read the body; the server closes it."""
+    """Wraps a seekable stream so that Django cannot close it. The web server closes it later."""
 
     def __init__(self, stream: Any) -> None:
         self.read, self.readline = stream.read, stream.readline
@@ -206,7 +209,7 @@ class _NonClosingStream:
 
 
 class _RecordedStream:
-    """A stream that keeps what was read from it, so that it can be read again."""
+    """Buffers the data read from a non-seekable stream so that it can be read again."""
 
     def __init__(self, stream: Any) -> None:
         self._stream = stream
@@ -214,7 +217,7 @@ class _RecordedStream:
         self.seek, self.tell = self._record.seek, self._record.tell
 
     def seekable(self) -> bool:
-        """Return False: it does not know its end. Django 6.1 asks before it measures a body."""
+        """Return False, so that Django 6.1 does not seek to the end to measure the body."""
         return False
 
     def read(self, size: int | None = -1, /) -> bytes:

@@ -1,4 +1,4 @@
-"""Transactions that run again after a conflict: functions and views."""
+"""Retry views and other functions after transaction conflicts."""
 
 from __future__ import annotations
 
@@ -19,12 +19,12 @@ from pyrqlite import Attempts
 
 P = ParamSpec("P")
 T = TypeVar("T")
-# Before Python 3.12, only asyncio knows the mark that Django puts on async views of classes.
+# Before Python 3.12, only asyncio recognizes Django's marker on async class-based views.
 iscoroutinefunction = (inspect if sys.version_info >= (3, 12) else asyncio).iscoroutinefunction
 
 
 def default_retry() -> tenacity.Retrying:
-    """Return a policy of 20 attempts after SerializationError, with growing random pauses."""
+    """Return the default policy: up to 20 attempts, with jittered exponential backoff."""
     return tenacity.Retrying(
         retry=tenacity.retry_if_exception_type(SerializationError),
         stop=tenacity.stop_after_attempt(20),
@@ -47,15 +47,35 @@ def retry_on_conflict(
     using: str = DEFAULT_DB_ALIAS,
     retry: tenacity.Retrying | None = None,
 ) -> Any:
-    """Decorate a view or function, so that it runs as a transaction, and again after a conflict.
+    """Decorate a view or function to run in a transaction and retry after conflicts.
 
-    The function may run several times. So send mails and the like from `transaction.on_commit`. For this database,
-    ATOMIC_REQUESTS does not apply to a decorated view, since the transaction begins and ends here. `retry` is a
-    tenacity policy that replaces the default of 20 attempts. Inside another atomic block the function raises
-    RuntimeError, because only the outer block could run again.
+    The function may run several times, so defer side effects such as sending email with
+    `transaction.on_commit`. It is never retried after the commit or after a write to another
+    database.
 
-    A repeated view gets its request as it was, with a user and a session that are loaded anew. Nothing is repeated
-    after the commit, or after a write to another database.
+    Before a view is retried, its request is restored and its user and session are reloaded. The
+    decorator replaces `ATOMIC_REQUESTS` for this view and database. See `Django's transaction guide
+    <https://docs.djangoproject.com/en/stable/topics/db/transactions/>`__.
+
+    Args:
+        function: The synchronous view or function to decorate.
+        using: The database alias.
+        retry: A tenacity policy. The default makes up to 20 attempts, with jittered exponential
+            backoff capped at one second.
+
+    Raises:
+        django_rqlite.SerializationError: The last permitted attempt ended in a conflict.
+        RuntimeError: The decorated function was called inside another atomic block.
+        TypeError: `function` is a coroutine function.
+
+    Example:
+        >>> from django.db import connection
+        >>> from django_rqlite import retry_on_conflict
+        >>> @retry_on_conflict
+        ... def in_transaction():
+        ...     return connection.in_atomic_block
+        >>> in_transaction()
+        True
     """
     if function is None:
         return functools.partial(retry_on_conflict, using=using, retry=retry)
@@ -72,14 +92,14 @@ def retry_on_conflict(
 
         def attempt() -> T:
             nonlocal is_first
-            is_outermost = not connections[using].in_atomic_block  # TestCase has a block around it
+            is_outermost = not connections[using].in_atomic_block  # TestCase adds an outer block
             try:
                 with (
                     attempts.attempt(),
                     _recording_other_databases(using),
                     transaction.atomic(using=using, durable=True),
                 ):
-                    if is_outermost:  # the later callbacks must not run twice, even without a write
+                    if is_outermost:  # on_commit callbacks must not run twice, even with no writes
                         transaction.on_commit(attempts.stop, using=using)
                     if not is_first:
                         state.restore()
@@ -99,9 +119,9 @@ def retry_on_conflict(
 
 @contextmanager
 def _recording_other_databases(using: str) -> Iterator[None]:
-    """Return a block in which a write to another alias ends the attempts.
+    """Stop retries if the block writes to a database other than `using`.
 
-    It need not be committed yet: ATOMIC_REQUESTS would commit the writes of all attempts together.
+    Uncommitted writes count too, because ATOMIC_REQUESTS would commit every attempt's writes.
     """
     running = Attempts.running()
 
@@ -115,7 +135,8 @@ def _recording_other_databases(using: str) -> Iterator[None]:
         for alias in connections:
             if alias != using:
                 wrappers = connections[alias].execute_wrappers
-                # Not `execute_wrapper`, which removes the last one: a new connection may add its own meanwhile.
+                # Avoid `execute_wrapper()`, which pops the last wrapper on exit. Opening a
+                # connection may append another wrapper in the meantime.
                 wrappers.append(record)
                 stack.callback(wrappers.remove, record)
         yield

@@ -1,4 +1,4 @@
-"""The schema editor: it rebuilds tables inside the transaction, also if foreign keys are enforced."""
+"""A schema editor that rebuilds tables inside a transaction, even with foreign keys enforced."""
 
 from __future__ import annotations
 
@@ -21,14 +21,17 @@ from pyrqlite import INTERNAL_PREFIX, DeterminismWarning, quote_name
 
 
 class DatabaseSchemaEditor(SQLiteSchemaEditor):
-    """SQLite's schema editor. The driver's `migration` block turns foreign keys off, and checks them."""
+    """SQLite's schema editor, adapted to use the driver's `migration()` block.
+
+    That block disables foreign keys during schema changes and checks them afterwards.
+    """
 
     deferred_sql: list[Any]
     _is_rebuilding = False
 
     def __enter__(self) -> DatabaseSchemaEditor:
         BaseDatabaseSchemaEditor.__enter__(self)
-        with self._migration():  # from now on the driver makes others wait for a RunPython
+        with self._migration():  # mark the transaction, so other clients also wait for RunPython
             return self
 
     def __exit__(
@@ -50,7 +53,7 @@ class DatabaseSchemaEditor(SQLiteSchemaEditor):
             for sql in self.deferred_sql:
                 self.execute(sql, None)
         self.deferred_sql = []
-        # Where no commit follows, the errors must not wait for one.
+        # If leaving the editor does not commit, report constraint violations now.
         commits = (
             self.atomic_migration
             and self.connection.commit_on_exit
@@ -63,9 +66,9 @@ class DatabaseSchemaEditor(SQLiteSchemaEditor):
 
     @contextmanager
     def _migration(self) -> Iterator[None]:
-        """Return a block whose statements wait for the commit, and their errors too.
+        """Defer the block's statements, and any errors they cause, until commit.
 
-        So hundreds of tables need few requests, and rows are copied once.
+        This creates hundreds of tables in a few requests and copies rebuilt tables only once.
         """
         if self.collect_sql or not self.connection.in_atomic_block:
             yield
@@ -75,19 +78,20 @@ class DatabaseSchemaEditor(SQLiteSchemaEditor):
                 yield
 
     def execute(self, sql: Any, params: Any = ()) -> None:
-        """Run a statement. An index and the steps of a rebuild have their values, so `%` means itself there."""
+        """Run a statement. In index DDL and table rebuilds without parameters, `%` is literal."""
         is_complete = isinstance(sql, Statement) or self._is_rebuilding
         super().execute(sql, None if is_complete and not params else params)
 
     def db_default_sql(self, field: Any) -> Any:
-        """Return the SQL of a DEFAULT, and no parameters. Like all of the schema, it has no subquery."""
+        """Return a DEFAULT expression's SQL, without subqueries, and an empty parameter list."""
         expression = field._db_default_expression
         if isinstance(expression, Value):
             return super().db_default_sql(field)
         query = Query(field.model, alias_cols=False)
         compiler = query.get_compiler(connection=self.connection)
         compiler.is_for_default = True
-        # Django does not resolve it. Then `Now() + timedelta(...)` would add microseconds to the year.
+        # Django leaves the expression unresolved, which would make `Now() + timedelta(...)` add
+        # microseconds to the year.
         sql, params = compiler.compile(expression.resolve_expression(query))
         return f"({sql % tuple(map(self.prepare_default, params))})", []
 
@@ -97,7 +101,7 @@ class DatabaseSchemaEditor(SQLiteSchemaEditor):
             super().create_model(model)
 
     def add_field(self, model: Any, field: Any) -> None:
-        """Add a column. It gets its REFERENCES also without `-fk`, so that a later `-fk` enforces it."""
+        """Add a column. Always declare REFERENCES, in case `-fk` is enabled later."""
         features = self.connection.features
         is_enforced, features.supports_foreign_keys = features.supports_foreign_keys, True
         try:
@@ -106,7 +110,7 @@ class DatabaseSchemaEditor(SQLiteSchemaEditor):
             features.supports_foreign_keys = is_enforced
 
     def delete_model(self, model: Any, handle_autom2m: bool = True) -> None:
-        """Delete a table. The commit raises IntegrityError if rows of other tables still refer to it."""
+        """Drop a table. The commit raises IntegrityError if other rows still reference it."""
         with transaction.atomic(self.connection.alias, savepoint=False), self._migration():
             super().delete_model(model, handle_autom2m)
 
@@ -139,13 +143,13 @@ class DatabaseSchemaEditor(SQLiteSchemaEditor):
 
     @contextmanager
     def _rebuild(self, model: Any) -> Iterator[None]:
-        """Return the block of a rebuild: it is atomic, and views and other tables' triggers outlive it."""
+        """Make a table rebuild atomic, and preserve views and other tables' triggers."""
         with (
             transaction.atomic(self.connection.alias),
             self._migration(),
             warnings.catch_warnings(),
         ):
-            # If nodes differ in the original table, they differ in the copy. The rebuild is not the cause.
+            # Copying rows cannot introduce new differences between nodes.
             warnings.simplefilter("ignore", DeterminismWarning)
             dependents = self._dependents(strip_quotes(model._meta.db_table))
             for kind, name, _ in reversed(dependents):
@@ -155,9 +159,10 @@ class DatabaseSchemaEditor(SQLiteSchemaEditor):
                 self.execute(sql, None)
 
     def _dependents(self, table: str) -> list[tuple[str, str, str]]:
-        """Return the kind, name and SQL of all views and other tables' triggers. Each may use this table.
+        """Return `(type, name, sql)` for all views and for triggers on other tables.
 
-        SQLite renames no table while one of them names a table that is missing.
+        Any of them may reference `table`, and SQLite refuses to rename a table while a view or
+        trigger references a missing table.
         """
         with self.connection.cursor() as cursor:
             cursor.execute(

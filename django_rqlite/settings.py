@@ -1,4 +1,4 @@
-"""Translate an entry of settings.DATABASES into the arguments of the driver's `connect`."""
+"""Translate a `settings.DATABASES` entry into arguments for `pyrqlite.connect`."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from django.db import DEFAULT_DB_ALIAS
 from pyrqlite.errors import hides_locals
 from pyrqlite.options import TLS_OPTIONS, Options, Secret, is_database_name, suggest
 
-# Options of the driver that Django's own settings set.
+# Driver options that come from top-level Django settings instead of OPTIONS.
 _DJANGO_SETTINGS = {
     "target": "NAME",
     "name": "NAME",
@@ -28,7 +28,7 @@ _KNOWN = {field.name for field in dataclasses.fields(Options)} - {
     "detect_types",
     "row_factory",
 }
-# A server in this process has no use for these.
+# Options that do not apply to an embedded server.
 _CLUSTER_OPTIONS = (
     "scheme",
     *TLS_OPTIONS,
@@ -37,10 +37,10 @@ _CLUSTER_OPTIONS = (
     "translate_address",
     "read_from",
 )
-# Options of Django's SQLite backend, which the driver does not get.
+# Options from Django's SQLite backend. They are not passed to the driver.
 BACKEND_OPTIONS = ("transaction_mode", "init_command")
 TRANSACTION_MODES = ("DEFERRED", "IMMEDIATE", "EXCLUSIVE")
-# In the settings TEST: the connection has a test database.
+# A key in the TEST settings that is true while the alias points to a test database.
 RUNNING = "RUNNING"
 _IN_PROCESS = {"fk": True, "extensions": True}
 
@@ -49,12 +49,12 @@ _IN_PROCESS = {"fk": True, "extensions": True}
 def connection_parameters(
     settings_dict: Mapping[str, Any], alias: str = DEFAULT_DB_ALIAS
 ) -> dict[str, Any]:
-    """Return the keyword arguments. Raises ImproperlyConfigured for settings that contradict each other."""
+    """Return the arguments for `connect`, or raise ImproperlyConfigured for invalid settings."""
     name = _name(settings_dict)
     params = _options(settings_dict)
     is_test = settings_dict.get("TEST", {}).get(RUNNING)
     if is_test:
-        # The replica has the real database.
+        # The replica mirrors the real database, so tests must not use it.
         params = {key: value for key, value in params.items() if key != "replica"}
     if _is_url(name):
         given = {key: settings_dict.get(key.upper()) for key in ("user", "password")}
@@ -68,7 +68,7 @@ def connection_parameters(
             _check_no_cluster(settings_dict, alias)
         params["target"] = in_process_target(name, alias)
         embedded = params.get("embedded") or {}
-        if isinstance(embedded, Mapping):  # the driver has the error for anything else
+        if isinstance(embedded, Mapping):  # the driver rejects other types
             params["embedded"] = {**_IN_PROCESS, **embedded}
         return params
     for key in ("host", "port", "user", "password"):
@@ -81,7 +81,7 @@ def connection_parameters(
 
 
 def _name(settings_dict: Mapping[str, Any]) -> Any:
-    """Return NAME. Raises ImproperlyConfigured if it has a wrong type, or does not go with HOST."""
+    """Return NAME, or raise ImproperlyConfigured if it has a wrong type or conflicts with HOST."""
     name = settings_dict["NAME"]
     if name and not isinstance(name, str | os.PathLike):
         raise ImproperlyConfigured(f"NAME has to be a str or a path, not {type(name).__name__}")
@@ -94,7 +94,7 @@ def _name(settings_dict: Mapping[str, Any]) -> Any:
 
 
 def _check_no_cluster(settings_dict: Mapping[str, Any], alias: str) -> None:
-    """Raise ImproperlyConfigured if settings without a HOST are meant for a cluster."""
+    """Raise ImproperlyConfigured if cluster-only settings are given without HOST."""
     given = [key for key in ("PORT", "USER", "PASSWORD") if settings_dict.get(key)]
     given += [key for key in _CLUSTER_OPTIONS if settings_dict["OPTIONS"].get(key) is not None]
     if given:
@@ -105,7 +105,7 @@ def _check_no_cluster(settings_dict: Mapping[str, Any], alias: str) -> None:
 
 
 def with_secrets(params: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the same arguments, whose repr shows no password: Django keeps them in a local variable."""
+    """Hide passwords from `repr(params)`, because debug pages show Django's local variables."""
     return {
         key: Secret(value) if key in ("target", "password") and isinstance(value, str) else value
         for key, value in params.items()
@@ -113,7 +113,7 @@ def with_secrets(params: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def transaction_mode(settings_dict: Mapping[str, Any]) -> str | None:
-    """Return how transactions begin: DEFERRED, IMMEDIATE, EXCLUSIVE, or None if the settings do not say it."""
+    """Return the `transaction_mode` option: DEFERRED, IMMEDIATE, EXCLUSIVE, or None if unset."""
     mode = settings_dict["OPTIONS"].get("transaction_mode")
     if mode is None:
         return None
@@ -125,9 +125,9 @@ def transaction_mode(settings_dict: Mapping[str, Any]) -> str | None:
 
 
 def in_process_target(name: str | os.PathLike[str], alias: str) -> str:
-    """Return the driver's target for a server in this process.
+    """Return the `connect` target for an embedded database.
 
-    All threads share a database in memory; each alias has its own.
+    Each alias gets its own in-memory database, shared by all threads.
     """
     path = os.fspath(name)
     if path == ":memory:":

@@ -1,4 +1,4 @@
-"""Tests of Django's own suite that cannot pass with this backend, by reason."""
+"""Tests in Django's test suite that cannot pass with this backend, grouped by reason."""
 
 from __future__ import annotations
 
@@ -92,7 +92,7 @@ def _hash(name: str) -> set[str]:
     return {f"{module}.test_basic", f"{module}.test_transform"}
 
 
-# By the names of functions.TEMPLATES, and REGEXP.
+# Tests that require a function, keyed by its name in functions.TEMPLATES or by REGEXP.
 _NEEDED = {
     "REGEXP": {
         "backends.sqlite.tests.Tests.test_regexp_function",
@@ -145,7 +145,7 @@ _WITHOUT_FOREIGN_KEYS = {
 
 
 def skips(functions: Container[str], foreign_keys: bool) -> dict[str, set[str]]:
-    """Return the tests to skip on a server that has these functions, and enforces foreign keys or not."""
+    """Return the tests to skip, given the server's functions and foreign key enforcement."""
     lacking = {
         f"{name} needs an extension, which the server has not loaded.": tests
         for name, tests in _NEEDED.items()

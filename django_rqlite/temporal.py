@@ -1,8 +1,14 @@
-"""Plain SQL for dates, times and durations. Django's SQLite backend uses functions written in Python.
+"""Plain SQL for dates, times and durations, replacing the SQLite backend's Python functions.
 
-Values are texts as Django stores them: `YYYY-MM-DD`, `HH:MM:SS[.ffffff]`, or both with a space between them.
-Durations are microseconds. SQLite's own functions keep only milliseconds, so they get whole seconds, and the SQL
-handles the fraction itself. `%` is doubled, since Django replaces placeholders in the text.
+Django stores strings of the form `YYYY-MM-DD`, `HH:MM:SS[.ffffff]`, or both separated by a space.
+Durations are integer microseconds. SQLite's date functions have only millisecond precision, so the
+generated SQL passes them whole seconds and handles the fraction separately. `%` is doubled because
+Django treats it as a placeholder.
+
+For example, `django_date_trunc('month', created, ...)` becomes:
+
+>>> print(truncate_to_date("month", "created", (), AS_STORED)[0])
+(WITH _bound(a) AS (SELECT created) SELECT strftime('%%Y-%%m-01',substr(a,1,19)) FROM _bound)
 """
 
 from __future__ import annotations
@@ -18,9 +24,9 @@ from django_rqlite.zones import wall_offset_sql, zone
 
 Sql = tuple[str, tuple[object, ...]]
 
-_VALUE = "a"  # its name in a binding
+_VALUE = "a"  # the operand's name in a let-expression
 _DAY = 86_400_000_000  # microseconds
-# SQLite divides towards zero. With these added, no number of days or seconds is negative.
+# SQLite's division truncates toward zero. These offsets keep day and second counts positive.
 _DAYS_AHEAD, _SECONDS_AHEAD = 4_000_000, 100_000_000_000
 
 _PARTS = {
@@ -33,7 +39,7 @@ _PARTS = {
     "week_day": "(strftime('%%w',{x})+1)",
     "iso_week_day": "((strftime('%%w',{x})+6)%%7+1)",
     "quarter": "((strftime('%%m',{x})+2)/3)",
-    # A week belongs to the year of its Thursday.
+    # An ISO week belongs to the year that contains its Thursday.
     "week": "((strftime('%%j',{x},'-3 days','weekday 4')-1)/7+1)",
     "iso_year": "CAST(strftime('%%Y',{x},'-3 days','weekday 4') AS INTEGER)",
 }
@@ -46,12 +52,12 @@ _DATES = {
 }
 _TIME_FORMATS = {"hour": "%%H:00:00", "minute": "%%H:%%M:00", "second": "%%H:%%M:%%S"}
 _TIMES = {kind: f"strftime('{form}',{{x}})" for kind, form in _TIME_FORMATS.items()}
-# The microseconds, read from the point on. The CAST ignores an offset after the digits, such as '+02:00'.
+# The microseconds after the decimal point. The CAST ignores a trailing offset such as '+02:00'.
 _FRACTION = "CAST(CAST('0'||substr({v},{point}) AS REAL)*1000000+0.0001 AS INTEGER)"
 
 
 class Zones(NamedTuple):
-    """The zone to convert to (Django's name for it), and the zone of the stored values. None: do not convert."""
+    """The names of the target (`shown`) and stored time zones. None disables conversion."""
 
     shown: str | None
     stored: str | None
@@ -61,26 +67,26 @@ AS_STORED = Zones(None, None)
 
 
 def extract(kind: str, sql: str, params: tuple[object, ...], zones: Zones) -> Sql:
-    """Return the SQL for a part of a date, or of a date and time, as an integer."""
+    """Return SQL that extracts an integer component from a date or datetime."""
     if kind == "microsecond":
         return _over(sql, params, _fraction(20))
     return _localized(sql, params, _known(_PARTS, kind), zones)
 
 
 def extract_of_time(kind: str, sql: str, params: tuple[object, ...]) -> Sql:
-    """Return the SQL for a part of a time of day."""
+    """Return SQL that extracts an integer component from a time."""
     if kind == "microsecond":
         return _over(sql, params, _fraction(9))
     return _over(sql, params, _known(_PARTS, kind).format(x=f"substr({_VALUE},1,8)"))
 
 
 def truncate_to_date(kind: str, sql: str, params: tuple[object, ...], zones: Zones) -> Sql:
-    """Return the SQL for the date on which the year, month, ... begins."""
+    """Return SQL that truncates a value to the first date of its year, month or other `kind`."""
     return _localized(sql, params, _known(_DATES, kind), zones)
 
 
 def truncate(kind: str, sql: str, params: tuple[object, ...], zones: Zones) -> Sql:
-    """Return the SQL for the date and time at which the year, month, ..., second begins."""
+    """Return SQL that truncates a datetime to the unit `kind`, from year down to second."""
     if kind in _TIMES:
         body = f"strftime('%%Y-%%m-%%d {_TIME_FORMATS[kind]}',{{x}})"
     else:
@@ -89,21 +95,22 @@ def truncate(kind: str, sql: str, params: tuple[object, ...], zones: Zones) -> S
 
 
 def truncate_to_time(kind: str, sql: str, params: tuple[object, ...], zones: Zones) -> Sql:
-    """Return the SQL for the time of day at which the hour, minute or second begins."""
+    """Return SQL that truncates the time of day to the hour, minute or second."""
     if _steps(zones):
         return _localized(sql, params, _known(_TIMES, kind), zones)
-    # The value may have no date. SQLite 3.46 would round its fraction up, but not a tenth of it.
+    # A time without a date keeps its fraction, which SQLite 3.46 could round up. Inserting a zero
+    # after the decimal point prevents that.
     seconds = f"replace(substr({_VALUE},1,19),'.','.0')"
     return _over(sql, params, _known(_TIMES, kind).format(x=seconds))
 
 
 def cast_to_date(sql: str, params: tuple[object, ...], zones: Zones) -> Sql:
-    """Return the SQL for the date of a date and time."""
+    """Return SQL for the date part of a datetime."""
     return _localized(sql, params, _DATES["day"], zones)
 
 
 def cast_to_time(sql: str, params: tuple[object, ...], zones: Zones) -> Sql:
-    """Return the SQL for the time of day of a date and time, with its microseconds if it has any."""
+    """Return SQL for the time part of a datetime, including any microseconds."""
     fraction = f"coalesce('.'||nullif(substr('00000'||{_fraction(20)},-6),'000000'),'')"
     return _localized(sql, params, f"({_TIMES['second']}||{fraction})", zones)
 
@@ -115,17 +122,17 @@ def _known(table: dict[str, str], kind: str) -> str:
 
 
 def _fraction(point: int) -> str:
-    """Return the SQL for the microseconds of a value that has its point at this position."""
+    """Return SQL for the operand's microseconds. `point` is the decimal point's position."""
     return _FRACTION.format(v=_VALUE, point=point)
 
 
 def _over(sql: str, params: tuple[object, ...], body: str) -> Sql:
-    """Return `body` with `sql` as its value."""
+    """Return a let-expression that evaluates `body` with `sql` as its operand."""
     return bind(_VALUE, sql, body), params
 
 
 def _localized(sql: str, params: tuple[object, ...], body: str, zones: Zones) -> Sql:
-    """Return `body`; each `{x}` in it becomes the value in whole seconds, in the zone to convert to."""
+    """Replace `{x}` in `body` with the operand, in whole seconds and in the target time zone."""
     *steps, last = _steps(zones) or (None,)
     for step in steps:
         moved = f"strftime('%%Y-%%m-%%d %%H:%%M:%%S',substr({_VALUE},1,19),{step})"
@@ -136,7 +143,7 @@ def _localized(sql: str, params: tuple[object, ...], body: str, zones: Zones) ->
 
 @lru_cache(maxsize=1024)
 def _steps(zones: Zones) -> tuple[str, ...]:
-    """Return SQLite's modifiers that convert a stored value to local time, one after the other."""
+    """Return the sequence of SQLite date modifiers that converts a stored value to local time."""
     if zones.shown is None or zones.stored is None or zones.shown == zones.stored:
         return ()
     name, sign, offset = split_tzname_delta(zones.shown)
@@ -151,7 +158,7 @@ def _steps(zones: Zones) -> tuple[str, ...]:
 
 
 def _between(stored: str, shown: str) -> list[str]:
-    """Return the modifiers that convert the local time of one zone to that of another."""
+    """Return the date modifiers that convert from time zone `stored` to time zone `shown`."""
     steps = []
     known = zone(stored)
     if not (known.is_fixed and known.rule.standard == 0):
@@ -168,13 +175,13 @@ def _modifier(seconds: str) -> str:
 
 
 def _microseconds(value: str, point: int) -> str:
-    """Return the SQL for the microseconds since 1970 of a text that has its point at this position."""
+    """Return SQL for microseconds since 1970. `point` is the decimal point's position."""
     fraction = _FRACTION.format(v=value, point=point)
     return f"(unixepoch(substr({value},1,{point - 1}))*1000000+{fraction})"
 
 
 def difference(lhs: Sql, rhs: Sql, of_times: bool) -> Sql:
-    """Return the SQL for the microseconds from `rhs` to `lhs`. Both are times of day, or neither is one."""
+    """Return SQL for `lhs - rhs` in microseconds. Set `of_times` if both are times of day."""
     point = 9 if of_times else 20
     (left, left_params), (right, right_params) = lhs, rhs
     body = f"{_microseconds('a', point)}-{_microseconds('b', point)}"
@@ -182,15 +189,16 @@ def difference(lhs: Sql, rhs: Sql, of_times: bool) -> Sql:
 
 
 def combine_durations(connector: str, lhs: str, rhs: str) -> str:
-    """Return the SQL for `lhs connector rhs`, if at least one is a duration. Each occurs once, in this order.
+    """Return SQL for `lhs connector rhs`, where at least one operand is a duration.
 
-    As in Python, a date changes only by whole days.
+    Each operand appears once and in order, so parameters keep their positions. As in Python, a date
+    changes only by whole days.
     """
     if connector == "*":
         return f"({lhs})*({rhs})"
     if connector == "/":
         return f"CAST({lhs} AS REAL)/({rhs})"
-    # A text is greater than any number.
+    # Strings sort after numbers in SQLite, so max() picks the date and min() the duration.
     moment, duration = ("max(a,b)", "min(a,b)") if connector == "+" else ("a", "b")
     by = f"CAST(round({duration}) AS INTEGER)"
     days = f"(({by}+{_DAYS_AHEAD * _DAY})/{_DAY}-{_DAYS_AHEAD})"

@@ -1,4 +1,4 @@
-"""System checks: `manage.py check --database default`, and `migrate`."""
+"""System checks run by `manage.py check --database default` and by `migrate`."""
 
 from __future__ import annotations
 
@@ -11,20 +11,21 @@ from django_rqlite.functions import missing_extensions
 from pyrqlite.admin import check
 from pyrqlite.errors import hides_locals
 
-# Only a node that is silent or behind makes `migrate` wait.
+# The time to wait for an unresponsive or lagging node. A healthy cluster causes no delay.
 _WAIT_SECONDS = 2.0
-# With one of these findings a statement would fail, or wait for a leader.
+# Findings that mean a query would fail or block waiting for a leader.
 _UNUSABLE = frozenset({"leader", "login", "old"})
 
 
 class DatabaseValidation(BaseDatabaseValidation):
-    """Checks the cluster, and whether it enforces what models declare."""
+    """Checks cluster health, foreign key enforcement and installed extensions."""
 
     @hides_locals
     def check(self, **kwargs: Any) -> list[checks.CheckMessage]:
-        """Return the findings of `pyrqlite check`, rqlite.W001 (foreign keys) and rqlite.W002 (extensions).
+        """Run read-only checks and return warnings. Errors would prevent `migrate` from running.
 
-        All are warnings, since an error would stop `migrate`. Nothing is written.
+        The result includes the findings of `pyrqlite check`, rqlite.W001 (foreign keys not
+        enforced) and rqlite.W002 (missing extensions).
         """
         alias = self.connection.alias
         diagnosis = check(

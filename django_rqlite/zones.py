@@ -1,7 +1,7 @@
-"""Time zones as SQL: by how many seconds local time differs from UTC.
+"""Generate SQL that computes a time zone's UTC offset in seconds.
 
-The data comes from the files that `zoneinfo` reads. RFC 8536 describes their format: a list of transitions with
-their offsets, and a rule for the time after the last one.
+The data comes from the TZif files that `zoneinfo` uses (RFC 8536). Each file lists historical
+transitions and their offsets, followed by a rule for all later times.
 """
 
 from __future__ import annotations
@@ -28,9 +28,10 @@ _DAYS_BEFORE = (0, 31, 59, 90, 120, 151, 181, 212, 243, 273, 304, 334)
 
 @dataclass(frozen=True)
 class Transition:
-    """When the clocks change each year: a day, and the seconds after its midnight in UTC.
+    """An annual daylight saving transition.
 
-    `day` is `MM-DD`, to which SQLite's `modifiers` are applied.
+    Its date is `day` (`MM-DD`) adjusted by the SQLite date `modifiers`. Its time is `seconds` after
+    midnight UTC on that date.
     """
 
     day: str
@@ -38,17 +39,17 @@ class Transition:
     seconds: int
 
     def sql(self, value: str) -> str:
-        """Return the SQL for the moment in the year of `value`."""
+        """Return SQL for the time of this transition in the same year as `value`."""
         modifiers = [*self.modifiers, f"{self.seconds} seconds"]
         return f"datetime(substr({value},1,4)||'-{self.day}','{_joined(modifiers)}')"
 
 
 @dataclass(frozen=True)
 class DstRule:
-    """The offsets after the last transition, in seconds.
+    """The rule for UTC offsets, in seconds, after a zone's last listed transition.
 
-    `daylight` is valid from `start` to `end` of each year, else `standard`. All but `standard` are None if the
-    clocks do not change.
+    `daylight` applies from `start` to `end` each year, and `standard` applies otherwise. A zone
+    without daylight saving time sets only `standard`.
     """
 
     standard: int
@@ -57,7 +58,7 @@ class DstRule:
     end: Transition | None = None
 
     def sql(self, value: str) -> str:
-        """Return the SQL for the offset at `value`, a moment in UTC."""
+        """Return SQL for the offset at the UTC datetime `value`."""
         if self.start is None or self.end is None:
             return str(self.standard)
         start, end = self.start.sql(value), self.end.sql(value)
@@ -70,10 +71,10 @@ class DstRule:
 
 @dataclass(frozen=True)
 class Zone:
-    """A time zone.
+    """A time zone's history of UTC offsets.
 
-    `offsets[i]` is valid from `moments[i - 1]` until `moments[i]`, and the rule after the last moment. Both are in
-    seconds; moments count from 1970 in UTC.
+    `moments` holds the transition times as Unix timestamps. `offsets[i]`, in seconds, applies from
+    `moments[i - 1]` until `moments[i]`. `rule` applies after the last transition.
     """
 
     moments: tuple[int, ...]
@@ -81,7 +82,7 @@ class Zone:
     rule: DstRule
 
     def offset_sql(self, value: str) -> str:
-        """Return the SQL for the offset at `value`, a text in UTC. `value` occurs in it many times."""
+        """Return SQL for the offset at the UTC datetime `value`. The SQL repeats `value` often."""
         return _tree(value, self.moments, [*map(str, self.offsets), self.rule.sql(value)])
 
     @property
@@ -105,7 +106,7 @@ def _tree(value: str, moments: Sequence[int], results: Sequence[str]) -> str:
 
 
 def _text(moment: int) -> str:
-    """Return a moment as a text, without zeros at its end, which do not change comparisons."""
+    """Format a Unix timestamp for comparison, omitting trailing `:00` fields to shorten the SQL."""
     text = str(_EPOCH + datetime.timedelta(seconds=moment))
     return text.removesuffix(":00").removesuffix(":00")
 
@@ -113,16 +114,16 @@ def _text(moment: int) -> str:
 @lru_cache(maxsize=1024)
 def zone(key: str) -> Zone:
     """Return the zone with this name. Raises ZoneInfoNotFoundError if there is none."""
-    zoneinfo.ZoneInfo(key)  # it checks the name, which becomes a path below
+    zoneinfo.ZoneInfo(key)  # validates the key before it is used as a path
     moments, offsets, footer = _parse(_read(key))
     rule = _rule(footer) if footer else DstRule(offsets[-1])
     return _shortened(moments, offsets, rule)
 
 
 def wall_offset_sql(found: Zone, value: str) -> str:
-    """Return the SQL for the offset at `value`, a local time, as `zoneinfo` finds it without a fold.
+    """Return SQL for the offset at the local datetime `value`, like `zoneinfo` with `fold=0`.
 
-    If the clocks skip the time, the offset before the change is valid. If it occurs twice, it is the first one.
+    Skipped and ambiguous times both use the offset from before the transition.
     """
     offsets = [*found.offsets, found.rule.standard]
     moments = [
@@ -155,13 +156,13 @@ def _read(key: str) -> bytes:
 
 
 def _parse(data: bytes) -> tuple[list[int], list[int], str]:
-    """Return the moments, the offsets (one more than moments), and the text of the rule."""
+    """Parse TZif data into n transition times, n + 1 offsets and the POSIX TZ rule string."""
     head = struct.Struct(">4sc15x6l")
     magic, version, *counts = head.unpack_from(data)
     if magic != b"TZif":
         raise ValueError("this is not a time zone file: install tzdata again")
     width, place, footer = 4, head.size, ""
-    if version != b"\0":  # the same data follows in 64 bits
+    if version != b"\0":  # version 2 and later repeat the data with 64-bit times
         is_utc, is_std, leaps, times, types, chars = counts
         place += times * 5 + types * 6 + chars + leaps * 8 + is_std + is_utc
         _, _, *counts = head.unpack_from(data, place)
@@ -199,7 +200,7 @@ def _seconds(clock: str) -> int:
 
 
 def _transition(text: str, offset: int) -> Transition:
-    """Return when the clocks change from `offset`."""
+    """Parse a POSIX TZ transition. `offset` is the UTC offset in effect before it."""
     day, _, clock = text.partition("/")
     seconds = (_seconds(clock) if clock else 7200) - offset
     if day.startswith("M"):
@@ -209,7 +210,7 @@ def _transition(text: str, offset: int) -> Transition:
         if month == 12:
             return Transition("12-25", (f"weekday {weekday}",), seconds)
         return Transition(f"{month + 1:02d}-01", ("-7 days", f"weekday {weekday}"), seconds)
-    if day.startswith("J"):  # it never counts February 29
+    if day.startswith("J"):  # day of the year, not counting February 29
         number = int(day[1:])
         month = bisect.bisect_left(_DAYS_BEFORE, number)
         return Transition(f"{month:02d}-{number - _DAYS_BEFORE[month - 1]:02d}", (), seconds)
@@ -217,8 +218,8 @@ def _transition(text: str, offset: int) -> Transition:
 
 
 def _shortened(moments: list[int], offsets: list[int], rule: DstRule) -> Zone:
-    """Return the zone without transitions that change nothing, and without the last ones that follow the rule."""
-    # The last transition tells when the rule begins, even if it changes no offset.
+    """Build a Zone, dropping no-op transitions and trailing transitions that `rule` predicts."""
+    # The last transition marks the start of the rule, even if the offset does not change.
     kept = [
         place
         for place, moment in enumerate(moments)
@@ -270,7 +271,7 @@ def _year(moment: int) -> int:
 
 
 def _moment(transition: Transition, year: int) -> int:
-    """Return when the clocks change in a year, in seconds since 1970."""
+    """Return the Unix timestamp of `transition` in `year`."""
     day = datetime.date.fromisoformat(f"{year}-{transition.day}")
     for modifier in transition.modifiers:
         number = int(modifier.removeprefix("weekday ").removesuffix(" days"))

@@ -1,7 +1,7 @@
 """The asyncio dialect: `create_async_engine("rqlite+aiopyrqlite://host:4001/")`.
 
-SQLAlchemy runs its blocking code in greenlets. The adapted classes let such code call the driver's coroutines: the
-greenlet waits, and the event loop goes on.
+SQLAlchemy runs its synchronous code in greenlets. These adapters let that code call the driver's
+coroutines by suspending the greenlet without blocking the event loop.
 """
 
 from __future__ import annotations
@@ -59,12 +59,12 @@ class AdaptedCursor(aio.AsyncCursor):
         return await_only(super().executemany(operation, seq_of_parameters))
 
     def _wait_for_batch(self, batches: Any) -> None:
-        await_only(asyncio.sleep(0))  # a batch from a file waits for nothing
+        await_only(asyncio.sleep(0))  # yield to the event loop even when the rows come from a file
         while batches.needs_page:
             await_only(hooks.fetch_page(self._connection, batches))
 
     async def _async_soft_close(self) -> None:
-        """Keep the rows for SQLAlchemy: they are in memory, so there is nothing to close."""
+        """Do nothing. The rows are buffered in memory and must remain available to SQLAlchemy."""
 
 
 class AdaptedRqliteConnection(AdaptedConnection):
@@ -77,7 +77,7 @@ class AdaptedRqliteConnection(AdaptedConnection):
         self._connection = connection
 
     def cursor(self, **options: Any) -> AdaptedCursor:
-        """Return a new cursor. The options are those of the driver's `cursor()`."""
+        """Return a new cursor. Accepts the same options as the driver's `cursor()`."""
         connection: aio.AsyncConnection = self._connection
         return hooks.create_cursor(connection, AdaptedCursor, **options)
 
@@ -89,7 +89,7 @@ class AdaptedRqliteConnection(AdaptedConnection):
 
     @property
     def isolation_level(self) -> str:
-        """The isolation level of the driver. It can be set between transactions."""
+        """The connection's isolation level. It can be changed between transactions."""
         level: str = self._connection.isolation_level
         return level
 
@@ -125,7 +125,7 @@ class AdaptedRqliteConnection(AdaptedConnection):
         await_only(self._connection.create_collation(*arguments, **options))
 
     def ping(self) -> None:
-        """Raise an error if the cluster does not answer."""
+        """Raise an error if the cluster does not respond."""
         await_only(self._connection.ping())
 
     def close(self) -> None:
@@ -133,9 +133,10 @@ class AdaptedRqliteConnection(AdaptedConnection):
         await_only(self._connection.close())
 
     def terminate(self) -> None:
-        """Close a connection that the pool has given up.
+        """Close a connection that the pool has discarded.
 
-        SQLAlchemy calls this during a cancellation too, and from the garbage collector, which cannot wait.
+        SQLAlchemy also calls this during task cancellation and during garbage collection, where
+        awaiting is impossible.
         """
         connection: aio.AsyncConnection = self._connection
         if connection.closed:
@@ -154,7 +155,7 @@ class AdaptedModule:
         return getattr(pyrqlite, name)
 
     def connect(self, *arguments: Any, **options: Any) -> AdaptedRqliteConnection:
-        """Open a connection. If `async_creator_fn` is given, it opens the connection."""
+        """Open a connection with `async_creator_fn` if given, or with `pyrqlite.aio.connect`."""
         create = options.pop("async_creator_fn", None) or aio.connect
         return AdaptedRqliteConnection(await_only(_awaited(create(*arguments, **options))))
 
@@ -164,7 +165,7 @@ async def _awaited(awaitable: Any) -> Any:
 
 
 class RqliteDialect_aiopyrqlite(RqliteDialect):
-    """The dialect over `pyrqlite.aio.connect`."""
+    """The asyncio dialect for `rqlite+aiopyrqlite://` URLs."""
 
     driver = "aiopyrqlite"
     supports_statement_cache = True
@@ -178,26 +179,26 @@ class RqliteDialect_aiopyrqlite(RqliteDialect):
 
     @classmethod
     def get_pool_class(cls, url: URL) -> type[pool.Pool]:
-        """Return the class of the connection pool."""
+        """Return a pool class that works across event loops."""
         return AnyLoopPool
 
     def get_driver_connection(self, connection: DBAPIConnection) -> Any:
-        """Return the driver's own connection."""
+        """Return the underlying `pyrqlite.aio.AsyncConnection`."""
         return connection.driver_connection
 
     def do_terminate(self, dbapi_connection: DBAPIConnection) -> None:
-        """Close a connection that the pool has given up."""
+        """Close a connection that the pool has discarded."""
         dbapi_connection.terminate()
 
 
 class RqliteDialect_aiosqlite3(Sqlite3Levels, RqliteDialect_aiopyrqlite):
-    """The dialect of `sqlite+rqlite://` for asyncio: for programs that were written for `sqlite+aiosqlite://`."""
+    """The asyncio dialect for `sqlite+rqlite://`, a replacement for `sqlite+aiosqlite://`."""
 
     supports_statement_cache = True
 
     @hides_locals
     def connect(self, *arguments: Any, **options: Any) -> DBAPIConnection:
-        """Open a connection with the defaults of `pyrqlite.sqlite3.connect`, and with its `timeout`."""
+        """Open a connection with `sqlite3` defaults. `timeout` is the lock timeout in seconds."""
         for without_effect in IGNORED_SQLITE3_OPTIONS:
             options.pop(without_effect, None)
         timeout = options.pop("timeout", 5.0)
@@ -227,9 +228,37 @@ async def run_transaction(
     function: Callable[[Any], Awaitable[T]],
     retry: tenacity.Retrying | None = None,
 ) -> T:
-    """Await `function(connection)` or `function(session)` as a transaction, and return its result.
+    """Await `function` in a transaction, retrying after conflicts.
 
-    After a conflict it runs again, as `sqlalchemy_rqlite.run_transaction` describes.
+    This is the asyncio counterpart of `sqlalchemy_rqlite.run_transaction` and follows the same
+    retry rules.
+
+    Args:
+        bind: An async engine, connection, session factory or session with no open transaction.
+        function: A coroutine function that takes the connection or session. It may run several
+            times.
+        retry: A tenacity policy that sets the attempt limit and backoff. The default is
+            `pyrqlite.conflict_retry`, which makes up to 20 attempts.
+
+    Returns:
+        The result of `function`, after the transaction commits.
+
+    Raises:
+        sqlalchemy.exc.OperationalError: The last permitted attempt ended in a conflict.
+
+    Example:
+        >>> import asyncio
+        >>> from sqlalchemy import text
+        >>> from sqlalchemy.ext.asyncio import create_async_engine
+        >>> async def create_table(connection):
+        ...     await connection.execute(text("CREATE TABLE star (name TEXT)"))
+        ...     return await connection.scalar(text("SELECT count(*) FROM star"))
+        >>> async def main():
+        ...     engine = create_async_engine("rqlite+aiopyrqlite:///:memory:")
+        ...     print(await run_transaction(engine, create_table))
+        ...     await engine.dispose()
+        >>> asyncio.run(main())
+        0
     """
     attempts = new_attempts()
 

@@ -1,4 +1,4 @@
-"""The dialect that the blocking and the asyncio one share: SQLAlchemy's SQLite dialect, over an rqlite server."""
+"""The base class and compilers shared by the synchronous and asyncio dialects."""
 
 from __future__ import annotations
 
@@ -45,9 +45,9 @@ if TYPE_CHECKING:
         PoolProxiedConnection,
     )
 
-OLDEST_SQLITE = (3, 35, 0)  # the first with RETURNING
+OLDEST_SQLITE = (3, 35, 0)  # the first version with RETURNING
 
-# Execution options, and the arguments of the driver's cursor() that they set.
+# Maps SQLAlchemy execution options to arguments of the driver's cursor().
 CURSOR_OPTIONS = {
     "rqlite_level": "level",
     "rqlite_freshness": "freshness",
@@ -58,27 +58,37 @@ CURSOR_OPTIONS = {
 
 
 def _wait_policy(lock: Any) -> str:
-    if lock.read:  # a reader must not miss a row, or fail, because another reader has it
+    if lock.read:  # shared locks are really exclusive, so wait rather than skip rows or fail
         return ""
     return " NOWAIT" * bool(lock.nowait) + " SKIP LOCKED" * bool(lock.skip_locked)
 
 
 class RqliteDDLCompiler(SQLiteDDLCompiler):
-    """SQLite's DDL compiler, which also lets a migration widen an AUTOINCREMENT key to BigInteger."""
+    """SQLite's DDL compiler, with support for BigInteger AUTOINCREMENT keys."""
 
     def get_column_specification(self, column: Any, **kwargs: Any) -> str:
-        """Return a column definition. AUTOINCREMENT requires the type name INTEGER, which also has 64 bits."""
+        """Return a column definition. AUTOINCREMENT requires INTEGER, which is also 64-bit."""
         text: str = super().get_column_specification(column, **kwargs)
         return text.replace(" BIGINT ", " INTEGER ", 1) if text.endswith(" AUTOINCREMENT") else text
 
 
 class RqliteCompiler(SQLiteCompiler):
-    """SQLite's compiler, without the functions that only Python's `sqlite3` has."""
+    """SQLite's statement compiler, with row locking and workarounds for rqlite.
+
+    >>> from sqlalchemy import column
+    >>> from sqlalchemy.dialects import sqlite
+    >>> condition = column("price").between(1, 5)
+    >>> print(condition.compile(dialect=sqlite.dialect()))
+    price BETWEEN ? AND ?
+    >>> print(condition.compile(dialect=RqliteDialect()))
+    (price BETWEEN ? AND ?)
+    """
 
     def visit_select(self, select_stmt: Any, *args: Any, **kw: Any) -> str:
-        """Compile a SELECT, and keep its lock clause on the outermost query.
+        """Compile a SELECT, keeping FOR UPDATE on the outermost query.
 
-        For `joinedload()` with a limit and `of=`, the ORM moves the clause into a subquery, which locks nothing.
+        For `joinedload()` with a limit and `of=`, the ORM moves the clause into a subquery, where
+        it would lock nothing.
         """
         text: str = super().visit_select(select_stmt, *args, **kw)
         lock = None if self.stack else select_stmt._for_update_arg
@@ -88,14 +98,14 @@ class RqliteCompiler(SQLiteCompiler):
         return text
 
     def visit_insert(self, insert_stmt: Any, *args: Any, **kw: Any) -> str:
-        """Compile an INSERT. When Alembic copies a table, convert the columns whose types change."""
+        """Compile an INSERT, adding type conversions if it is Alembic's batch mode copy."""
         if is_copy(insert_stmt):
             insert_stmt = with_conversions(insert_stmt, self)
         text: str = super().visit_insert(insert_stmt, *args, **kw)
         return text
 
     def for_update_clause(self, select: Any, **kw: Any) -> str:
-        """Return the lock clause. The driver has only exclusive locks, and none in subqueries."""
+        """Compile FOR UPDATE. The driver's locks are exclusive and do not apply in subqueries."""
         if len(self.stack) > 1:
             return ""
         lock, clause = select._for_update_arg, " FOR UPDATE"
@@ -107,7 +117,7 @@ class RqliteCompiler(SQLiteCompiler):
         return clause + _wait_policy(lock)
 
     def visit_floordiv_binary(self, binary: BinaryExpression[Any], operator: Any, **kw: Any) -> str:
-        """Return the SQL for `//`. The server has no FLOOR(), which keeps the type of its argument."""
+        """Compile `//` by emulating SQLite's type-preserving FLOOR(), which the server lacks."""
         operands = binary.left, binary.right
         quotient = " / ".join(self.process(each, **kw) for each in operands)
         if all(each.type._type_affinity is sqltypes.Integer for each in operands):
@@ -118,16 +128,17 @@ class RqliteCompiler(SQLiteCompiler):
     def visit_between_op_binary(
         self, binary: BinaryExpression[Any], operator: Any, **kw: Any
     ) -> str:
-        """Return a BETWEEN in parentheses.
+        """Compile BETWEEN in parentheses.
 
-        Without them rqlite's own parser takes an OR after it for a part of the BETWEEN, and misses a RETURNING.
+        Otherwise rqlite's parser treats a following OR as part of the BETWEEN and fails to detect a
+        RETURNING clause.
         """
         return f"({super().visit_between_op_binary(binary, operator, **kw)})"
 
     def visit_not_between_op_binary(
         self, binary: BinaryExpression[Any], operator: Any, **kw: Any
     ) -> str:
-        """Return a NOT BETWEEN in parentheses, for the same reason."""
+        """Compile NOT BETWEEN in parentheses, so that rqlite parses a following OR correctly."""
         return f"({super().visit_not_between_op_binary(binary, operator, **kw)})"
 
 
@@ -136,33 +147,34 @@ def _driver_converts(dialect: Dialect) -> bool:
 
 
 class DriverDate(DATE):
-    """A DATE. If `native_datetime` is set, the driver converts the values, and SQLAlchemy does not."""
+    """A DATE type that leaves conversion to the driver when `native_datetime` is set."""
 
     def bind_processor(self, dialect: Dialect) -> Any:
-        """Return the function from dates to texts; None if the driver converts them."""
+        """Return the date formatter, or None if the driver converts dates."""
         return None if _driver_converts(dialect) else super().bind_processor(dialect)
 
     def result_processor(self, dialect: Dialect, coltype: object) -> Any:
-        """Return the function from texts to dates; None if the driver converts them."""
+        """Return the date parser, or None if the driver converts dates."""
         return None if _driver_converts(dialect) else super().result_processor(dialect, coltype)
 
 
 class DriverTimestamp(DATETIME):
-    """A TIMESTAMP. If `native_datetime` is set, the driver converts the values, and SQLAlchemy does not."""
+    """A TIMESTAMP type that leaves conversion to the driver when `native_datetime` is set."""
 
     def bind_processor(self, dialect: Dialect) -> Any:
-        """Return the function from datetimes to texts; None if the driver converts them."""
+        """Return the datetime formatter, or None if the driver converts datetimes."""
         return None if _driver_converts(dialect) else super().bind_processor(dialect)
 
     def result_processor(self, dialect: Dialect, coltype: object) -> Any:
-        """Return the function from texts to datetimes; None if the driver converts them."""
+        """Return the datetime parser, or None if the driver converts datetimes."""
         return None if _driver_converts(dialect) else super().result_processor(dialect, coltype)
 
 
 class _InsertedKeys(Sequence[Any]):
-    """The primary key of one new row, as a list that reads `lastrowid` only when it is used.
+    """A one-item sequence that computes an inserted row's primary key on demand.
 
-    For an upsert in a transaction `lastrowid` takes a request, and makes the inserts of others a conflict.
+    After an upsert in a transaction, reading `lastrowid` costs a round trip and makes the
+    transaction conflict with concurrent inserts.
     """
 
     def __init__(self, make_key: Callable[..., Any], parameters: Any, cursor: DBAPICursor) -> None:
@@ -184,10 +196,10 @@ class _InsertedKeys(Sequence[Any]):
 
 
 class RqliteExecutionContext(SQLiteExecutionContext):
-    """Creates cursors with the execution options of a statement."""
+    """Applies a statement's execution options to its cursor."""
 
     def create_default_cursor(self) -> DBAPICursor:
-        """Return a cursor of the driver with the options of this execution."""
+        """Return a driver cursor configured by the `rqlite_*` execution options."""
         options = {
             argument: self.execution_options[name]
             for name, argument in CURSOR_OPTIONS.items()
@@ -196,20 +208,21 @@ class RqliteExecutionContext(SQLiteExecutionContext):
         return self._dbapi_connection.cursor(**options)
 
     def create_server_side_cursor(self) -> DBAPICursor:
-        """Return a cursor whose result is a stream, for `yield_per` and `stream_results`."""
+        """Return a streaming cursor for `yield_per` and `stream_results`."""
         default: Any = self.create_default_cursor()
         cursor: DBAPICursor = hooks.enable_streaming(default)
         return cursor
 
     def pre_exec(self) -> None:
-        """Let a `begin()` block read one snapshot of the replica."""
+        """Make a `begin()` block read from a single replica snapshot."""
         if isinstance(self.dialect, RqliteDialect) and self.dialect._has_replica:
             keep_snapshot_if_begun(self.root_connection)
 
     def post_exec(self) -> None:
-        """Keep SQLAlchemy from fetching after a statement without rows, if the connection has `stream_results`."""
+        """With `stream_results`, prevent fetching from a statement that has no result set."""
         if self.execution_options.get("stream_results") and self.cursor.description is None:
-            self.cursor_fetch_strategy = CursorFetchStrategy()  # only the default one is replaced
+            # SQLAlchemy replaces only its default strategy instance.
+            self.cursor_fetch_strategy = CursorFetchStrategy()
 
     def _setup_ins_pk_from_lastrowid(self) -> Sequence[Any]:
         compiled: Any = self.compiled
@@ -217,16 +230,17 @@ class RqliteExecutionContext(SQLiteExecutionContext):
         return _InsertedKeys(make_key, self.compiled_parameters[0], self.cursor)
 
     def fetchall_for_returning(self, cursor: DBAPICursor) -> Sequence[Any]:
-        """Return the rows of a RETURNING.
+        """Return the rows produced by a RETURNING clause.
 
-        Raises InvalidRequestError if the keys do not ascend, since then rows and objects cannot be matched.
+        Raises InvalidRequestError if SQLite generated random keys, because SQLAlchemy relies on
+        ascending keys to match rows to objects.
         """
         rows: Sequence[Any] = super().fetchall_for_returning(cursor)
         many = getattr(self.compiled, "_insertmanyvalues", None)
         if many is not None and many.implicit_sentinel:
             keys = [row[-1] for row in rows]
             ascending = sorted(keys)
-            # SQLite counts keys up. After the largest possible key it chooses random ones, of 62 bits.
+            # Once the maximum rowid is in use, SQLite picks random 62-bit keys.
             if keys != ascending and ascending[-1] - ascending[0] > 1 << 32:
                 raise exc.InvalidRequestError(
                     "the keys of the rows of one INSERT do not ascend, so rows and objects cannot be matched: the "
@@ -236,9 +250,10 @@ class RqliteExecutionContext(SQLiteExecutionContext):
 
 
 class RqliteDialect(Reflection):
-    """SQLAlchemy's SQLite dialect over an rqlite server.
+    """SQLAlchemy's SQLite dialect, adapted for rqlite.
 
-    `name` stays "sqlite", because Alembic, `@compiles(..., "sqlite")` and `with_variant` look for it.
+    `name` remains "sqlite" because Alembic, `@compiles(..., "sqlite")` and `with_variant` depend on
+    it.
     """
 
     supports_statement_cache = True
@@ -248,10 +263,10 @@ class RqliteDialect(Reflection):
     returns_native_bytes = True
     supports_server_side_cursors = True
 
-    # SQLite gives ascending keys to the rows of one INSERT, in their order. So SQLAlchemy can match the rows of the
-    # RETURNING with its objects, and inserts many of them with one request.
+    # SQLite assigns ascending keys in VALUES order. SQLAlchemy can therefore insert many objects in
+    # one request and match them to the RETURNING rows.
     insertmanyvalues_implicit_sentinel = InsertmanyvaluesSentinelOpts.ANY_AUTOINCREMENT
-    # SQLite allows 32766. The driver needs some of them for the keys of new rows.
+    # SQLite allows 32766 parameters, but the driver adds some for generated keys.
     insertmanyvalues_max_parameters = 16_000
     insertmanyvalues_page_size = 10_000
 
@@ -262,15 +277,15 @@ class RqliteDialect(Reflection):
     _has_replica = False
 
     def __init__(self, dbapi: ModuleType | None = None, **options: Any) -> None:
-        # SQLite's dialect would read the version of the SQLite library from the driver's module. This dialect needs
-        # the version of the server, which initialize() asks for.
+        # Do not pass `dbapi`: the SQLite dialect would read the local library's version from it.
+        # Only the server's version matters, and initialize() queries that.
         super().__init__(**options)
         self.dbapi = dbapi
         self._in_memory: pyrqlite.Connection | None = None
 
     @classmethod
     def _is_url_file_db(cls, url: URL) -> bool:
-        # SQLAlchemy's tests ask every dialect named "sqlite" whether several connections see one database.
+        # SQLAlchemy's test suite calls this to find out whether connections share a database.
         return True
 
     @classmethod
@@ -280,7 +295,7 @@ class RqliteDialect(Reflection):
 
     @hides_locals
     def create_connect_args(self, url: URL) -> ConnectArgsType:
-        """Return the arguments of the driver's `connect`."""
+        """Translate `url` into arguments for `pyrqlite.connect`."""
         target, options = connect_arguments(url)
         if options.get("detect_types", 0) & pyrqlite.PARSE_DECLTYPES:
             self.native_datetime = True
@@ -288,7 +303,7 @@ class RqliteDialect(Reflection):
 
     @hides_locals
     def connect(self, *arguments: Any, **options: Any) -> DBAPIConnection:
-        """Open a connection. A database in memory is kept until the engine is disposed of."""
+        """Open a connection. An in-memory database lives until the engine is disposed."""
         if self._in_memory is None and arguments and str(arguments[0]).startswith(MEMORY):
             self._in_memory = pyrqlite.connect(arguments[0], embedded=options.get("embedded"))
             weakref.finalize(self, self._in_memory.close)
@@ -300,14 +315,17 @@ class RqliteDialect(Reflection):
 
     @classmethod
     def engine_created(cls, engine: Engine) -> None:
-        """Have each checkout begin a unit of work, and `Engine.dispose()` close a database in memory."""
+        """Register the engine's event listeners.
+
+        Each checkout begins a consistency scope, and `dispose()` closes an in-memory database.
+        """
         event.listen(engine, "checkout", _begin_consistency_scope)
         if engine.url.database == MEMORY:
             event.listen(engine, "engine_disposed", _close_memory)
 
     def _get_server_version_info(self, connection: Connection) -> tuple[int, ...]:
-        # Any node can answer a read at level none outside of transactions. So a program can start while the cluster
-        # has no leader.
+        # Any node can serve an autocommit read at level "none", so the application can start while
+        # the cluster has no leader.
         driver: Any = connection.connection.dbapi_connection
         level = driver.isolation_level
         driver.isolation_level = "AUTOCOMMIT"
@@ -346,7 +364,7 @@ class RqliteDialect(Reflection):
         return level
 
     def set_isolation_level(self, dbapi_connection: DBAPIConnection, level: IsolationLevel) -> None:
-        """Set the isolation level of the connection. Nothing is sent."""
+        """Set the connection's isolation level without contacting the server."""
         dbapi_connection.isolation_level = level
 
     def detect_autocommit_setting(self, dbapi_conn: DBAPIConnection) -> bool:
@@ -356,7 +374,7 @@ class RqliteDialect(Reflection):
     def do_execute(
         self, cursor: DBAPICursor, statement: str, parameters: Any, context: Any = None
     ) -> None:
-        """Run a statement. The steps of Alembic's batch mode wait for the commit."""
+        """Run a statement. Alembic's batch mode statements are deferred until commit."""
         if context is not None:
             connection, element = context.root_connection, None
             if context.isddl or context.isinsert:
@@ -371,7 +389,7 @@ class RqliteDialect(Reflection):
     def do_executemany(
         self, cursor: DBAPICursor, statement: str, parameters: Any, context: Any = None
     ) -> None:
-        """Run a statement for each row of parameters."""
+        """Run a statement once for each set of parameters."""
         if context is not None:
             mark_migration(context.root_connection, None)
         cursor.executemany(statement, parameters)
@@ -379,26 +397,26 @@ class RqliteDialect(Reflection):
     def do_execute_no_params(
         self, cursor: DBAPICursor, statement: str, context: Any = None
     ) -> None:
-        """Do the same without parameters."""
+        """Run a statement that has no parameters."""
         self.do_execute(cursor, statement, (), context)
 
     def do_commit(self, dbapi_connection: PoolProxiedConnection) -> None:
-        """Commit, or roll back after an error: SQLAlchemy then returns the connection to its pool as it is."""
+        """Commit, rolling back on failure because SQLAlchemy will not reset the connection."""
         try:
             dbapi_connection.commit()
-        except Exception:  # a signal handler may raise any class
+        except Exception:  # a signal handler may raise any exception
             if not dbapi_connection.closed:
                 dbapi_connection.rollback()
             raise
 
     def do_close(self, dbapi_connection: DBAPIConnection) -> None:
-        """Close the connection, without a warning about writes that were not committed, as in other dialects."""
+        """Roll back and close. As in other dialects, uncommitted writes cause no warning."""
         if not dbapi_connection.closed:
             dbapi_connection.rollback()
         dbapi_connection.close()
 
     def do_ping(self, dbapi_connection: DBAPIConnection) -> bool:
-        """Return True if the cluster answers; raise an error if not."""
+        """Return True if the cluster responds, and raise an error otherwise."""
         dbapi_connection.ping()
         return True
 
@@ -408,10 +426,11 @@ class RqliteDialect(Reflection):
         connection: PoolProxiedConnection | DBAPIConnection | None,
         cursor: DBAPICursor | None,
     ) -> bool:
-        """Return whether the connection has to be replaced: no node answers, or it is closed, or refused.
+        """Return whether the error means that the pool should replace the connection.
 
-        If only a socket is broken, the driver opens another one by itself. A 401 does not tell a missing
-        permission from an old password, which `do_connect` or `creator` may replace.
+        This covers an unreachable cluster, a lost response, a closed connection and denied access.
+        Access may be denied because of an outdated password, which `do_connect` or `creator` can
+        refresh. The driver replaces broken sockets itself.
         """
         if isinstance(e, pyrqlite.ProgrammingError):
             return "Cannot operate on a closed database." in str(e)
@@ -420,17 +439,17 @@ class RqliteDialect(Reflection):
 
 
 class Sqlite3Levels(RqliteDialect):
-    """The isolation levels of `sqlite+rqlite://`, whose transactions are those of `sqlite3`; and its REGEXP."""
+    """Provides `sqlite3`-style isolation levels and REGEXP for the `sqlite+rqlite://` dialects."""
 
     @hides_locals
     def connect(self, *arguments: Any, **options: Any) -> DBAPIConnection:
-        """Open a connection. An embedded server accepts `PRAGMA foreign_keys = ON`, as in `pyrqlite.sqlite3`."""
+        """Open a connection, allowing `PRAGMA foreign_keys = ON` on an embedded server."""
         if arguments:
             options = allow_foreign_keys(str(arguments[0]), options)
         return super().connect(*arguments, **options)
 
     def on_connect(self) -> Callable[[DBAPIConnection], None]:
-        """Return what defines REGEXP in Python, as `sqlite://` does."""
+        """Return a connect hook that defines REGEXP in Python, as `sqlite://` does."""
 
         def define(connection: Any) -> None:
             connection.create_function("regexp", 2, _regexp, deterministic=True)
@@ -438,7 +457,7 @@ class Sqlite3Levels(RqliteDialect):
         return define
 
     def get_isolation_level(self, dbapi_connection: DBAPIConnection) -> IsolationLevel:
-        """Return AUTOCOMMIT or SERIALIZABLE, which here is the name of the transactions of `sqlite3`."""
+        """Return AUTOCOMMIT, or SERIALIZABLE for `sqlite3`-style implicit transactions."""
         level = dbapi_connection.isolation_level
         return "AUTOCOMMIT" if level in (None, "AUTOCOMMIT") else "SERIALIZABLE"
 
@@ -449,7 +468,7 @@ class Sqlite3Levels(RqliteDialect):
     def get_isolation_level_values(
         self, dbapi_connection: DBAPIConnection
     ) -> Sequence[IsolationLevel]:
-        """Return the names that SQLAlchemy has for SQLite."""
+        """Return the isolation levels that SQLAlchemy accepts for SQLite."""
         return ("SERIALIZABLE", "READ UNCOMMITTED", "AUTOCOMMIT")
 
 
@@ -458,9 +477,9 @@ def _regexp(pattern: str, text: str | None) -> bool | None:
 
 
 def _begin_consistency_scope(connection: Any, *_: object) -> None:
-    """Have reads from a replica see all commits before this checkout, also if the pool never rolls back."""
+    """Make replica reads see all commits before this checkout, even if the pool never resets."""
     driver = getattr(connection, "driver_connection", connection)
-    if not driver.closed:  # else its first use tells the pool
+    if not driver.closed:  # the pool detects a closed connection on first use
         hooks.begin_consistency_scope(driver)
 
 

@@ -1,4 +1,7 @@
-"""Replace the CASTs with which Alembic's batch mode copies rows. In SQLite they turn a date into its year."""
+"""Replace the CASTs in Alembic's batch mode copy with checked conversions.
+
+SQLite's CAST can lose data: `CAST('2024-05-17' AS DATE)` is the integer 2024.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +28,7 @@ _FAMILIES = (
 
 
 def with_conversions(insert: Any, compiler: Any) -> Any:
-    """Return Alembic's INSERT ... SELECT with a checked conversion for each column whose type changes."""
+    """Rewrite Alembic's INSERT ... SELECT to convert each column whose type changes."""
     names, select = insert._select_names, insert.select
     values = [
         _convert(value, insert.table.c[name].type, compiler)
@@ -42,13 +45,13 @@ def _convert(value: Any, new_type: Any, compiler: Any) -> Any:
     old, new = (_stored_type(each, compiler.dialect) for each in (column.type, new_type))
     source, target = _family(old), _family(new)
     if target is None or source == target:
-        return column  # the new column's affinity converts only where nothing is lost
+        return column  # the new column's affinity applies only lossless conversions
     name, condition = compiler.preparer.format_column(column, use_table=True), None
     if target == "enum":
         members = (compiler.render_literal_value(each, types.String()) for each in new.enums)
         target, condition = "text", f"{name} IN ({', '.join(members)})"
     elif isinstance(new, types.UUID):
-        # Unlike Uuid, which is CHAR(32), this type has numeric affinity: it would store 00...01 as 1.
+        # Unlike Uuid, which is CHAR(32), UUID has numeric affinity and would store 00...01 as 1.
         digits = f"replace(trim({name}, '{{}}'), '-', '')"
         condition = f"CAST({digits} AS NUMERIC) <> {digits}"
     label = f"{column.table.name}.{column.name}"

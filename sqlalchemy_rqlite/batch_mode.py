@@ -1,7 +1,8 @@
-"""Run Alembic's revisions and its batch mode as migrations of the driver.
+"""Run Alembic revisions and batch operations inside the driver's `migration()` block.
 
-In batch mode Alembic creates a table, copies the rows, drops the old table and renames the new one. These steps
-have to be one transaction in every mode. Else the rows that others insert after the copy would be lost.
+Batch mode rebuilds a table: it creates a new table, copies the rows, drops the old table and
+renames the new table. These steps must share a transaction even in autocommit mode, or rows
+inserted by other clients after the copy would be lost.
 """
 
 from __future__ import annotations
@@ -23,8 +24,8 @@ if TYPE_CHECKING:
     from sqlalchemy import Connection
 
 _PREFIX = "_alembic_tmp_"
-_MAX_NAME_LENGTH = 50  # Alembic cuts the name of the new table there
-# In `Connection.info`, while the new table has its temporary name: that name, and whether the last step commits.
+_MAX_NAME_LENGTH = 50  # Alembic truncates the temporary table name to this length
+# A `Connection.info` key, set during a rebuild to (temporary name, whether the last step commits).
 _REBUILD = "rqlite_rebuild"
 _ALWAYS_OPEN = ("SERIALIZABLE", "READ COMMITTED")
 # Without this, AUTOINCREMENT would reuse the keys of the newest deleted rows.
@@ -43,7 +44,7 @@ def is_copy(insert: Insert) -> bool:
 
 
 def is_step(connection: Connection, statement: object) -> bool:
-    """Return whether the statement is a part of a rebuild."""
+    """Return whether the statement is part of a batch mode table rebuild."""
     name = _table_of(statement)
     if isinstance(statement, DropTable) and _REBUILD in connection.info:
         return connection.info[_REBUILD][0] in (name, (_PREFIX + name)[:_MAX_NAME_LENGTH])
@@ -53,7 +54,7 @@ def is_step(connection: Connection, statement: object) -> bool:
 
 
 def mark_migration(connection: Connection, statement: object) -> None:
-    """Tell the driver that the transaction is a migration, if Alembic runs the statement."""
+    """Mark the transaction as a migration if the statement comes from Alembic."""
     is_alter = type(statement).__module__.startswith("alembic.")
     if not (is_alter or _is_in_revision(connection)):
         return
@@ -69,16 +70,16 @@ def mark_migration(connection: Connection, statement: object) -> None:
 
 
 def _is_in_revision(connection: Connection) -> bool:
-    """Return whether the script of a revision runs now, and `alembic.op` uses this connection."""
+    """Return whether an Alembic revision script is currently running on this connection."""
     op = sys.modules.get("alembic.op")
     if op is None:
         return False
     try:
         context = op.get_context()
-    except (NameError, AttributeError):  # before and after a command
+    except (NameError, AttributeError):  # no Alembic command is running
         return False
-    # `op` also has its context while Alembic only asks questions, and after a revision has failed. The callers
-    # tell the difference: Alembic requires this name in each script.
+    # `op` also has a context during read-only commands and after a failed revision, so look for a
+    # script on the call stack. Every revision script defines `down_revision`.
     return context.connection is connection and any(
         "down_revision" in frame.f_globals for frame, _ in walk_stack(currentframe())
     )
@@ -99,7 +100,7 @@ def _table_of(statement: object) -> str:
 
 @contextmanager
 def step(connection: Connection, statement: object) -> Iterator[None]:
-    """Return the block in which a step of a rebuild runs."""
+    """Wrap one statement of a table rebuild, beginning and committing a transaction as needed."""
     dbapi: Any = connection.connection
     driver = dbapi.driver_connection
     sequence_of = None

@@ -1,7 +1,7 @@
-"""Complete the reflection of a table that Alembic's batch mode rebuilds, and warn about what is still lost.
+"""Reflect additional clauses for Alembic's batch mode, and warn about any that are still lost.
 
-Alembic creates the new table from the reflected one, so it drops every clause that reflection overlooks. All other
-reflection, including autogenerate, gives the same results as SQLite's dialect.
+Alembic builds the new table from the reflected table, so it drops every clause that reflection
+misses. Outside batch mode, including in autogenerate, reflection matches the SQLite dialect.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ _DEFINITIONS = (
 
 
 def running_batch() -> Any:
-    """Return the `BatchOperationsImpl` that is calling, or None. Alembic has no hook for this."""
+    """Return the `BatchOperationsImpl` on the call stack, or None. Alembic has no hook for this."""
     if _BATCH_MODULE in sys.modules:
         for frame, _ in walk_stack(currentframe()):
             if frame.f_code.co_name == "flush" and frame.f_globals["__name__"] == _BATCH_MODULE:
@@ -35,7 +35,7 @@ def running_batch() -> Any:
 
 
 def complete(method: str, reflected: Any, ddl: str) -> Any:
-    """Return the result of a reflection method with the overlooked clauses. The cached original is unchanged."""
+    """Return `reflected` plus the clauses in `ddl` that `method` missed, without mutating it."""
     clauses = parse_clauses(ddl)
     match method:
         case "get_columns":
@@ -56,7 +56,7 @@ def complete(method: str, reflected: Any, ddl: str) -> Any:
 
 
 def _escape(expression: str) -> str:
-    """Escape colons. `text()` would take `:name` for a parameter, even in a string, and render it as NULL."""
+    """Escape colons, because `text()` treats `:name` as a parameter even in a string literal."""
     return expression.replace(":", r"\:")
 
 

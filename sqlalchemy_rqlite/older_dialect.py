@@ -1,6 +1,6 @@
-"""A check for the older dialect, the distribution `sqlalchemy-rqlite`.
+"""Detect a conflicting installation of the older `sqlalchemy-rqlite` distribution.
 
-It installs a package with the same name as this one, so each of them overwrites files of the other.
+Both distributions install a `sqlalchemy_rqlite` package, so they overwrite each other's files.
 """
 
 from __future__ import annotations

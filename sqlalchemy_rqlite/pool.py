@@ -1,4 +1,7 @@
-"""The pool of asyncio engines. SQLAlchemy's own belongs to the first event loop in which a task has to wait."""
+"""A connection pool for asyncio engines that works across event loops.
+
+SQLAlchemy's default pool becomes bound to the first event loop that waits for a connection.
+"""
 
 from __future__ import annotations
 
@@ -16,19 +19,19 @@ T = TypeVar("T")
 
 
 class _AnyLoopQueue(Queue[T]):
-    """A queue for which the tasks of any loops and threads can wait."""
+    """A queue that tasks can wait on from any event loop or thread."""
 
     def __init__(self, maxsize: int = 0, use_lifo: bool = False) -> None:
         super().__init__(maxsize, use_lifo)
         self._waiting: deque[Future[None]] = deque()
 
     def put(self, item: T, block: bool = True, timeout: float | None = None) -> None:
-        """Add an item. Raises Full: a pool never waits here."""
+        """Add an item without blocking, or raise Full."""
         super().put(item, False)
         self._wake_next()
 
     def get(self, block: bool = True, timeout: float | None = None) -> T:
-        """Remove an item and return it. Raises Empty if none comes within `timeout` seconds."""
+        """Remove and return an item. Raises Empty if none arrives within `timeout` seconds."""
         if not block:
             return super().get(False)
         try:
@@ -36,7 +39,7 @@ class _AnyLoopQueue(Queue[T]):
         except TimeoutError:
             raise Empty from None
         finally:
-            self._wake_next()  # this task may have been woken and cancelled at once
+            self._wake_next()  # pass on the wakeup if this task was cancelled after receiving it
 
     async def _next_item(self, timeout: float | None) -> T:
         async with asyncio.timeout(timeout):
@@ -61,7 +64,7 @@ class _AnyLoopQueue(Queue[T]):
 
 
 class AnyLoopPool(AsyncAdaptedQueuePool):
-    """An `AsyncAdaptedQueuePool` for several event loops, one after another or in several threads."""
+    """An `AsyncAdaptedQueuePool` that successive or concurrent event loops can share."""
 
     _queue_class = _AnyLoopQueue[ConnectionPoolEntry]
 
@@ -73,7 +76,8 @@ class AnyLoopPool(AsyncAdaptedQueuePool):
 
     def _create_connection(self) -> ConnectionPoolEntry:
         if not self._has_connected:
-            # SQLAlchemy guards the first connection with an asyncio.Lock, for which only one loop can wait.
+            # SQLAlchemy guards the first connection with an asyncio.Lock, which works in only one
+            # event loop.
             self._turn.get()
             try:
                 if not self._has_connected:

@@ -1,4 +1,4 @@
-"""Hooks for SQLAlchemy's test plugin, which alone imports this module."""
+"""Provisioning hooks, imported only by SQLAlchemy's test plugin."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from sqlalchemy.testing.provision import (
 @create_db.for_db("rqlite")
 @drop_db.for_db("rqlite")
 def _nothing(config: Any, engine: Engine, ident: str) -> None:
-    """Do nothing: each worker of a test run has its own server."""
+    """Do nothing, because each test worker has its own server."""
 
 
 @follower_url_from_main.for_db("rqlite")
@@ -31,12 +31,12 @@ def _same(url: URL, ident: str) -> URL:
 
 @run_reap_dbs.for_db("rqlite")
 def _reap(url: URL, idents: object) -> None:
-    """Do nothing: the servers end with the workers."""
+    """Do nothing, because each server exits with its test worker."""
 
 
 @stop_test_class_outside_fixtures.for_db("rqlite")
 def _clean_up(config: Any, db: Engine, cls: type) -> None:
-    # Some test classes do not drop their tables, since they expect a new database in memory.
+    # Some test classes expect a fresh in-memory database and do not drop their tables.
     drop_all_schema_objects(config, db)
     db.dispose()
 

@@ -1,4 +1,4 @@
-"""The dialect by its old name, which it had in `sqlalchemy-rqlite`."""
+"""Backward-compatible import path for the dialect from `sqlalchemy-rqlite`."""
 
 from sqlalchemy_rqlite.sync import RqliteDialect_pyrqlite as SQLiteDialect_rqlite
 from sqlalchemy_rqlite.sync import dialect

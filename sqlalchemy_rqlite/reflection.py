@@ -1,4 +1,4 @@
-"""Reflection: one request describes many tables. SQLite's own dialect sends several PRAGMAs for each table."""
+"""Reflect many tables in one request, instead of sending several PRAGMAs per table."""
 
 from __future__ import annotations
 
@@ -18,8 +18,9 @@ if TYPE_CHECKING:
 
 MAIN = (None, "main")
 
-# The parameter lists the names as the caller wrote them: SQLite ignores their case, and has tables that it does not
-# list. The rows are those of the PRAGMAs, in their order.
+# The parameter is a JSON list of table names. Start from this list rather than sqlite_schema,
+# because names are case-insensitive and some tables are unlisted. Each JSON array holds a PRAGMA's
+# rows in their original order.
 DESCRIPTION = """\
 SELECT value, (SELECT sql FROM sqlite_schema WHERE name = value AND type IN ('table', 'view')),
  (SELECT json_group_array(json_array(cid, name, type, "notnull", dflt_value, pk, hidden))
@@ -38,7 +39,7 @@ PRESENT = (
 
 
 class Scalar(NamedTuple):
-    """A result with one value, with the only method that SQLite's dialect calls on it."""
+    """A stand-in for a SQLAlchemy result. The SQLite dialect calls only `scalar()` on it."""
 
     value: str | None
 
@@ -48,9 +49,9 @@ class Scalar(NamedTuple):
 
 
 class TableInfoCache:
-    """Descriptions of tables and views. SQLite's dialect uses it in place of a connection.
+    """Cached table and view metadata, passed to the SQLite dialect in place of a connection.
 
-    It sends a query only for what it does not know yet.
+    It queries the server only on a cache miss.
     """
 
     def __init__(self, connection: Connection, names: Iterable[str] = ()) -> None:
@@ -61,15 +62,15 @@ class TableInfoCache:
             self._load(names)
 
     def rows(self, pragma: str, name: str) -> list[Any] | None:
-        """Return the rows of a PRAGMA for a table, a view or an index; None if it has to be sent."""
+        """Return a PRAGMA's rows for the object `name`, or None if the caller must run it."""
         if (pragma, name) not in self._rows:
             self._load([name])
         return self._rows.get((pragma, name))
 
     def exec_driver_sql(self, statement: str, parameters: tuple[str] | None = None) -> Any:
-        """Run a statement, or answer it from the cache.
+        """Run a statement, or return its cached result.
 
-        A statement with a parameter asks for the SQL of the table, view or index of this name.
+        The SQLite dialect passes a parameter only when it looks up an object's DDL by name.
         """
         if parameters is not None:
             (name,) = parameters
@@ -85,7 +86,8 @@ class TableInfoCache:
         except exc.DBAPIError as error:
             if error.connection_invalidated:
                 raise
-            # One broken view fails the query for all. Then each is asked for alone, and the broken one by a PRAGMA.
+            # One broken view fails the whole query. Callers then load each object separately and
+            # fall back to a PRAGMA for the broken view.
             return
         for name, sql, *lists in found:
             columns, foreign_keys, indexes = map(json.loads, lists)
@@ -99,7 +101,7 @@ class TableInfoCache:
 
 
 def _is_of_cluster(connection: Any, schema: str | None) -> bool:
-    """Return whether a name in this schema can only be one of the cluster, and not that of a TEMP table."""
+    """Return whether names in `schema` always resolve to the cluster, never to a TEMP table."""
     if schema is not None or isinstance(connection, TableInfoCache):
         return schema in MAIN
     return not hooks.has_private_tables(connection.connection.driver_connection)
@@ -121,16 +123,16 @@ def _use_cache(method: Callable[..., Any]) -> Callable[..., Any]:
 
 
 class Reflection(SQLiteDialect):
-    """SQLite's dialect with fewer requests, and without the driver's own tables."""
+    """The SQLite dialect with batched reflection that hides the driver's internal tables."""
 
     @reflection.cache
     def get_table_names(self, connection: Any, *args: Any, **kw: Any) -> list[str]:
-        """Return the names of the tables, without those of the driver."""
+        """Return the table names, excluding the driver's internal tables."""
         names: list[str] = super().get_table_names(connection, *args, **kw)
         return [name for name in names if not name.startswith(INTERNAL_PREFIX)]
 
     def get_temp_table_names(self, connection: Any, *args: Any, **kw: Any) -> list[str]:
-        """Return the names of the connection's TEMP tables. That needs no request."""
+        """Return the names of the connection's TEMP tables without contacting the server."""
         return (
             []
             if _is_of_cluster(connection, None)
@@ -138,7 +140,7 @@ class Reflection(SQLiteDialect):
         )
 
     def get_temp_view_names(self, connection: Any, *args: Any, **kw: Any) -> list[str]:
-        """Do the same for its TEMP views."""
+        """Return the names of the connection's TEMP views without contacting the server."""
         return (
             []
             if _is_of_cluster(connection, None)
@@ -182,7 +184,7 @@ class Reflection(SQLiteDialect):
 
     @reflection.cache
     def _tables(self, connection: Connection, names: frozenset[str], **kw: Any) -> TableInfoCache:
-        """Return the descriptions of these tables and views. An inspector keeps them."""
+        """Return metadata for the named tables and views, cached per inspector."""
         return TableInfoCache(connection, names)
 
     def has_multi_table(
@@ -192,7 +194,7 @@ class Reflection(SQLiteDialect):
         schema: str | None = None,
         **kw: Any,
     ) -> Iterable[tuple[tuple[str | None, str], bool]]:
-        """Return for each name whether a table or view has it. SQLAlchemy 2.1 calls this."""
+        """Return whether each named table or view exists. SQLAlchemy 2.1 calls this."""
         if not _is_of_cluster(connection, schema):
             return super().has_multi_table(connection, table_names, schema, **kw)
         present = set(connection.exec_driver_sql(PRESENT, (json.dumps([*table_names]),)).scalars())
@@ -211,5 +213,5 @@ class Reflection(SQLiteDialect):
                 return rows
             connection = connection.connection
         if _is_of_cluster(connection, schema):
-            schema = "main"  # else SQLite's dialect would also look for a TEMP table
+            schema = "main"  # otherwise the SQLite dialect would also look for a TEMP table
         return super()._get_table_pragma(connection, pragma, table_name, schema)

@@ -1,4 +1,4 @@
-"""Transactions that run again after a conflict."""
+"""Retry SQLAlchemy transactions after conflicts."""
 
 from __future__ import annotations
 
@@ -35,14 +35,40 @@ def run_transaction(
 def run_transaction(
     bind: Any, function: Callable[[Any], T], retry: tenacity.Retrying | None = None
 ) -> T:
-    """Run `function(connection)` or `function(session)` as a transaction, and return its result.
+    """Run `function` in a transaction, retrying after conflicts.
 
-    If another client has changed what the transaction has read, it is rolled back and runs again: at most 20 times,
-    or as often and after such pauses as `retry` says. So the function must do nothing but work on its argument.
-    `bind` must not have an open transaction.
+    If another client changes data that the transaction read, the transaction is rolled back and
+    `function` is called again. It should therefore have no side effects outside the transaction.
 
-    The function does not run again once it has committed a write, with any engine, or has left one uncommitted on
-    another connection. That holds for the hooks of its commit too.
+    To avoid duplicate writes, retries stop once the function or a commit hook has committed a write
+    through any engine, or has left an uncommitted write on another connection. See also
+    `SQLAlchemy's transaction guide
+    <https://docs.sqlalchemy.org/en/20/orm/session_transaction.html>`__.
+
+    Args:
+        bind: An engine, connection, session factory or session with no open transaction.
+        function: Called with a connection if `bind` is an engine or connection, and with a
+            session otherwise.
+        retry: A tenacity policy that sets the attempt limit and backoff. The default is
+            `pyrqlite.conflict_retry`, which makes up to 20 attempts.
+
+    Returns:
+        The result of `function`, after the transaction commits.
+
+    Raises:
+        sqlalchemy.exc.OperationalError: The last permitted attempt ended in a conflict. The
+            exception's `orig` attribute is the `pyrqlite.SerializationError`.
+
+    Example:
+        >>> from sqlalchemy import create_engine, text
+        >>> engine = create_engine("rqlite:///:memory:")
+        >>> def add_star(connection):
+        ...     connection.execute(text("CREATE TABLE star (name TEXT)"))
+        ...     connection.execute(text("INSERT INTO star VALUES ('Vega')"))
+        ...     return connection.scalar(text("SELECT count(*) FROM star"))
+        >>> run_transaction(engine, add_star)
+        1
+        >>> engine.dispose()
     """
     attempts = new_attempts()
 
@@ -57,7 +83,7 @@ def run_transaction(
 
 
 def new_attempts() -> Attempts:
-    """Return the attempts for one call. They also learn of the writes of all other engines."""
+    """Return the retry state for one `run_transaction` call, tracking writes on all engines."""
     _listen_to_engines()
     return Attempts(_translate_conflict)
 
@@ -70,17 +96,17 @@ def _translate_conflict(error: SerializationError) -> OperationalError:
 
 @contextmanager
 def recording_commit(argument: Any, attempts: Attempts) -> Iterator[None]:
-    """Return a block in which the commit of a session ends the attempts, even if it has written nothing.
+    """Stop retries when the session commits inside this block, even if it wrote nothing.
 
-    Else a conflict in one `after_commit` hook would run the others twice.
+    Otherwise a conflict in one `after_commit` hook would run the other hooks twice.
 
-    Entering the block raises a conflict that the function has caught, if the transaction was rolled back. After a
-    failed flush, SQLAlchemy would skip the commit silently.
+    If the application caught a conflict that rolled the transaction back, entering the block
+    re-raises it. SQLAlchemy would otherwise skip the commit silently after a failed flush.
     """
     owner = argument() if callable(argument) else argument  # a scoped session is a registry
     if not (owner.in_transaction() and getattr(owner, "is_active", True)):
         attempts.raise_caught_conflict()
-    info = argument.info if hasattr(argument, "flush") else {}  # a connection has no such hooks
+    info = argument.info if hasattr(argument, "flush") else {}  # only sessions have after_commit
     info[_ATTEMPTS] = attempts
     try:
         yield
@@ -88,7 +114,7 @@ def recording_commit(argument: Any, attempts: Attempts) -> Iterator[None]:
         del info[_ATTEMPTS]
 
 
-@functools.cache  # not at the import, since listeners slow down all engines a little
+@functools.cache  # register on first use, because listeners add overhead to every engine
 def _listen_to_engines() -> None:
     event.listen(Engine, "before_cursor_execute", _record_statement)
     event.listen(Engine, "commit", _record_commit)
@@ -105,7 +131,7 @@ def _record_session_commit(session: Session) -> None:
 def _record_statement(connection: Connection, cursor: object, statement: str, *_: object) -> None:
     running = Attempts.running()
     if running and Attempts.may_write(statement):
-        # The driver itself knows which of its writes were applied.
+        # For rqlite connections, the driver tracks applied writes itself.
         is_applied = not _is_rqlite(connection) and _is_autocommit(connection)
         for attempts in running:
             attempts.writers.add(connection)
@@ -130,7 +156,7 @@ def _is_rqlite(connection: Connection) -> bool:
 
 
 def _is_autocommit(connection: Connection) -> bool:
-    """Return whether a rollback may not undo a write. The mode may be SQLAlchemy's, or that of its driver."""
+    """Return whether autocommit is enabled, either in SQLAlchemy or in the DB-API driver."""
     inner = connection.connection.dbapi_connection
     return bool(
         connection._is_autocommit_isolation()
@@ -140,12 +166,12 @@ def _is_autocommit(connection: Connection) -> bool:
 
 
 def conflict_policy(retry: tenacity.Retrying | None) -> tenacity.Retrying:
-    """Return `retry`, or the driver's own policy, so that it repeats after conflicts that SQLAlchemy reports."""
+    """Return a copy of `retry`, or the default policy, that retries SQLAlchemy conflict errors."""
     return (retry or conflict_retry()).copy(
         retry=tenacity.retry_if_exception(is_conflict), reraise=True
     )
 
 
 def is_conflict(error: BaseException) -> bool:
-    """Return whether SQLAlchemy's error is a conflict with another client."""
+    """Return whether a SQLAlchemy exception wraps a `SerializationError`."""
     return isinstance(error, DBAPIError) and isinstance(error.orig, SerializationError)

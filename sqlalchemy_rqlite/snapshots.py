@@ -1,7 +1,7 @@
-"""Let a transaction that the program has begun keep one snapshot of the replica.
+"""Make explicit transactions read from a single replica snapshot.
 
-SQLAlchemy sends no BEGIN, so to the driver `engine.begin()` and `Session.begin()` look like the transactions that
-begin by themselves. Those may last as long as the program, and have to see new rows.
+SQLAlchemy sends no BEGIN, so the driver cannot distinguish `engine.begin()` and `Session.begin()`
+from autobegin. An autobegin transaction may stay open indefinitely and must keep seeing new rows.
 """
 
 from __future__ import annotations
@@ -18,9 +18,9 @@ from pyrqlite import hooks
 _begun_by_sessions: WeakSet[RootTransaction] = WeakSet()
 
 
-@functools.cache  # not at the import, since a listener slows down all sessions a little
+@functools.cache  # register on first use, because the listener adds overhead to every session
 def watch_sessions() -> None:
-    """From now on, note which transactions belong to a `Session.begin()`."""
+    """Start tracking which transactions are opened by `Session.begin()`."""
     event.listen(Session, "after_begin", _record_origin)
 
 
@@ -31,7 +31,7 @@ def _record_origin(_: Session, transaction: SessionTransaction, connection: Conn
 
 
 def keep_snapshot_if_begun(connection: Connection) -> None:
-    """Before a statement, tell the driver if the program has begun the transaction."""
+    """Pin the replica snapshot if the transaction is explicit. Call this before each statement."""
     root = connection.get_transaction()
     if root is not None and (
         connection._trans_context_manager is root or root in _begun_by_sessions

@@ -1,4 +1,4 @@
-"""The blocking dialects: `rqlite+pyrqlite://`, or `rqlite://` for short, and `sqlite+rqlite://`."""
+"""The synchronous dialects: `rqlite://` (short for `rqlite+pyrqlite://`) and `sqlite+rqlite://`."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ if TYPE_CHECKING:
     from sqlalchemy import URL
     from sqlalchemy.engine.interfaces import DBAPIConnection, Dialect
 
-refuse_older_dialect()  # its __init__.py may have replaced ours, which checks this too
+refuse_older_dialect()  # check again, since the older package may have overwritten __init__.py
 
 
 class RqliteDialect_pyrqlite(RqliteDialect):
-    """The dialect over `pyrqlite.connect`."""
+    """The synchronous dialect for `rqlite://` URLs."""
 
     driver = "pyrqlite"
     supports_statement_cache = True
@@ -43,23 +43,23 @@ class RqliteDialect_pyrqlite(RqliteDialect):
 
 
 class RqliteDialect_sqlite3(Sqlite3Levels, RqliteDialect_pyrqlite):
-    """The dialect over `pyrqlite.sqlite3`, for programs that were written for SQLite.
+    """The dialect for `sqlite+rqlite://` URLs, for applications written for SQLite.
 
-    Transactions and connections are those of `sqlite3`, and so is the option `timeout`.
+    Connections, transactions and the `timeout` option behave as in `sqlite3`.
     """
 
     supports_statement_cache = True
 
     @classmethod
     def import_dbapi(cls) -> ModuleType:
-        """Return the module that has the interface of `sqlite3`."""
+        """Return the `pyrqlite.sqlite3` module."""
         from pyrqlite import sqlite3
 
         return sqlite3
 
     @hides_locals
     def connect(self, *arguments: Any, **options: Any) -> DBAPIConnection:
-        """Open a connection. `pyrqlite.sqlite3.connect` takes the nodes as a URL."""
+        """Open a connection, converting the host options to the URL `pyrqlite.sqlite3` expects."""
         if not arguments:
             names = ("scheme", "host", *TLS_OPTIONS)
             address = resolve(Options(**{name: options[name] for name in names if name in options}))

@@ -1,4 +1,4 @@
-"""Translate SQLAlchemy's URLs into the arguments of the driver's `connect`."""
+"""Translate SQLAlchemy URLs into arguments for `pyrqlite.connect`."""
 
 from __future__ import annotations
 
@@ -20,9 +20,9 @@ IGNORED_SQLITE3_OPTIONS = ("check_same_thread", "cached_statements")
 
 
 def connect_arguments(url: URL) -> tuple[str | None, dict[str, Any]]:
-    """Return the driver's target, and its options. The target is None if the options name the hosts.
+    """Return `(target, options)` for `connect`. The target is None except for embedded databases.
 
-    Raises ArgumentError if the driver cannot do what the URL says.
+    Raises ArgumentError if the URL is invalid or has an unsupported option.
     """
     if url.host and "@" in f"{url.host}{url.database}{list(url.query)}":
         raise exc.ArgumentError("an @ in the URL's password has to be written as %40")
