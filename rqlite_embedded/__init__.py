@@ -1,7 +1,7 @@
-"""A small server that speaks rqlite's HTTP API over SQLite, for tests and single machines.
+"""A single-node implementation of rqlite's HTTP API, for tests and single-machine deployments.
 
-As a process: ``python -m rqlite_embedded DATA_DIR``. In a thread: ``EmbeddedServer``. Without
-a socket: ``open_database``.
+Run it as a process with `python -m rqlite_embedded DATA_DIR`, or in background threads with
+`EmbeddedServer`. Use `open_database` to call the API directly, without HTTP.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ _MODULES = {
 
 
 def __getattr__(name: str) -> Any:
-    # pytest loads the plugin in every run: that must not load the server.
+    # Import lazily, because pytest imports this package for its plugin on every run.
     if name not in _MODULES:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     return getattr(import_module(f".{_MODULES[name]}", __name__), name)

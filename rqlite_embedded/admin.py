@@ -1,4 +1,4 @@
-"""The endpoints that run no statements of the client: state, backup, load, cluster."""
+"""Administrative endpoints: status, backup, restore and cluster membership."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ _encode = partial(json.dumps, ensure_ascii=False, separators=(",", ":"))
 
 
 def readyz(service: Service, request: ServerRequest) -> ServerResponse:
-    """GET /readyz."""
+    """Handle GET /readyz."""
     if "noleader" in request.params:
         return ServerResponse(200, TEXT, b"[+]node ok")
     sync = b"[+]sync ok\n" if "sync" in request.params else b""
@@ -32,7 +32,7 @@ def readyz(service: Service, request: ServerRequest) -> ServerResponse:
 
 
 def status(service: Service, request: ServerRequest) -> ServerResponse:
-    """GET /status."""
+    """Handle GET /status."""
     key = request.params.get("key")
     document = state.report(service)
     if key:
@@ -43,7 +43,7 @@ def status(service: Service, request: ServerRequest) -> ServerResponse:
 
 
 def nodes(service: Service, request: ServerRequest) -> ServerResponse:
-    """GET /nodes, in both forms."""
+    """Handle GET /nodes, in the default format or the `ver=2` format."""
     node = _describe(service)
     if request.params.get("ver") == "2":
         return _json(request, {"nodes": [node]})
@@ -51,7 +51,7 @@ def nodes(service: Service, request: ServerRequest) -> ServerResponse:
 
 
 def leader(service: Service, request: ServerRequest) -> ServerResponse:
-    """GET and POST /leader: this node leads, and there is none to hand over to."""
+    """Handle GET and POST /leader. The only node is always the leader and cannot step down."""
     if request.method == "GET":
         return _json(request, _describe(service))
     if request.headers.get("content-type") == "application/json" and request.body:
@@ -81,7 +81,7 @@ def _wanted_leader(body: bytes) -> str:
 
 
 def remove(service: Service, request: ServerRequest) -> ServerResponse:
-    """DELETE /remove: no other node is known, and unknown ones are removed in silence."""
+    """Handle DELETE /remove. There are no other nodes, so a valid request does nothing."""
     try:
         wanted = json.loads(request.body)
     except ValueError:
@@ -92,7 +92,7 @@ def remove(service: Service, request: ServerRequest) -> ServerResponse:
 
 
 def snapshot(service: Service, request: ServerRequest) -> ServerResponse:
-    """POST /snapshot: a checkpoint of the write-ahead log."""
+    """Handle POST /snapshot by checkpointing the write-ahead log."""
     call = StatementBatch([], time_limit=service.time_limit, is_gone=request.is_gone)
     try:
         return ServerResponse(200 if service.database.checkpoint(call) else 204)
@@ -101,19 +101,19 @@ def snapshot(service: Service, request: ServerRequest) -> ServerResponse:
 
 
 def reap(service: Service, request: ServerRequest) -> ServerResponse:
-    """POST /reap: there are no snapshots that could pile up."""
+    """Handle POST /reap. This server keeps no snapshots, so there is nothing to delete."""
     return ServerResponse(200, JSON, b'{"snapshots_reaped":0,"wals_checkpointed":0}\n')
 
 
 def variables(service: Service, request: ServerRequest) -> ServerResponse:
-    """GET /debug/vars."""
+    """Handle GET /debug/vars."""
     wanted = request.params.get("key")
     maps = {"http": service.counters.snapshot(), "store": {"index": service.database.index}}
     return _json(request, {name: value for name, value in maps.items() if wanted in ("", name)})
 
 
 def backup(service: Service, request: ServerRequest) -> ServerResponse:
-    """GET /db/backup."""
+    """Handle GET /db/backup."""
     params = request.params
     form = params.get("fmt").lower()
     form = form if form in ("sql", "delete") else "binary"
@@ -127,11 +127,11 @@ def backup(service: Service, request: ServerRequest) -> ServerResponse:
 
 
 def load(service: Service, request: ServerRequest) -> PendingResponse:
-    """POST /db/load: a whole database, or SQL text."""
+    """Handle POST /db/load, whose body is a database file or an SQL script."""
     if backups.looks_like_sqlite(request.peek(backups.HEADER_SIZE)):
         body = finish(encode_response(), pretty=request.params.pretty)
         return _replace(service, request, ServerResponse(200, TEXT, body, service.node.served_by))
-    # The answer is no more associative, and has no more of an index, than a script's is.
+    # The response to a script ignores the `associative` and `raft_index` parameters.
     builder = ResponseBuilder(service, request, script=True)
     text = request.peek(_MAX_TEXT + 1)
     if len(text) > _MAX_TEXT:
@@ -152,7 +152,7 @@ def load(service: Service, request: ServerRequest) -> PendingResponse:
 
 
 def boot(service: Service, request: ServerRequest) -> ServerResponse:
-    """POST /boot: a whole database."""
+    """Handle POST /boot by replacing the database with the uploaded file."""
     head = request.peek(backups.HEADER_SIZE)
     if len(head) < backups.HEADER_SIZE:
         return error(503, "EOF")
@@ -170,7 +170,7 @@ def _replace(service: Service, request: ServerRequest, success: ServerResponse) 
 
 
 def _describe(service: Service) -> dict[str, Any]:
-    """Return the only node, with the time that it took to reach its database."""
+    """Describe this node, including the time taken to reach its database."""
     start = perf_counter()
     with service.database.reader():
         return service.node.describe(perf_counter() - start)

@@ -1,4 +1,4 @@
-"""Users, passwords and permissions, from the credential file that rqlited reads."""
+"""HTTP Basic authentication and permissions, using rqlited's credentials file format."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ class CredentialsError(ValueError):
 
 
 class CredentialStore:
-    """Who may do what. ``users`` holds (name, password, permissions)."""
+    """Checks credentials against a list of `(name, password, permissions)` tuples."""
 
     def __init__(self, users: list[tuple[str, str, frozenset[str]]]) -> None:
         self._passwords = {name: password for name, password, _ in users}
@@ -24,7 +24,7 @@ class CredentialStore:
 
     @classmethod
     def load(cls, path: str) -> CredentialStore:
-        """Read a file: a list of ``{"username":..., "password":..., "perms":[...]}``."""
+        """Load a JSON list of `{"username": ..., "password": ..., "perms": [...]}` objects."""
         with open(path, encoding="utf-8") as file:
             try:
                 entries = json.load(file)
@@ -41,7 +41,7 @@ class CredentialStore:
         return cls(users)
 
     def allow(self, authorization: str, *permissions: str) -> bool:
-        """Whether the Authorization header gives every one of ``permissions``."""
+        """Return whether the Authorization header grants all of `permissions`."""
         missing = [p for p in permissions if not {p, _ALL} & self._public]
         if not missing:
             return True
@@ -58,7 +58,7 @@ class CredentialStore:
 def _text(entry: dict[str, object], name: str) -> str:
     value = entry.get(name, "")
     if not isinstance(value, str):
-        # Neither None nor a number may become a password by its spelling.
+        # Do not coerce with str(), which would turn null into the password "None".
         raise TypeError(f"{name} is not a string")
     return value
 

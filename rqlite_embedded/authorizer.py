@@ -1,14 +1,15 @@
-"""What SQLite may do for a client: its own authorizer asks here, however a statement is spelled.
+"""The SQLite authorizer policy for client statements.
 
-Refused is what reaches beyond this database, what outlives its request in the connection that all
-clients share, and what would take the database's safety away.
+It denies operations that reach outside the database, leave state on the connection that clients
+share, or endanger the data. See https://sqlite.org/c3ref/set_authorizer.html.
 """
 
 from __future__ import annotations
 
 import apsw
 
-# PRAGMAs whose argument is a question, changes what is stored, or is meant for the whole server.
+# PRAGMAs that may take an argument. They query an object, change stored data, or are intended to
+# apply to the whole server.
 _WITH_ARGUMENT = frozenset(
     (
         *("foreign_key_check", "foreign_key_list", "index_info", "index_list", "index_xinfo"),
@@ -19,7 +20,7 @@ _WITH_ARGUMENT = frozenset(
     )
 )
 ALWAYS_ALLOWED = frozenset((apsw.SQLITE_READ, apsw.SQLITE_SELECT, apsw.SQLITE_UPDATE))
-UNSAFE_FUNCTION = "fts3_tokenizer"  # it takes an address in memory, which SQLite then calls
+UNSAFE_FUNCTION = "fts3_tokenizer"  # accepts a raw pointer that SQLite then calls
 _REFUSED_ALONE = frozenset(("wal_checkpoint",))
 _CREATE_RELATION = (
     *(apsw.SQLITE_CREATE_TABLE, apsw.SQLITE_CREATE_VIEW, apsw.SQLITE_CREATE_VTABLE),
@@ -36,10 +37,10 @@ def is_allowed(
     running: bool,
     trigger: str,
 ) -> bool:
-    """Return whether a client's statement may do this; the arguments are those of SQLite.
+    """Return whether to allow an operation. The positional arguments come from SQLite.
 
-    ``running`` tells what a statement does by itself, such as VACUUM, from what a client has written.
-    ``trigger`` is the name of the last trigger that a statement has begun to create.
+    `running` is true for operations that a statement such as VACUUM performs internally while it
+    executes. `trigger` is the name in the most recent CREATE TRIGGER.
     """
     if operation == apsw.SQLITE_PRAGMA:
         name = (first or "").lower()
@@ -50,8 +51,9 @@ def is_allowed(
         return second != UNSAFE_FUNCTION
     if database != "temp":
         return True
-    # A TEMP table would hide the real one from all other clients. The driver's triggers end with their request.
-    # Only its INSERT into the schema shows that `CREATE TRIGGER temp.name` is temporary.
+    # A TEMP table would shadow the real table for all clients. The driver's TEMP triggers are
+    # allowed because they last for only one request. `CREATE TRIGGER temp.name` can be recognized
+    # as temporary only by its INSERT into the temp schema.
     if operation == apsw.SQLITE_INSERT:
         return trigger.startswith("_pyrqlite_")
     return operation not in _CREATE_RELATION

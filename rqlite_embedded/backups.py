@@ -1,4 +1,4 @@
-"""Copies of the whole database, out and in."""
+"""Back up and restore the whole database."""
 
 from __future__ import annotations
 
@@ -25,16 +25,16 @@ _HEX_TEXT = "iif({0} GLOB '*[^ -~]*', 'CAST(X''' || hex({0}) || ''' AS TEXT)', q
 
 
 class InvalidDatabase(ValueError):
-    """The bytes are not a sound SQLite database."""
+    """The uploaded data is not a valid SQLite database."""
 
 
 def looks_like_sqlite(data: bytes) -> bool:
-    """Whether the bytes begin as an SQLite file does."""
+    """Return whether `data` starts with the SQLite file signature."""
     return len(data) > len(_MAGIC) and data.startswith(_MAGIC)
 
 
 def compress(chunks: Chunks) -> Chunks:
-    """``chunks`` in gzip's format."""
+    """Compress a stream of chunks with gzip."""
     packer = zlib.compressobj(1, wbits=31)
     with closing(chunks):
         yield from filter(None, map(packer.compress, chunks))
@@ -42,7 +42,10 @@ def compress(chunks: Chunks) -> Chunks:
 
 
 def make(database: EmbeddedDatabase, form: str, *, vacuum: bool, tables: list[str]) -> Chunks:
-    """A consistent copy: ``form`` is binary (in WAL mode), delete (not in WAL mode) or sql."""
+    """Stream a consistent backup.
+
+    `form` is "binary" (a WAL mode file), "delete" (a rollback journal mode file) or "sql" (a dump).
+    """
     with database.reader() as session:
         if form == "sql":
             yield from _gathered(dump(session, tables))
@@ -59,7 +62,7 @@ def make(database: EmbeddedDatabase, form: str, *, vacuum: bool, tables: list[st
 
 
 def _gathered(lines: Iterable[str]) -> Iterator[bytes]:
-    """Lines as pieces of some size."""
+    """Encode lines as UTF-8 and group them into chunks of about `_CHUNK_SIZE` bytes."""
     chunk = bytearray()
     for line in lines:
         chunk += line.encode("utf-8")
@@ -70,7 +73,7 @@ def _gathered(lines: Iterable[str]) -> Iterator[bytes]:
 
 
 def replace(database: EmbeddedDatabase, data: Iterable[bytes], time_limit: float) -> None:
-    """Put the database in ``data`` in the place of the present one. Raises InvalidDatabase."""
+    """Replace the database with the SQLite file in `data`, or raise InvalidDatabase."""
     with tempfile.TemporaryDirectory(prefix="rqlite-") as folder:
         path = os.path.join(folder, "loaded.sqlite")
         with open(path, "wb") as file:
@@ -78,11 +81,11 @@ def replace(database: EmbeddedDatabase, data: Iterable[bytes], time_limit: float
             _set_mode(file, _DELETE)
         try:
             with closing(apsw.Connection(path)) as source:
-                database.libraries.load(source)  # an index or a CHECK may call their functions
+                database.libraries.load(source)  # indexes and CHECKs may use extension functions
                 end = monotonic() + time_limit
                 source.set_progress_handler(lambda: monotonic() > end, 1000)
                 for (problem,) in source.execute("PRAGMA quick_check").fetchall():
-                    # An FTS4 index may lag behind the table that has its content.
+                    # An FTS4 index may legitimately lag behind its external content table.
                     if not str(problem).startswith(("ok", "malformed inverted index for FTS4")):
                         raise InvalidDatabase(f"invalid SQLite data: {problem}")
                 database.writer.exclusively(lambda session: _copy(source, session))
@@ -95,7 +98,7 @@ def replace(database: EmbeddedDatabase, data: Iterable[bytes], time_limit: float
 
 
 def dump(session: SqliteSession, tables: list[str]) -> Iterator[str]:
-    """The database as SQL text, in parts; ``tables`` limits the tables, not indexes, triggers and views."""
+    """Yield an SQL dump in fragments. `tables` filters tables only, not other schema objects."""
     connection = session.connection
     yield "PRAGMA foreign_keys=OFF;\nBEGIN TRANSACTION;\n"
     connection.execute("BEGIN")
@@ -126,7 +129,7 @@ def _inserts(connection: apsw.Connection, table: str) -> Iterator[str]:
             if type(value) is str and len(value) < _CHUNK_SIZE:
                 line += value + ","
                 continue
-            # To copy a long value at a stretch would stop all other threads.
+            # Copying a large value in one operation would hold the GIL for too long.
             is_blob = type(value) is bytes
             yield line + "X'" if is_blob else line
             for start in range(0, len(value), _CHUNK_SIZE):
@@ -137,7 +140,10 @@ def _inserts(connection: apsw.Connection, table: str) -> Iterator[str]:
 
 
 def _literals(connection: apsw.Connection, table: str) -> Iterator[Any]:
-    """Yield rows as SQL, but BLOBs as bytes. After a text that is not UTF-8, only ASCII stays readable."""
+    """Yield rows of SQL literals, leaving BLOBs as bytes.
+
+    After the first invalid UTF-8 string, all strings except printable ASCII are hex-encoded.
+    """
     columns = [_quote(str(row[1])) for row in connection.execute(f"PRAGMA table_info({table})")]
     done = 0
     for form in ("quote({0})", _HEX_TEXT):
@@ -154,7 +160,7 @@ def _quote(name: str) -> str:
 
 
 def _vacuum(database: EmbeddedDatabase, path: str) -> None:
-    # Clients' sessions may not write files.
+    # Use a separate connection, because client sessions are not allowed to write files.
     with closing(apsw.Connection(database.path, flags=apsw.SQLITE_OPEN_READONLY)) as connection:
         connection.set_busy_timeout(5_000)
         database.libraries.load(connection)
@@ -169,7 +175,7 @@ def _copy_out(session: SqliteSession, path: str) -> None:
 
 
 def _set_mode(file: BinaryIO, mode: bytes) -> None:
-    """Write the journal mode into the header of a database file, and go to its start."""
+    """Write the journal mode into a database file's header, then rewind the file."""
     file.seek(_MODE_OFFSET)
     file.write(mode)
     file.seek(0)
@@ -179,10 +185,10 @@ def _copy(source: apsw.Connection, session: SqliteSession) -> None:
     target = session.connection
     size = target.pragma("page_size")
     if source.pragma("page_size") != size:
-        # A database in WAL mode keeps its page size for ever: the copy has to take it on.
+        # A WAL mode database cannot change its page size, so convert the source to match.
         source.execute(f"PRAGMA page_size={size}")
         source.execute("VACUUM")
-    target.authorizer = None  # this is no client's work, and a new connection follows
+    target.authorizer = None  # safe, because the connection is replaced after the restore
     with target.backup("main", source, "main") as copy:
         copy.step(-1)
     target.execute("PRAGMA journal_mode=WAL").fetchall()

@@ -1,4 +1,4 @@
-"""Request bodies: a JSON list of statements, with the API's conversions and error texts."""
+"""Parse JSON request bodies, matching rqlited's type conversions and error messages."""
 
 from __future__ import annotations
 
@@ -15,20 +15,20 @@ from .params import quote
 from .values import Value, replace_invalid_utf8
 
 _LONG = 1 << 16
-_WINDOWS = (1 << 10, 1 << 17)  # characters that are decoded at a stretch
+_WINDOWS = (1 << 10, 1 << 17)  # characters per decoder call, tried in order
 _START = re.compile(r"\[[ \t\n\r]*(?P<end>\])?")
 _NEXT = re.compile(r"[ \t\n\r]*+(?:,[ \t\n\r]*|(?P<end>\]))")
 _MARK = re.compile(r"[ \t\n\r]*+([]},:]?)[ \t\n\r]*")
 _NUMBERS = re.compile(r"([ \t\n\r]*+[0-9][0-9, \t\n\r]{0,65536})([],])")
 _FORM = re.compile(r"\[(?:v(?:,v)*+)?\]|\{(?:v:v(?:,v:v)*+)?\}")
 _SURROGATE = re.compile("[\ud800-\udfff]")
-_PARSING = threading.Lock()  # two long bodies at once take twice the memory, and no less time
+_PARSING = threading.Lock()  # parsing large bodies in parallel costs memory and saves no time
 _BYTES = frozenset(range(256))
 _MIN_INTEGER, _MAX_INTEGER = -(2**63), 2**63 - 1
 
 
 class BodyError(Exception):
-    """The body is refused; the text is the response's."""
+    """The request body is invalid. The message is sent to the client."""
 
 
 class TooLarge(BodyError):
@@ -40,9 +40,10 @@ class NoStatements(BodyError):
 
 
 class RequestStatement(NamedTuple):
-    """One SQL text and its arguments; ``names`` runs beside ``args``, empty for positional ones.
+    """An SQL string and its arguments.
 
-    ``binding_error`` is what is wrong with a name: the statement fails with it when it is run.
+    `names` parallels `args`, with "" for each positional argument. It may be empty if all are
+    positional. `binding_error` describes an invalid name and is reported when the statement runs.
     """
 
     sql: str
@@ -59,9 +60,9 @@ _DECODER = json.JSONDecoder(parse_constant=_refuse_constant)
 
 
 def parse_body(body: bytes, max_statements: float) -> list[RequestStatement]:
-    """Return the statements in ``body``; what follows the closing bracket is ignored.
+    """Return the statements in `body`, ignoring any data after the JSON list.
 
-    Raises BodyError.
+    Raises BodyError if the body is invalid.
     """
     text = replace_invalid_utf8(body).lstrip(" \t\n\r")
     has_surrogates = "\\ud" in text or "\\uD" in text
@@ -80,7 +81,7 @@ def parse_body(body: bytes, max_statements: float) -> list[RequestStatement]:
 
 
 def _items(text: str, limit: float) -> Iterator[Any]:
-    """Yield the items of a JSON list. Decode a long list item by item: the decoder stops all other threads."""
+    """Yield a JSON list's items. Decode long lists incrementally, as the decoder holds the GIL."""
     if len(text) < _LONG or not text.startswith("["):
         parsed, _ = _DECODER.raw_decode(text[:_LONG])
         if type(parsed) is not list:
@@ -97,7 +98,7 @@ def _items(text: str, limit: float) -> Iterator[Any]:
 
 
 def _item(text: str, start: int, limit: float) -> tuple[Any, int]:
-    """Return the JSON value at ``start``, and its end."""
+    """Decode the JSON value at `start`, and return it with its end offset."""
     if limit == inf or text.startswith('"', start):
         return _DECODER.raw_decode(text, start)
     for size in _WINDOWS:
@@ -108,7 +109,10 @@ def _item(text: str, start: int, limit: float) -> tuple[Any, int]:
 
 
 def _long_value(text: str, start: int, left: Iterator[float]) -> tuple[Any, int]:
-    """Decode value by value; a BLOB counts as one."""
+    """Decode a large JSON value incrementally, and return it with its end offset.
+
+    `left` counts down the number of values still allowed. A BLOB counts as one value.
+    """
     if next(left) < 0:
         raise TooLarge("too many arguments in one statement")
     if not text.startswith(("[", "{"), start):
@@ -177,7 +181,7 @@ def _float(value: float) -> float:
 
 
 def _text_or_blob(text: str) -> str | bytes:
-    """Return the bytes of a text that is a hexadecimal literal, such as x'00ff'."""
+    """Decode a hexadecimal literal such as x'00ff' to bytes. Return other strings unchanged."""
     literal = text.strip()
     if len(literal) > 2 and literal[:2] in ("x'", "X'") and literal.endswith("'"):
         digits = literal[2:-1]
@@ -188,7 +192,7 @@ def _text_or_blob(text: str) -> str | bytes:
 
 
 def _clean(value: Any) -> Any:
-    """Replace the lone surrogates in all texts."""
+    """Recursively replace lone surrogates in strings with U+FFFD."""
     if type(value) is list:
         return [_clean(element) for element in value]
     if type(value) is dict:

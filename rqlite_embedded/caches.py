@@ -1,6 +1,7 @@
-"""Cache plans and compiled statements, within about 5 MB for all databases of the process together.
+"""Caches for statement metadata and compiled statements, limited to about 5 MB per process.
 
-A full cache is emptied. That needs no lock and no bookkeeping on a hit, and recurring statements soon return.
+A full cache is simply cleared. This avoids locking and bookkeeping on hits, and frequently used
+statements are soon cached again.
 """
 
 from __future__ import annotations
@@ -15,17 +16,20 @@ from .plans import StatementInfo
 
 MAX_STATEMENTS = 64  # per connection
 _MAX_SQL_LENGTH = 8192  # characters; longer strings are rarely sent twice
-_MAX_VALUE_LENGTH = 1024  # of all parameters together
+_MAX_VALUE_LENGTH = 1024  # the combined length of all parameters
 _MAX_PLAN_BYTES = 1_500_000
 _MAX_COMPILED_BYTES = 3_000_000
 _MAX_CONNECTION_BYTES = 750_000
 _PLAN_BYTES, _PARAMETER_BYTES = 400, 64  # estimates, without the SQL
 
-_compiled_bytes: dict[int, int] = {}  # by the id of a StatementBudget
+_compiled_bytes: dict[int, int] = {}  # keyed by id(StatementBudget)
 
 
 class PlanCache:
-    """Plans by their SQL. A plan is valid for any schema, but does not prove that the SQL compiles there."""
+    """Caches `StatementInfo` by SQL string.
+
+    Entries are independent of the schema, so a hit does not prove that the SQL still compiles.
+    """
 
     def __init__(self) -> None:
         self._plans: dict[Hashable, StatementInfo] = {}
@@ -50,7 +54,8 @@ PLANS = PlanCache()
 class StatementBudget:
     """One connection's share of the memory for compiled statements.
 
-    APSW limits only their number, but views and triggers can make a short statement arbitrarily large.
+    APSW limits only the number of cached statements, but views and triggers can make a short
+    statement compile to an arbitrarily large program.
     """
 
     def __init__(self, connection: apsw.Connection) -> None:
@@ -73,12 +78,13 @@ class StatementBudget:
         room = max(0, min(_MAX_CONNECTION_BYTES, _MAX_COMPILED_BYTES - others))
         used = max(0, self._measure() - self._fixed_bytes)
         if used > room:
-            # APSW cannot clear its cache. It is a ring, in which each execution overwrites the next entry.
+            # APSW cannot clear its cache. The cache is a ring buffer, so overwrite every entry.
             for _ in range(MAX_STATEMENTS):
                 self._connection.execute("SELECT 1 WHERE 0")
             used, self._fixed_bytes = 0, self._measure()
         _compiled_bytes[id(self)] = used
-        self._has_room = room > _MAX_CONNECTION_BYTES // 10  # with less, each request would evict
+        # With less room, every request would trigger an eviction.
+        self._has_room = room > _MAX_CONNECTION_BYTES // 10
 
     def _measure(self) -> int:
         return self._connection.status(apsw.SQLITE_DBSTATUS_STMT_USED)[0]

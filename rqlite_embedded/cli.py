@@ -1,4 +1,4 @@
-"""The command line: ``python -m rqlite_embedded [flags] DATA_DIR``, flags named as rqlited's."""
+"""The `python -m rqlite_embedded [flags] DATA_DIR` command. Flag names follow rqlited."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from .queued import Settings
 from .server import TLS, EmbeddedServer, Options
 
 _DEFAULTS = Options()
-_HEAP = 96 << 20  # bytes that SQLite may take
+_HEAP = 96 << 20  # SQLite's heap limit, in bytes
 _MMAP_THRESHOLD, _ARENA_MAX = -3, -8  # from malloc.h
 
 
@@ -28,17 +28,17 @@ def main(words: list[str] | None = None) -> int:
     """Serve until SIGTERM or SIGINT (Ctrl+C); return the exit status."""
     path, options = parse(sys.argv[1:] if words is None else words)
     stop = threading.Event()
-    if words is None:  # this is the program, not a call from another one
+    if words is None:  # running as the main program, so process-wide settings are safe
         _tune_process()
     try:
         with ExitStack() as stack:
-            for number in (signal.SIGTERM, signal.SIGINT):  # before the port answers
+            for number in (signal.SIGTERM, signal.SIGINT):  # install handlers before listening
                 stack.callback(signal.signal, number, signal.signal(number, lambda *_: stop.set()))
             server = stack.enter_context(EmbeddedServer(path, options))
             blocks = sys.getallocatedblocks()
             address = options.advertised or server.url
             print(f"rqlite_embedded serves {path} at {address}", file=sys.stderr)
-            while not stop.wait(1.0):  # Windows delivers no signal to a wait without an end
+            while not stop.wait(1.0):  # on Windows, signals cannot interrupt an untimed wait
                 if sys.getallocatedblocks() < blocks + 50_000:
                     gc.collect()
     except (DatabaseInUse, CredentialsError, ExtensionError, OSError, apsw.Error) as exc:
@@ -48,25 +48,25 @@ def main(words: list[str] | None = None) -> int:
 
 
 def _tune_process() -> None:
-    # A thread that computes in Python lets the others wait for this long.
+    # Limit how long a CPU-bound thread can hold the GIL.
     sys.setswitchinterval(0.0002)
-    # A long statement waits for Python's lock now and then: its holder needs the processor more.
+    # Make long statements acquire the GIL periodically, which yields the CPU to the GIL's holder.
     apsw.connection_hooks.append(lambda new: new.set_progress_handler(bool, 50_000, id="pause"))
-    # A full collection stops all threads. So `main` collects while there are few objects.
+    # A full collection pauses all threads, so `main` runs it when few objects are allocated.
     gc.freeze()
     gc.set_threshold(700, 10, 1000)
     # A single row could hold thousands of long values.
     apsw.hard_heap_limit(_HEAP)
-    # Otherwise glibc keeps the memory of long values; other systems do not have this function.
+    # Make glibc return large allocations to the OS. Other C libraries may lack mallopt().
     with suppress(AttributeError, OSError, TypeError):
         ctypes.CDLL(None).mallopt(_MMAP_THRESHOLD, 1 << 18)
         ctypes.CDLL(None).mallopt(_ARENA_MAX, 1)
 
 
 def parse(words: list[str]) -> tuple[str, Options]:
-    """Return what to serve, and how. Exits with a message if the words are refused."""
+    """Parse the arguments into a data path and options, or exit with a usage error."""
     parser = _parser()
-    # The command lines of rqlited often have -fk=true.
+    # Accept Go-style boolean flags such as -fk=true.
     words = [word.removesuffix("=true") for word in words if not word.endswith("=false")]
     flags = parser.parse_args(words)
     if bool(flags.http_cert) != bool(flags.http_key):
@@ -138,7 +138,7 @@ def _parser() -> ArgumentParser:
 
 
 def address(text: str) -> tuple[str, int]:
-    """Return host and port of HOST:PORT. Raises ValueError."""
+    """Parse HOST:PORT, or raise ValueError."""
     host, colon, port = text.rpartition(":")
     if not colon or int(port) not in range(65536):
         raise ValueError(text)
@@ -146,7 +146,7 @@ def address(text: str) -> tuple[str, int]:
 
 
 def positive(text: str) -> int:
-    """Return a number of at least 1. Raises ValueError."""
+    """Parse a positive integer, or raise ValueError."""
     if (number := int(text)) < 1:
         raise ValueError(text)
     return number

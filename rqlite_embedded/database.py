@@ -1,4 +1,4 @@
-"""A database as the API sees it: one writer, many readers, a log index, and the files."""
+"""Manage a database's files, its writer, its reader pool and its emulated Raft log index."""
 
 from __future__ import annotations
 
@@ -31,15 +31,17 @@ _SYNTAX = re.compile(r"syntax error|incomplete input|unrecognized token")
 _IDLE_READERS = 16
 _INDEX_STEP = 10_000
 _FIRST_INDEX = 2
-_INDEX_SIZE = 32  # bytes in the lock file; the address follows
-_OPEN_TIMEOUT = 30.0  # seconds for another process to open the database
+_INDEX_SIZE = 32  # bytes reserved for the index in the lock file; the address follows
+_OPEN_TIMEOUT = 30.0  # seconds to wait while another process opens the database
 
 
 class DatabaseInUse(RuntimeError):
-    """Another server or handler has this database open.
+    """Another server or handler already has this database open.
 
-    It answers at ``url``. If it shares the file with other processes, they need ``password``, for the user
-    ``process``.
+    Attributes:
+        url: The address of the server that owns the database, or "" if it is unknown.
+        password: The password for the user `process` if the owner shares the database with
+            other processes, or "" otherwise.
     """
 
     def __init__(self, path: str, url: str = "", password: str = "") -> None:
@@ -51,7 +53,7 @@ class DatabaseInUse(RuntimeError):
 
 
 class EmbeddedDatabase:
-    """Opens ``path``, an SQLite file, or a temporary one when it is None."""
+    """An open SQLite database at `path`, or a temporary database if `path` is None."""
 
     def __init__(
         self,
@@ -72,10 +74,10 @@ class EmbeddedDatabase:
         is_durable = path is not None
         if path is None:
             folder = tempfile.mkdtemp(prefix="rqlite-")
-            # Also at the end of the process, for those who never close.
+            # The finalizer also runs at exit, in case the database is never closed.
             self._remove_files = weakref.finalize(self, remove_folder, folder, os.getpid())
             path = os.path.join(folder, "db.sqlite")
-        self.path = os.path.realpath(path)  # two names of a file must not have two locks
+        self.path = os.path.realpath(path)  # resolve symlinks, so the file has only one lock
         self._state = StateFile(self.path + "-lock", is_durable=is_durable)
         self.next_index = self._state.next_index
         self._lock = threading.Lock()
@@ -95,30 +97,31 @@ class EmbeddedDatabase:
 
     @property
     def index(self) -> int:
-        """The index of the last entry in the log."""
+        """The index of the last entry in the emulated Raft log."""
         return self._state.index
 
     def announce(self, url: str, password: str = "") -> None:
-        """Tell the processes that want to open the database who answers for it: see DatabaseInUse."""
+        """Publish this server's address in the lock file. See `DatabaseInUse`."""
         self._state.write_address(f"{url} {password}")
 
     def leave_to_parent(self) -> None:
-        """Let go of the lock in a forked process, which must not use the database itself."""
+        """Close the inherited lock file in a forked child, which must not use the database."""
         self._state.abandon()
 
     @contextmanager
     def reader(self) -> Iterator[SqliteSession]:
-        """A read-only session for this thread alone."""
+        """Borrow a read-only session from the pool."""
         with self._lock:
             session = self._idle.pop() if self._idle else None
         if session is None:
             epoch = self._epoch
             session = self._open_reader()
             session.epoch = epoch
-        # The version reveals DDL by other programs that have the file open.
+        # schema_version detects DDL from other applications that have the file open.
         schema = self._schema_token, session.connection.execute("PRAGMA schema_version").get
         if session.schema_seen != schema:
-            # SQLite notices a new schema at the first step, after names and types were asked for.
+            # Reload now. SQLite would otherwise notice the change only at the first step, after
+            # column names and types have been read.
             _look_at_schema(session.connection)
             session.schema_seen = schema
             session.generation += 1
@@ -128,7 +131,7 @@ class EmbeddedDatabase:
             self._put_back(session)
 
     def _put_back(self, session: SqliteSession) -> None:
-        # A BEGIN that its client never ends would show old data to all who come after.
+        # A transaction left open by one client would show stale data to later clients.
         session.roll_back()
         session.trim_cache()
         with self._lock:
@@ -140,7 +143,7 @@ class EmbeddedDatabase:
         session.close()
 
     def stop_late(self) -> None:
-        """Interrupt all statements that run for too long, or whose clients are gone."""
+        """Interrupt statements that have timed out or whose clients have disconnected."""
         for session in self._sessions.copy():
             try:
                 session.stop_if_late()
@@ -148,7 +151,7 @@ class EmbeddedDatabase:
                 self._sessions.discard(session)
 
     def reopen(self) -> None:
-        """Start again with fresh connections: whatever clients have set in the old ones is gone."""
+        """Replace all connections, discarding any settings that clients changed."""
         self._close_readers()
         self.writer.reopen()
         self._keep_in_wal_mode()
@@ -161,7 +164,7 @@ class EmbeddedDatabase:
             session.close()
 
     def is_read(self, sql: str, *, explains: bool) -> bool:
-        """Whether readers can run the text; ``explains``: EXPLAIN of a write counts as a read."""
+        """Return whether `sql` is read-only. If `explains` is true, any EXPLAIN counts."""
         if explains and is_explain(sql):
             return True
         plan = PLANS.get(sql)
@@ -180,7 +183,7 @@ class EmbeddedDatabase:
         return plan.readonly
 
     def syntax_error(self, sql: str) -> str:
-        """What is wrong with the text, apart from names that the schema lacks; empty: nothing."""
+        """Return the syntax error in `sql`, or "" if there is none. Unknown names are ignored."""
         try:
             with self.reader() as session:
                 session.plan(sql)
@@ -189,20 +192,20 @@ class EmbeddedDatabase:
         return ""
 
     def schema_changed(self) -> None:
-        """Readers look at the schema again before they prepare anything."""
+        """Make readers reload the schema before their next statement."""
         self._schema_token = object()
 
     def checkpoint(self, call: StatementBatch) -> bool:
-        """Move the write-ahead log into the database file; whether anything came since the last.
+        """Checkpoint the WAL, and return whether the log index grew since the last checkpoint.
 
-        Raises CallError if the writer stays busy.
+        Raises BatchError if the writer stays busy past the time limit of `call`.
         """
         self.writer.exclusively(lambda session: session.connection.wal_checkpoint(), call)
         before, self._checkpointed = self._checkpointed, self.index
         return before != self._checkpointed
 
     def close(self, timeout: float = -1) -> None:
-        """Finish the write that runs, for at most ``timeout`` seconds, and close everything."""
+        """Close the database, waiting up to `timeout` seconds (-1: no limit) for a write."""
         if self._closed:
             return
         self._closed = True
@@ -229,14 +232,14 @@ class EmbeddedDatabase:
         )
         connection.set_busy_timeout(5_000)
         connection.execute("PRAGMA query_only=ON")
-        connection.execute("PRAGMA synchronous=OFF")  # what clients expect to see
+        connection.execute("PRAGMA synchronous=OFF")  # match the value that rqlited reports
         return self._session(connection)
 
     def _session(self, connection: apsw.Connection) -> SqliteSession:
         _configure(connection, self.fk, self.extensions)
         self.libraries.load(connection)
         if self._size_limit != inf:
-            # A value is copied several times on its way.
+            # Leave room for the copies made while a value is encoded.
             connection.limit(apsw.SQLITE_LIMIT_LENGTH, int(self._size_limit / 4))
         session = SqliteSession(connection, self._size_limit)
         self._sessions.add(session)
@@ -244,15 +247,15 @@ class EmbeddedDatabase:
 
 
 class StateFile:
-    """A locked file beside the database: it keeps others out and the log index growing.
+    """A lock file that grants exclusive use of the database and stores the log index.
 
-    The index is written ahead in steps, so that it never falls back, not even after a crash.
+    Indexes are reserved in blocks before use, so the index never decreases, even after a crash.
     """
 
     def __init__(self, path: str, *, is_durable: bool = True) -> None:
         self._is_durable = is_durable
         self._lock = threading.Lock()
-        # It will hold a password.
+        # Only the owner may read the file, because it will contain a password.
         self._file = os.open(path, os.O_RDWR | os.O_CREAT | getattr(os, "O_BINARY", 0), 0o600)
         end = monotonic() + _OPEN_TIMEOUT
         while not lock_descriptor(self._file, blocking=False):
@@ -261,24 +264,24 @@ class StateFile:
             if url or monotonic() > end:
                 os.close(self._file)
                 raise DatabaseInUse(path.removesuffix("-lock"), url, password)
-            sleep(0.005)  # that process is opening or closing the database
+            sleep(0.005)  # the lock holder is still opening or closing the database
         self.write_address("")
         os.lseek(self._file, 0, os.SEEK_SET)
         text = os.read(self._file, _INDEX_SIZE).strip()
         self.index = self._reserved = int(text) if text.isdigit() else _FIRST_INDEX
 
     def write_address(self, address: str) -> None:
-        """Note who answers for the database; empty: nobody does yet."""
+        """Store the serving process's address, or "" if the database is not being served."""
         os.ftruncate(self._file, _INDEX_SIZE)
         os.lseek(self._file, _INDEX_SIZE, os.SEEK_SET)
         os.write(self._file, address.encode())
 
     def abandon(self) -> None:
-        """Close the file without a word; the lock stays with the process that this was forked from."""
+        """Close the file in a forked child without writing to it. The parent keeps the lock."""
         os.close(self._file)
 
     def next_index(self) -> int:
-        """Count one more entry."""
+        """Increment the log index and return it."""
         with self._lock:
             self.index += 1
             if self.index > self._reserved:
@@ -286,11 +289,11 @@ class StateFile:
             return self.index
 
     def close(self) -> None:
-        """Write the exact index and let go of the lock."""
+        """Store the current index and release the lock."""
         with self._lock:
             self.write_address("")
             self._reserve(self.index)
-            # Whoever comes too late must not write into another file that gets the same number.
+            # Invalidate the descriptor, so a late write cannot reach a file that reuses it.
             file, self._file = self._file, -1
         os.close(file)
 
@@ -306,16 +309,16 @@ def _configure(connection: apsw.Connection, fk: bool, extensions: bool) -> None:
     connection.execute(f"PRAGMA foreign_keys={'ON' if fk else 'OFF'}")
     _look_at_schema(connection)
     if extensions:
-        from .extensions import add_functions  # slow to import, and rarely wanted
+        from .extensions import add_functions  # slow to import and rarely needed
 
         add_functions(connection)
     else:
         hide_functions(connection)
-    # As in the server's build, a word in double quotes may be a string.
+    # Accept double-quoted string literals, as rqlited's SQLite build does.
     for option in (apsw.SQLITE_DBCONFIG_DQS_DML, apsw.SQLITE_DBCONFIG_DQS_DDL):
         connection.config(option, 1)
 
 
 def _look_at_schema(connection: apsw.Connection) -> None:
-    """Read what there is now; this also takes part in the write-ahead log from here on."""
+    """Load the current schema. As a side effect, the connection opens the write-ahead log."""
     connection.execute("SELECT 1 FROM sqlite_schema LIMIT 0")

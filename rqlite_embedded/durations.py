@@ -1,4 +1,4 @@
-"""Durations in Go's notation, which is the API's: ``300ms``, ``1.5s``, ``1h2m``."""
+"""Parse and format the Go-style durations that rqlite uses: `300ms`, `1.5s`, `1h2m`."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _MAX_NANOSECONDS = 2**63 - 1
 
 
 def parse_duration(text: str) -> float:
-    """Seconds in ``text``. Raises ValueError where Go's parser refuses it."""
+    """Convert a Go-style duration to seconds, or raise ValueError if it is invalid."""
     sign = -1 if text.startswith("-") else 1
     digits = text[1:] if text[:1] in ("-", "+") else text
     if digits == "0":
@@ -42,7 +42,7 @@ def parse_duration(text: str) -> float:
 
 
 def format_duration(seconds: float) -> str:
-    """``seconds`` the way Go prints a duration: ``926µs``, ``50ms``, ``1h2m0.5s``."""
+    """Format `seconds` as a Go-style duration, such as `926µs`, `50ms` or `1h2m0.5s`."""
     nanoseconds = round(seconds * 1e9)
     sign, nanoseconds = ("-" if nanoseconds < 0 else ""), abs(nanoseconds)
     if nanoseconds == 0:

@@ -1,4 +1,4 @@
-"""What goes in and out of the API, apart from any transport."""
+"""Transport-independent request and response types."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ _CHUNK_SIZE = 1 << 16
 
 @dataclass
 class ServerRequest:
-    """A request whose query string is valid. Names in ``headers`` are in lower case.
+    """A request with a validated query string and lowercase header names.
 
-    ``upload`` holds the body where it is large, and what ``body`` holds comes before it.
-    ``is_gone`` tells whether the client still waits for the answer. A thread of the HTTP server asks it,
-    unless the request ``is_direct``: a call in this process.
+    A large body starts in `body` and continues in the file `upload`. `is_gone` returns True once
+    the client has stopped waiting. An HTTP server thread polls it, except for in-process requests
+    (`is_direct`), where SQLite's progress handler does.
     """
 
     method: str
@@ -33,34 +33,34 @@ class ServerRequest:
     is_direct: bool = False
 
     def peek(self, count: int) -> bytes:
-        """Return the first bytes of the body, which stay there; fewer if it ends before."""
+        """Return up to `count` bytes from the start of the body without consuming them."""
         if self.upload is not None:
             self.body += self.upload.read(max(0, count - len(self.body)))
         return self.body[:count]
 
     def chunks(self) -> Iterator[bytes]:
-        """Yield the body, once."""
+        """Yield the body in chunks. The body can be read only once."""
         if self.body:
             yield self.body
         if self.upload is not None:
             yield from iter(lambda: self.upload.read(_CHUNK_SIZE), b"")  # type: ignore[union-attr]
 
     def close(self) -> None:
-        """Remove the file of a large body."""
+        """Close the temporary file that holds a large body, if any."""
         if self.upload is not None:
             self.upload.close()
 
     @property
     def is_text(self) -> bool:
-        """Whether the body is declared to be plain text."""
+        """Whether the Content-Type is text/plain."""
         return self.headers.get("content-type", "").startswith("text/plain")
 
 
 @dataclass
 class ServerResponse:
-    """A response without the headers that all responses share.
+    """A response, excluding the headers common to all responses.
 
-    ``chunks`` are a large body, in the place of ``body``.
+    A large response sets `chunks`, which is streamed instead of `body`.
     """
 
     status: int = 200
@@ -70,7 +70,7 @@ class ServerResponse:
     chunks: Chunks | None = None
 
 
-# a function waits for a write that is submitted
+# Either a response, or a function that waits for a submitted write and returns its response.
 PendingResponse = ServerResponse | Callable[[], ServerResponse]
 
 
@@ -80,7 +80,7 @@ def complete(pending_response: PendingResponse) -> ServerResponse:
 
 
 def error(status: int, message: str) -> ServerResponse:
-    """Return an error as plain text."""
+    """Return a plain-text error response."""
     return ServerResponse(
         status, TEXT, f"{message}\n".encode(), {"X-Content-Type-Options": "nosniff"}
     )

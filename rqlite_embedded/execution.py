@@ -1,4 +1,4 @@
-"""Lists of statements: what stops them, what undoes them, what each one reports."""
+"""Run statement batches with rqlited's transaction, timeout and error semantics."""
 
 from __future__ import annotations
 
@@ -17,12 +17,12 @@ _NOT_A_QUERY = "attempt to change database via query operation"
 
 
 class BatchError(Exception):
-    """The whole call failed; the text is the response's top-level error."""
+    """The whole batch failed. The message becomes the response's top-level error."""
 
 
 @dataclass
 class StatementBatch:
-    """A list of statements and how to run it. ``db_timeout`` is in seconds, 0 for none."""
+    """Statements and their execution options. `db_timeout` is in seconds, and 0 disables it."""
 
     statements: list[RequestStatement]
     transaction: bool = False
@@ -37,13 +37,13 @@ class StatementBatch:
     is_direct: bool = False
 
     def check(self) -> None:
-        """Raises BatchError for statements that no call may contain."""
+        """Raise BatchError if the batch contains a disallowed PRAGMA."""
         for statement in self.statements:
             if is_disallowed(statement.sql):
                 raise BatchError("disallowed pragma")
 
     def start_clock(self, session: SqliteSession) -> None:
-        """Let the time run from now on. Raises BatchError if it is over at once."""
+        """Start the batch's time limit on `session`. Raises BatchError if already expired."""
         seconds = self.db_timeout or inf
         session.shape = self.shape
         exact = seconds != inf or (self.is_direct and self.is_gone is not None)
@@ -55,7 +55,7 @@ class StatementBatch:
 
 
 class TransactionSql(NamedTuple):
-    """The statements that begin, keep and undo the transaction around a list."""
+    """The SQL that begins, commits and rolls back a batch's transaction."""
 
     begin: str
     commit: str
@@ -70,7 +70,7 @@ Runner = Callable[[SqliteSession, StatementBatch, TransactionSql], "list[Result]
 
 
 def run_queries(session: SqliteSession, call: StatementBatch) -> list[Result]:
-    """Run a list of reads: no error stops it. Raises BatchError."""
+    """Run a batch of reads, continuing after statement errors. May raise BatchError."""
     call.start_clock(session)
     if call.transaction:
         _control(session, ALONE.begin)
@@ -87,17 +87,20 @@ def run_queries(session: SqliteSession, call: StatementBatch) -> list[Result]:
 def run_executes(
     session: SqliteSession, call: StatementBatch, bracket: TransactionSql
 ) -> list[Result]:
-    """Run a list of writes: in a transaction any error ends and undoes it. Raises BatchError."""
+    """Run a batch of writes.
+
+    In a transaction, any error stops the batch and rolls it back. May raise BatchError.
+    """
     return _run_list(session, call, bracket, "execute")
 
 
 def run_mixed(
     session: SqliteSession, call: StatementBatch, bracket: TransactionSql
 ) -> list[Result]:
-    """Run a list of reads and writes.
+    """Run a batch of reads and writes.
 
-    In a transaction an error of running ends and undoes it, one of preparation does not.
-    Raises BatchError.
+    In a transaction, a runtime error stops the batch and rolls it back, but a statement that fails
+    to prepare does not. May raise BatchError.
     """
     return _run_list(session, call, bracket, "either")
 
@@ -113,14 +116,15 @@ def _run_list(
         if not statement.sql:
             continue
         if bracket is NESTED and not session.in_transaction:
-            return results  # the writer runs the list again: the rest would be applied twice
+            # The writer will rerun the batch, so continuing would apply the rest twice.
+            return results
         try:
             results.append(_run(session, statement, call, mode))
         except PrepareError as exc:
             results.append(ErrorResult(str(exc)))
             continue
         if _has_failed(results[-1]) and (call.transaction or call.roll_back_on_error):
-            session.limit()  # nothing may interrupt this
+            session.limit()  # clear the time limit so the rollback cannot be interrupted
             for sql in bracket.undo if session.in_transaction else ():
                 session.control(sql)
             return results

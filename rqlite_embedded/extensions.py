@@ -1,5 +1,6 @@
-"""Functions that a rqlited has once it loads extensions with them (``-extensions-path``): regular expressions
-and hashes, under the names that sqlean gives them. SQLite's own mathematical functions come beside them.
+"""Python implementations of sqlean's REGEXP and hash functions.
+
+They emulate an rqlited that has loaded those extensions with `-extensions-path`.
 """
 
 from __future__ import annotations
@@ -15,30 +16,31 @@ import apsw
 import regex
 
 _HASHES = ("md5", "sha1", "sha224", "sha256", "sha384", "sha512")
-_REGEXP_TIMEOUT = 5.0  # seconds; some patterns take for ever
-_MAX_PATTERN_ITEMS = 50_000  # items of a compiled pattern, some 250 bytes each
-_MAX_PATTERN_LENGTH = 500  # characters; preparing a search takes cubic time, and stops all threads
+_REGEXP_TIMEOUT = 5.0  # seconds; guards against catastrophic backtracking
+_MAX_PATTERN_ITEMS = 50_000  # a compiled pattern uses about 250 bytes per item
+_MAX_PATTERN_LENGTH = 500  # characters; preparing a search takes cubic time and holds the GIL
 _TOKEN = re.compile(
     r"\\.|\[\^?\]?(?:\\.|[^]\\])*+\]?|\{(?=[0-9,])([0-9]*+),?[0-9]*+\}|.", re.DOTALL
 )
-# Comments, flags and sets in sets can hide what is repeated.
+# Comments, flags and nested sets make it hard to tell what a quantifier applies to.
 _OTHER_SYNTAX = re.compile(r"\(\?[\w-]*[xV#]|\(\?[\w-]*\)[{+]|\[:")
 
 
 def add_functions(connection: apsw.Connection) -> None:
-    """Give them to a connection; they are deterministic, so that indexes and checks may use them."""
+    """Register the functions as deterministic, so indexes and CHECK constraints can use them."""
     connection.create_scalar_function("regexp", partial(_regexp, connection), 2, deterministic=True)
     for name in _HASHES:
         connection.create_scalar_function(f"crypto_{name}", _hash(name), 1, deterministic=True)
 
 
 def _regexp(connection: apsw.Connection, *arguments: Any) -> bool | None:
-    """``value REGEXP pattern``, by Python's rules; unlike ``re``, others can work meanwhile."""
+    """Evaluate `value REGEXP pattern`. Uses `regex` because, unlike `re`, it releases the GIL."""
     pattern, value = arguments
     if pattern is None or value is None:
         return None
     compiled = _compile(str(pattern))
-    for share in (64, 16, 4, 1):  # a search cannot be interrupted, only begun again
+    # A search cannot be interrupted, so restart it with increasing timeouts.
+    for share in (64, 16, 4, 1):
         with suppress(TimeoutError):
             return compiled.search(str(value), timeout=_REGEXP_TIMEOUT / share) is not None
         if connection.is_interrupted:
@@ -57,7 +59,7 @@ def _compile(pattern: str) -> Any:
 
 
 def _size(pattern: str) -> int:
-    """Estimate the compiled size. The compiler writes out all repeats, and stops all threads meanwhile."""
+    """Estimate a pattern's compiled size. The compiler unrolls repeats while holding the GIL."""
     if _OTHER_SYNTAX.search(pattern):  # assume that all repeats are nested
         digits = sum(map(str.isdigit, pattern.partition("{")[2]))
         return int(len(pattern) * 10**digits) << min(pattern.count("+"), pattern.count(")"))

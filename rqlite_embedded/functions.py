@@ -1,6 +1,6 @@
-"""Functions that this build of SQLite has and rqlited's has not: they are hidden.
+"""Hide the SQL functions that APSW's SQLite has but rqlited's lacks.
 
-What runs here has to run there.
+Otherwise SQL could pass tests on the embedded server and then fail on a real cluster.
 """
 
 from __future__ import annotations
@@ -20,13 +20,13 @@ _HIDDEN = re.compile(r"wrong number of arguments to function (\w+)\(\)")
 
 
 def hide_functions(connection: apsw.Connection) -> None:
-    """Take the functions away from a connection."""
+    """Disable the functions that rqlited lacks on `connection`."""
     for name, count in _ABSENT:
         connection.create_scalar_function(name, None, count)
 
 
 def error_text(error: Exception) -> str:
-    """The text of an error, as if hidden functions had never been there."""
+    """Return the error's message, reporting hidden functions as "no such function"."""
     text = str(error)
     match = _HIDDEN.fullmatch(text)
     if match is not None and match[1].lower() in _NAMES:

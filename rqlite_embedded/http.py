@@ -1,6 +1,6 @@
-"""The API over sockets: each connection is a task that reads, works and answers.
+"""The HTTP server. Each client connection is a generator task run by `Workers`.
 
-What is refused is refused before the body of the request is kept.
+Requests are checked as soon as their headers arrive, so a rejected body is never stored.
 """
 
 from __future__ import annotations
@@ -32,17 +32,18 @@ if TYPE_CHECKING:
 MAX_HEAD = 1 << 16
 MAX_BODY = 1 << 25
 MAX_UPLOAD = 1 << 32
-_IN_MEMORY = 1 << 18  # of one body; the rest waits in a temporary file
+_IN_MEMORY = 1 << 18  # bytes per body; the remainder spills to a temporary file
 _MAX_CONNECTIONS = 500
-# Seconds for a request to arrive or a response to be taken, and one more for so many bytes.
+# Seconds allowed to receive a request or send a response, plus one second for every
+# _MIN_BYTES_PER_SECOND bytes.
 _IO_TIMEOUT = 30.0
 _MIN_BYTES_PER_SECOND = 10_000
 _LINGER = 1.0
 _GRACE = 1.0
 _HALF_CLOSED = 0.2
-_CHECK = 0.1  # seconds between two looks at the time limits
+_CHECK = 0.1  # seconds between timeout checks
 _CHUNK_SIZE = 1 << 16
-_SLICE = 1 << 11  # parsed at once: a piece can hold thousands of requests
+_SLICE = 1 << 11  # bytes per parser call, since a chunk can hold thousands of requests
 _REASONS = {status.value: status.phrase for status in HTTPStatus}
 _HANG_UP = getattr(select, "POLLRDHUP", 0)
 
@@ -50,14 +51,14 @@ logger = logging.getLogger(__name__)
 
 
 class HttpServer:
-    """Serves one service on one address."""
+    """Serves a `Service` over HTTP or HTTPS on one address."""
 
     def __init__(self, service: Service, max_body: int = MAX_BODY) -> None:
         self.service = service
         self.max_body = max_body
         self.stopping = False
         self.interrupting = False
-        # Large requests take several times their size while they are worked on.
+        # Limit concurrent large requests, which use several times their size in memory.
         self.large = threading.BoundedSemaphore(2)
         self._connections: set[ClientConnection] = set()
         self._common = "".join(f"{name}: {value}\r\n" for name, value in service.headers.items())
@@ -65,7 +66,7 @@ class HttpServer:
         self._headers = ""
 
     def start(self, host: str, port: int, tls: SSLContext | None = None) -> int:
-        """Listen; return the port."""
+        """Start listening and return the bound port."""
         self._listener = _listen(host, port)
         self._listener.settimeout(_CHECK)
         self._tls = tls
@@ -75,9 +76,9 @@ class HttpServer:
         return int(self._listener.getsockname()[1])
 
     def stop(self) -> None:
-        """Let short requests finish, interrupt long ones, close the connections.
+        """Let short requests finish, interrupt long requests and close all connections.
 
-        Whatever else a client may have sent is refused, so that it knows that nothing was applied.
+        Requests that have not started get a 503 response, so clients know they were not applied.
         """
         self.stopping = True
         with suppress(OSError):
@@ -99,13 +100,13 @@ class HttpServer:
         self.workers.close()
 
     def leave_to_parent(self) -> None:
-        """Close the sockets in a forked process: the parent's clients must notice when it ends."""
+        """Close inherited sockets in a forked child, so clients notice when the parent exits."""
         self._listener.close()
         for connection in self._connections:
             connection.leave_to_parent()
 
     def forget(self, connection: ClientConnection) -> None:
-        """Drop a connection that has ended."""
+        """Stop tracking a closed connection."""
         self._connections.discard(connection)
 
     def headers(self) -> str:
@@ -118,7 +119,7 @@ class HttpServer:
         return self._headers
 
     def _wait(self) -> None:
-        """Wait for the requests that run, but not for ever."""
+        """Wait up to `_GRACE` seconds for running requests."""
         end = monotonic() + _GRACE
         for connection in list(self._connections):
             while monotonic() < end and not connection.ended.wait(0.005):
@@ -130,12 +131,12 @@ class HttpServer:
             try:
                 client, _ = self._listener.accept()
             except TimeoutError:
-                pass  # time to look after the others
+                pass  # fall through to the timeout checks
             except OSError as exc:
                 if not self.stopping:
                     logger.warning("cannot accept a connection: %s", exc)
                     self._make_room()
-                    sleep(0.1)  # too many files may be open: the loop must not spin
+                    sleep(0.1)  # avoid spinning if file descriptors are exhausted
             else:
                 self._open(client)
             if monotonic() - looked > _CHECK:
@@ -154,9 +155,9 @@ class HttpServer:
         self.workers.add(client, connection.run())
 
     def _make_room(self) -> bool:
-        """Close the connection that has waited longest: silent clients lock nobody out.
+        """Close the longest-idle connection, so idle clients cannot lock out new clients.
 
-        Return whether there was one that waited.
+        Return False if all connections are busy.
         """
         waiting = [connection for connection in list(self._connections) if not connection.busy]
         if waiting:
@@ -167,25 +168,25 @@ class HttpServer:
 
 
 class Message:
-    """A request on its way in, and what is to be done with it: work, or a refusal."""
+    """The parsing state of an incoming request, and whether it was accepted or rejected."""
 
     def __init__(self) -> None:
         self.method = ""
         self.target = b""
         self.headers: dict[str, str] = {}
         self.pending_response: ServerRequest | ServerResponse | None = (
-            None  # None until the head is complete
+            None  # None until all headers have arrived
         )
         self.body = bytearray()
         self.size = self.content_length = 0
-        self.head_size = 0  # or, after a part of the body, the size of the trailers
+        self.head_size = 0  # counts the trailers once the body has started
         self.limit = _IN_MEMORY
         self.keep_alive = False
         self.old = False
 
 
 class ClientConnection:
-    """One client. Its requests are served one after the other."""
+    """A client connection whose requests are served sequentially."""
 
     def __init__(self, server: HttpServer, client: socket.socket, tls: SSLContext | None) -> None:
         self.busy = False
@@ -196,25 +197,25 @@ class ClientConnection:
         self._socket = client
         self._tls = tls
         self._parser = httptools.HttpRequestParser(self)
-        self._message: Message | None = None  # the one that is arriving
+        self._message: Message | None = None  # the request being parsed
         self._unparsed = b""
         self._complete: deque[Message] = deque()
 
-    # What other threads call
+    # Methods called from other threads
 
     def abort(self, side: int = socket.SHUT_RDWR) -> None:
-        """Close now: the task stops waiting for the client."""
-        with suppress(OSError):  # the client was faster
+        """Shut down the socket and wake the connection's task."""
+        with suppress(OSError):  # the client may already have disconnected
             socket.socket.shutdown(self._socket, side)
-        self._server.workers.add(self._socket, None)  # not all systems tell a poll of this
+        self._server.workers.add(self._socket, None)  # shutdown does not wake poll() on every OS
 
     def is_gone(self) -> bool:
-        """Return whether the client has closed, or the server wants to."""
-        # A client may close its half and still wait for a short request.
+        """Return whether the client has disconnected or the server is interrupting requests."""
+        # A client may half-close the socket and still expect a response to a short request.
         if self._server.stopping or not _HANG_UP or monotonic() < self.since + _HALF_CLOSED:
             return self._server.interrupting
         number = self._socket.fileno()
-        if number < 0:  # closed here
+        if number < 0:  # closed by the server
             return True
         poll = select.poll()
         poll.register(number, _HANG_UP)
@@ -224,7 +225,7 @@ class ClientConnection:
         """Close the socket in a forked process."""
         socket.socket.close(self._socket)
 
-    # The task of this connection
+    # The connection's task
 
     def run(self) -> Task:
         """Serve until one side closes."""
@@ -240,7 +241,8 @@ class ClientConnection:
                 if self._complete and not (yield from self._serve(self._complete.popleft())):
                     yield from self._linger()
                     return
-                if self._complete or self._unparsed:  # all other clients come first
+                # Let other clients run before the next pipelined request.
+                if self._complete or self._unparsed:
                     self.deadline = monotonic() + _IO_TIMEOUT
                     yield self._socket, EVENT_WRITE
                 elif not self._server.stopping:
@@ -256,12 +258,13 @@ class ClientConnection:
                 self._message.pending_response.close()
             self._server.forget(self)
             self._socket.close()
-            del self._parser  # a cycle would keep the bodies in memory
+            del self._parser  # break a reference cycle that would keep bodies in memory
             self.ended.set()
 
     def _receive(self) -> bool:
-        """Parse what has arrived, until a request is complete; return whether the connection stays open."""
-        # A piece is larger than a record of TLS, so no input stays where a poll does not see it.
+        """Parse available input, up to a complete request. Return False to close the socket."""
+        # _CHUNK_SIZE exceeds the TLS record size, so no decrypted input stays buffered where poll()
+        # cannot see it.
         data = b"" if self._server.stopping else self._unparsed or self._socket.recv(_CHUNK_SIZE)
         self._unparsed = data
         while self._unparsed and not self._complete:
@@ -294,7 +297,7 @@ class ClientConnection:
                 self._refuse(413, _REASONS[413])
 
     def _ignore_upgrade(self, rest: bytes) -> None:
-        """Read a request for another protocol as one for this: some clients always ask for HTTP/2."""
+        """Reparse an Upgrade request as plain HTTP/1.1. Some clients always ask for HTTP/2."""
         message = self._complete.pop()
         if "upgrade" not in message.headers:  # CONNECT
             self._refuse(400, _REASONS[400])
@@ -307,7 +310,7 @@ class ClientConnection:
         self._feed("\r\n".join([*lines, "", ""]).encode("latin-1") + rest)
 
     def _refuse(self, status: int, reason: str) -> None:
-        """Answer what cannot be read to its end, and nothing after it."""
+        """Queue an error response for an unreadable request, and disable keep-alive."""
         message = self._message or Message()
         if isinstance(message.pending_response, ServerRequest):
             message.pending_response.close()
@@ -316,30 +319,30 @@ class ClientConnection:
         message.keep_alive = False
         self._complete.append(message)
 
-    # What the parser calls
+    # Parser callbacks
 
     def on_message_begin(self) -> None:
         """Start a new request."""
         self._message = Message()
 
     def on_url(self, url: bytes) -> None:
-        """Take a part of the target."""
+        """Append a fragment of the request target."""
         assert self._message is not None
         self._message.target += url
 
     def on_header(self, name: bytes, value: bytes) -> None:
-        """Take a header; of several with one name the first counts."""
+        """Store a header. If a name is repeated, the first value wins."""
         assert self._message is not None
         self._message.headers.setdefault(name.decode("latin-1").lower(), value.decode("latin-1"))
 
     def on_headers_complete(self) -> None:
-        """Decide what becomes of the request."""
+        """Accept or reject the request based on its method, target and headers."""
         message, service = self._message, self._server.service
         assert message is not None
-        message.head_size = -_CHUNK_SIZE  # the piece that is being parsed does not count
+        message.head_size = -_CHUNK_SIZE  # do not count the chunk being parsed
         message.method = self._parser.get_method().decode("latin-1")
         target = message.target.decode("latin-1")
-        if "://" in target.partition("?")[0]:  # as clients of a proxy write it
+        if "://" in target.partition("?")[0]:  # absolute form, as sent to proxies
             target = "/" + target.partition("://")[2].partition("/")[2]
         message.old = self._parser.get_http_version() == "1.0"
         pending_response = service.refuse_site(message.headers) or service.admit(
@@ -355,10 +358,10 @@ class ClientConnection:
                 self._socket.sendall(b"HTTP/1.1 100 Continue\r\n\r\n")
         message.content_length = int(message.headers.get("content-length", 0))
         if message.content_length > message.limit:
-            message.size = message.limit + 1  # the body need not come to be refused
+            message.size = message.limit + 1  # reject without waiting for the body
 
     def on_body(self, data: bytes) -> None:
-        """Keep a part of the body, unless the request is refused."""
+        """Store a chunk of the body, unless the request was rejected."""
         message = self._message
         assert message is not None
         pending_response = message.pending_response
@@ -374,7 +377,7 @@ class ClientConnection:
             pending_response.upload.write(data)
 
     def on_message_complete(self) -> None:
-        """Leave the request to be served."""
+        """Queue the parsed request to be served."""
         message = self._message
         assert message is not None
         if message.size <= message.limit:
@@ -384,19 +387,20 @@ class ClientConnection:
             self._refuse(413, _REASONS[413])
         self._message = None
 
-    # Answers
+    # Responses
 
     def _serve(self, message: Message) -> Generator[None, None, bool]:
-        """Serve one request; return whether another one may follow."""
+        """Serve one request, and return whether to keep the connection open."""
         pending_response = message.pending_response
         assert pending_response is not None
         if isinstance(pending_response, ServerRequest):
-            # Only now: a client that does not read its refusals must not keep its place.
+            # Only accepted requests count as busy, so a client that never reads its error responses
+            # can still be evicted.
             self.since, self.busy, self.deadline = monotonic(), True, inf
-            yield  # a step is faster if it is done for all clients in a row
+            yield  # running each phase for all clients in turn is faster
             pending_response = yield from self._work(pending_response, message)
             if self._server.interrupting:
-                return False  # the client must not take this for an error of its statement
+                return False  # send nothing, so the interrupt is not mistaken for an SQL error
             yield
         keep_alive = self._send_response(message, pending_response)
         self.since, self.busy = monotonic(), False
@@ -432,7 +436,7 @@ class ClientConnection:
             if request.upload is None:
                 pending_response = service.respond(request)
                 if callable(pending_response):
-                    yield  # other writes join this one, and share its commit
+                    yield  # let other writes queue up and share the commit
                 return complete(pending_response)
             request.upload.seek(0)
             if service.takes_files(request):
@@ -447,7 +451,7 @@ class ClientConnection:
             request.close()
 
     def _stream(self, chunks: Chunks, lines: list[str], *, old: bool) -> bool:
-        """Send a large body in chunks; return whether it was sent to its end."""
+        """Stream a large body, and return whether the connection can be reused."""
         lines.append("Connection: close\r\n\r\n" if old else "Transfer-Encoding: chunked\r\n\r\n")
         self._send("".join(lines).encode("latin-1"))
         with closing(chunks):
@@ -463,7 +467,7 @@ class ClientConnection:
         self.deadline = inf
 
     def _linger(self) -> Task:
-        """Let the client read the answer: unread input would reset the connection."""
+        """Drain input before closing. Unread input would cause a reset and lose the response."""
         self.busy, self.deadline = False, monotonic() + _LINGER
         socket.socket.shutdown(self._socket, socket.SHUT_WR)
         while not self._server.stopping:
@@ -477,6 +481,6 @@ def _listen(host: str, port: int) -> socket.socket:
         return socket.create_server(
             ("", port), family=socket.AF_INET6, backlog=1024, dualstack_ipv6=True
         )
-    # "localhost" has an address of each family; the least is that of IPv4.
+    # "localhost" resolves to both IPv4 and IPv6. min() prefers IPv4.
     family, *_, address = min(socket.getaddrinfo(host, port, type=socket.SOCK_STREAM))
     return socket.create_server(address[:2], family=family, backlog=1024)

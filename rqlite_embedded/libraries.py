@@ -1,4 +1,4 @@
-"""SQLite extensions in shared libraries: the flag ``-extensions-path``."""
+"""Load SQLite extensions from the shared libraries given by `-extensions-path`."""
 
 from __future__ import annotations
 
@@ -16,19 +16,20 @@ class ExtensionError(RuntimeError):
 
 
 class Libraries:
-    """The libraries that paths name. Commas separate the paths. Raises ExtensionError.
+    """The extension libraries found in a comma-separated list of paths.
 
-    A path is a library, or a directory, ``.zip`` or ``.tar.gz`` file that has nothing but libraries.
+    Each path is a library, or a directory, `.zip` or `.tar.gz` file that contains only libraries.
+    Raises ExtensionError if an archive cannot be unpacked.
     """
 
     def __init__(self, paths: str) -> None:
-        # Absolute, since connections are opened later, and the program may change its directory.
+        # Use absolute paths, because the working directory may change before a connection opens.
         found = [
             file for path in paths.split(",") if path for file in self._files(Path(path).absolute())
         ]
         self._libraries = sorted(
             found, key=lambda file: file.name
-        )  # a later one replaces functions
+        )  # later libraries override functions from earlier libraries
 
     def _files(self, path: Path) -> list[Path]:
         if path.name.endswith((".zip", ".tar.gz")):
@@ -36,7 +37,7 @@ class Libraries:
             weakref.finalize(self, remove_folder, folder, os.getpid())
             try:
                 _unpack(path, Path(folder))
-            except Exception as error:  # each format and compression has its own
+            except Exception as error:  # each archive format raises different exceptions
                 raise ExtensionError(f"cannot unpack the extensions in {path}: {error}") from error
             path = Path(folder)
         if not path.is_dir():
@@ -44,7 +45,7 @@ class Libraries:
         return [file for file in path.iterdir() if file.is_file() and file.name[0] != "."]
 
     def load(self, connection: apsw.Connection) -> None:
-        """Load them into a connection. Raises ExtensionError."""
+        """Load every library into `connection`, or raise ExtensionError."""
         for library in self._libraries:
             # Unlike `enable_load_extension`, this never allows the SQL function load_extension().
             connection.config(apsw.SQLITE_DBCONFIG_ENABLE_LOAD_EXTENSION, 1)
@@ -57,7 +58,7 @@ class Libraries:
 
 
 def _unpack(archive: Path, folder: Path) -> None:
-    """Write the files of an archive into a folder. As for rqlited, it may have no directories."""
+    """Extract an archive into `folder`. As in rqlited, subdirectories are not allowed."""
     import tarfile
     import zipfile
 
@@ -75,6 +76,6 @@ def _unpack(archive: Path, folder: Path) -> None:
 
 
 def remove_folder(folder: str, owner: int) -> None:
-    """Remove a folder, but not in a process that was forked from its owner."""
+    """Remove a directory if `owner` is the current process ID, so forked children leave it."""
     if os.getpid() == owner:
         shutil.rmtree(folder, ignore_errors=True)

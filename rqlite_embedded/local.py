@@ -1,4 +1,4 @@
-"""The API without a socket: requests from this process, answered in the calling thread."""
+"""Handle rqlite API requests in the calling thread, without HTTP."""
 
 from __future__ import annotations
 
@@ -23,14 +23,17 @@ _MEMORY = ":memory:"
 _FILE = "file:"
 
 _sharing: set[Handler] = set()
-# By a forked process. To close them would touch the parent's files.
+# Handlers inherited through fork(). Closing them would modify the parent's files.
 _inherited: set[Handler] = set()
 _helpers: list[subprocess.Popen[str]] = []
 _HELPER = "import sys; from rqlite_embedded.local import serve; serve(*sys.argv[1:])"
 
 
 class Handler:
-    """A database behind the API, without a socket. Thread safe; also a context manager."""
+    """An open database that handles rqlite API requests in the calling thread.
+
+    Create a handler with `open_database`. It is thread-safe and can be used as a context manager.
+    """
 
     def __init__(self, service: Service) -> None:
         self._service = service
@@ -38,7 +41,7 @@ class Handler:
         self._server: HttpServer | None = None
 
     def share(self) -> None:
-        """Serve the other processes that open the file, until this one closes it or ends."""
+        """Serve the database to other processes on a loopback port until the handler closes."""
         own, password = self._service, secrets.token_urlsafe()
         users = CredentialStore([("process", password, frozenset(("all",)))])
         service = Service(own.database, own.node, credentials=users)
@@ -49,29 +52,38 @@ class Handler:
         _sharing.add(self)
 
     def stop_sharing(self) -> None:
-        """Finish what other processes have asked for, and refuse the rest."""
+        """Finish running requests from other processes and reject new requests."""
         if self._server is not None:
             _sharing.discard(self)
             self._server.stop()
 
     def leave_to_parent(self) -> None:
-        """Let go of the sockets and the lock in a forked process: SQLite's connections cannot be used there."""
+        """Close inherited sockets and the lock file in a forked child, and disable the handler."""
         assert self._server is not None
         self._closed = True
         self._server.leave_to_parent()
         self._service.database.leave_to_parent()
 
     def has_open(self, file: str) -> bool:
-        """Return whether this is the database in a file."""
+        """Return whether `file` is this handler's database file."""
         return self._service.database.path == os.path.realpath(file)
 
     def handle(
         self, method: str, target: str, headers: Mapping[str, str], body: bytes
     ) -> tuple[int, dict[str, str], bytes]:
-        """Answer one request: status, headers and body.
+        """Handle one request to the `rqlite API <https://rqlite.io/docs/api/api/>`__.
 
-        ``target`` is path and query string, as in the first line of an HTTP request.
-        Raises RuntimeError once the handler is closed.
+        Args:
+            method: The HTTP method.
+            target: The path and query string, such as `/db/query?level=none`.
+            headers: The request headers. Names are case-insensitive.
+            body: The request body.
+
+        Returns:
+            The response as `(status, headers, body)`.
+
+        Raises:
+            RuntimeError: The handler is closed.
         """
         status, response_headers, chunks = self.stream(method, target, headers, body)
         return status, response_headers, b"".join(chunks)
@@ -85,11 +97,14 @@ class Handler:
         upload: BinaryIO | None = None,
         is_gone: Callable[[], bool] | None = None,
     ) -> tuple[int, dict[str, str], Chunks]:
-        """As ``handle``, with bodies that need not fit into memory.
+        """Like `handle`, but stream bodies that may not fit in memory.
 
-        ``upload`` is a file that is read behind ``body``; the answer's body comes in pieces,
-        which have to be closed by those who do not read them to the end. While a statement runs, it calls
-        ``is_gone`` often, and is interrupted once that returns True.
+        Args:
+            upload: A file that contains the rest of the request body, following `body`.
+            is_gone: Polled while a statement runs. Return True to interrupt the statement.
+
+        Returns:
+            `(status, headers, chunks)`. Either exhaust the `chunks` generator or close it.
         """
         if self._closed:
             raise RuntimeError("the database is closed")
@@ -134,10 +149,25 @@ def open_database(
     extensions: bool = False,
     extensions_path: str | os.PathLike[str] = "",
 ) -> Handler:
-    """Open an SQLite file (``app.db``, ``file:app.db``) for requests from this process.
+    """Open an SQLite database for in-process API requests.
 
-    None and ``:memory:`` give a temporary database. Raises DatabaseInUse, which tells how to reach the process
-    that has the file open. Raises ExtensionError if an extension of ``extensions_path`` cannot be loaded.
+    Args:
+        path: A file, such as `app.db` or `file:app.db`. None or `:memory:` creates a temporary
+            database.
+        fk: Enforce foreign keys.
+        fsync: "full", "normal" or "off". See https://sqlite.org/pragma.html#pragma_synchronous.
+        extensions: Enable the built-in math, REGEXP and hash functions.
+        extensions_path: Comma-separated paths of SQLite extensions to load.
+
+    Raises:
+        DatabaseInUse: The file is already open. The exception holds its owner's address.
+        ExtensionError: An extension cannot be loaded.
+
+    Example:
+        >>> with open_database() as handler:
+        ...     status, _, body = handler.handle("POST", "/db/query", {}, b'["SELECT 6 * 7"]')
+        >>> status, json.loads(body)["results"][0]["values"]
+        (200, [[42]])
     """
     file = locate(path, directory=False)
     settings: dict[str, Any] = {
@@ -160,10 +190,11 @@ def open_database(
 
 
 def _open_in_new_process(path: str, settings: Mapping[str, Any]) -> NoReturn:
-    """Have another process serve the file until this one ends, and raise DatabaseInUse, which leads there.
+    """Start a helper process to serve the file, then raise DatabaseInUse with its address.
 
-    A forked process has what SQLite notes about its parent's locks, but not the locks. If it opened the file again,
-    it might wait for ever for a write of its parent, and other programs could remove the write-ahead log.
+    A forked child inherits SQLite's record of the parent's locks, but not the locks themselves. If
+    the child reopened the file, it could wait forever for a write in the parent, and other
+    applications could delete the write-ahead log. The helper exits when this process does.
     """
     while True:
         StateFile(f"{path}-lock").close()  # raises DatabaseInUse if any process serves the file
@@ -173,7 +204,7 @@ def _open_in_new_process(path: str, settings: Mapping[str, Any]) -> NoReturn:
             stdout=subprocess.PIPE,
             text=True,
             env={**os.environ, "PYTHONPATH": os.pathsep.join(sys.path)},
-            start_new_session=True,  # Ctrl-C is for this process
+            start_new_session=True,  # keep Ctrl+C from reaching the helper
         )
         assert helper.stdout is not None
         if helper.stdout.readline():
@@ -183,14 +214,17 @@ def _open_in_new_process(path: str, settings: Mapping[str, Any]) -> NoReturn:
 
 
 def serve(path: str, settings: str) -> None:
-    """Serve a file until the standard input ends, unless another process does; print a line when it is open."""
+    """Run the helper process: open the file, print "open" and serve until stdin closes.
+
+    Returns immediately if another process already serves the file.
+    """
     with suppress(DatabaseInUse), open_database(path, **json.loads(settings)):
         print("open", flush=True)
         sys.stdin.read()
 
 
 def locate(path: str | os.PathLike[str] | None, *, directory: bool) -> str | None:
-    """The SQLite file to open, None for a temporary one."""
+    """Return the path of the SQLite file to open, or None for a temporary database."""
     name = _MEMORY if path is None else os.fspath(path)
     if name.startswith(_FILE):
         name, directory = name[len(_FILE) :].partition("?")[0], False
@@ -203,14 +237,14 @@ def locate(path: str | os.PathLike[str] | None, *, directory: bool) -> str | Non
 
 
 def _make_directory(name: str) -> None:
-    """Make a directory that a loss of power does not take away with all that is in it."""
+    """Create a directory and fsync its parent, so that the directory survives a power loss."""
     if os.path.isdir(name):
         return
     parent = os.path.dirname(os.path.abspath(name))
     _make_directory(parent)
     os.makedirs(name, exist_ok=True)
     if os.name == "nt":
-        return  # Windows does not open directories, and NTFS writes their changes down itself
+        return  # Windows cannot open directories, and NTFS journals their changes anyway
     descriptor = os.open(parent, os.O_RDONLY)
     try:
         os.fsync(descriptor)

@@ -1,4 +1,4 @@
-"""The query string: parsed and validated as the API does, before anything else is looked at."""
+"""Parse and validate query strings as rqlited does."""
 
 from __future__ import annotations
 
@@ -19,11 +19,11 @@ _CACHEABLE = 256
 
 
 class ParameterError(ValueError):
-    """The query string or the path is refused; the text is the response's."""
+    """The query string or path is invalid. The message is sent to the client."""
 
 
 class Params:
-    """The parameters of one request: flags by presence, values by the first occurrence."""
+    """A request's query parameters. Flags are set by presence, and the first duplicate wins."""
 
     def __init__(self, values: dict[str, str]) -> None:
         _validate(values)
@@ -41,22 +41,22 @@ class Params:
         return name in self.values
 
     def get(self, name: str) -> str:
-        """The value of ``name``, empty when it is absent."""
+        """Return the value of `name`, or "" if it is absent."""
         return self.values.get(name, "")
 
     def duration(self, name: str, default: float) -> float:
-        """The duration ``name`` in seconds."""
+        """Return the duration parameter `name` in seconds, or `default` if it is absent."""
         text = self.values.get(name)
         return default if text is None else parse_duration(text)
 
     def tables(self) -> list[str]:
-        """The ``tables`` parameter as a list of names."""
+        """Return the `tables` parameter as a list of names."""
         return [name for part in self.get("tables").split(",") if (name := part.strip())]
 
 
 def parse_params(query: str) -> Params:
-    """The parameters in a raw query string. Raises ParameterError."""
-    # Clients repeat a handful of short query strings; those that carry SQL would only evict them.
+    """Parse a raw query string, or raise ParameterError."""
+    # Clients reuse a few short query strings. Long strings containing SQL would only evict them.
     return _parse_cached(query) if len(query) <= _CACHEABLE else _parse(query)
 
 
@@ -74,12 +74,12 @@ _parse_cached = lru_cache(maxsize=128)(_parse)
 
 
 def unescape(text: str, *, plus: bool = True) -> str:
-    """``text`` without its percent-escapes. Raises ParameterError on a broken escape."""
+    """Decode percent-escapes. Raises ParameterError if an escape is malformed."""
     if plus and "+" in text:
         text = text.replace("+", " ")
     if "%" not in text and text.isascii():
         return text
-    # Bytes of a request line come as latin-1; callers in the process may give any text.
+    # HTTP request lines are decoded as Latin-1, but in-process callers may pass any string.
     raw = text.encode("latin-1" if max(text) < "\u0100" else "utf-8", "replace")
     bad = _BAD_ESCAPE.search(raw)
     if bad is not None:
@@ -89,7 +89,7 @@ def unescape(text: str, *, plus: bool = True) -> str:
 
 
 def quote(text: str) -> str:
-    """``text`` in double quotes with the escapes of the server's error messages."""
+    """Double-quote and escape `text` as rqlited does in error messages."""
     return '"' + text.replace("\\", "\\\\").replace('"', '\\"') + '"'
 
 

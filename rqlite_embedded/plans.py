@@ -1,4 +1,4 @@
-"""What SQLite tells of a statement before it runs, and how arguments meet its parameters."""
+"""Describe prepared statements and bind arguments to their parameters."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from .values import Value
 
 _BLANKS = " \t\n\v\f\r\x85\xa0"
 _KEYWORD = re.compile(r"(?:\s|;|--[^\n]*(?:\n|$)|/\*.*?(?:\*/|$))*([A-Za-z]*)", re.DOTALL)
-_MAX_PREFIX_LENGTH = 10_000  # a regular expression stops all threads
+_MAX_PREFIX_LENGTH = 10_000  # characters to scan, since regex matching holds the GIL
 _DATA_KEYWORDS = frozenset(("SELECT", "VALUES", "INSERT", "REPLACE", "UPDATE", "DELETE", "WITH"))
 _DISALLOWED_PRAGMA = re.compile(
     r"\s*PRAGMA\s+(?:(?:\w+\.)?(?:journal_mode|synchronous|query_only)\s*="
@@ -23,7 +23,11 @@ _DISALLOWED_PRAGMA = re.compile(
 
 
 class StatementInfo(NamedTuple):
-    """The first statement of a text. ``tail`` is the text after it; a comment alone is empty."""
+    """Metadata for the first statement in an SQL string.
+
+    `tail` is the remaining SQL. `empty` is true if the statement is only comments or whitespace.
+    `data_only` is true for queries and DML.
+    """
 
     sql: str
     tail: str
@@ -36,7 +40,7 @@ class StatementInfo(NamedTuple):
 
 
 def describe(text: str, cursor: apsw.Cursor) -> StatementInfo:
-    """The plan of the first statement in ``text``, which ``cursor`` has prepared."""
+    """Describe the first statement in `text`, which `cursor` has prepared."""
     sql = cursor.sql
     if not cursor.has_vdbe or sql is None:
         return StatementInfo(text, "", 0, (), True, True, False, False)
@@ -57,13 +61,13 @@ def describe(text: str, cursor: apsw.Cursor) -> StatementInfo:
 
 
 def _keyword(sql: str) -> str:
-    """The first word of a statement, in capitals."""
+    """Return a statement's first keyword in uppercase."""
     match = _KEYWORD.match(sql, 0, _MAX_PREFIX_LENGTH)
     return "" if match is None else match[1].upper()
 
 
 def bind(plan: StatementInfo, statement: RequestStatement, offset: int) -> Sequence[Value]:
-    """The values of the plan's parameters, from the arguments at ``offset`` and all named ones."""
+    """Return parameter values, using named arguments and positional arguments from `offset` on."""
     count = plan.parameters
     args = statement.args
     if not statement.names:
@@ -86,7 +90,15 @@ def bind(plan: StatementInfo, statement: RequestStatement, offset: int) -> Seque
 
 
 def wrap_as_blobs(sql: str, width: int) -> str:
-    """A query that gives, for each row of ``sql``, which values are texts, then all as BLOBs."""
+    """Wrap a query so that its strings are returned as BLOBs, even if they are invalid UTF-8.
+
+    Each row has `width` flags that mark the strings, followed by the `width` values.
+
+    >>> print(wrap_as_blobs("SELECT name FROM star", 1))
+    WITH q(c0) AS (
+    SELECT name FROM star
+    ) SELECT typeof(c0)='text',CASE typeof(c0) WHEN 'text' THEN CAST(c0 AS BLOB) ELSE c0 END FROM q
+    """
     names = [f"c{i}" for i in range(width)]
     kinds = [f"typeof({name})='text'" for name in names]
     values = [
@@ -98,15 +110,15 @@ def wrap_as_blobs(sql: str, width: int) -> str:
 
 
 def is_plain(sql: str) -> bool:
-    """Whether the text is surely one statement that reads or changes rows, and nothing else."""
+    """Return True only if `sql` is certain to be a single query or DML statement."""
     return ";" not in sql.rstrip(_BLANKS + ";") and _keyword(sql) in _DATA_KEYWORDS
 
 
 def is_explain(sql: str) -> bool:
-    """Whether the text begins with EXPLAIN."""
+    """Return whether `sql` begins with EXPLAIN."""
     return _keyword(sql) == "EXPLAIN"
 
 
 def is_disallowed(sql: str) -> bool:
-    """Whether the text is a PRAGMA that would undermine the server."""
+    """Return whether `sql` is a PRAGMA that rqlited rejects, such as setting `journal_mode`."""
     return _DISALLOWED_PRAGMA.match(sql, 0, _MAX_PREFIX_LENGTH) is not None

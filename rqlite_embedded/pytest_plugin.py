@@ -1,4 +1,4 @@
-"""Fixtures for pytest: a running server with ``.url``, on a temporary database."""
+"""pytest fixtures that run an embedded server on a temporary database."""
 
 from __future__ import annotations
 
@@ -13,18 +13,18 @@ if TYPE_CHECKING:
 
 @pytest.fixture
 def rqlite_server() -> Iterator[EmbeddedServer]:
-    """A server of this test alone, with an empty database."""
+    """A running server with an empty database for each test. Connect to its `url`."""
     yield from _serve()
 
 
 @pytest.fixture(scope="session")
 def rqlite_server_session() -> Iterator[EmbeddedServer]:
-    """One server for all tests of the session."""
+    """A running server shared by all tests in the session. Connect to its `url`."""
     yield from _serve()
 
 
 def _serve() -> Iterator[EmbeddedServer]:
-    # Every run of pytest loads this module; only those that use a fixture load the server.
+    # Import lazily, because pytest loads this plugin even when no test uses its fixtures.
     from .server import EmbeddedServer
 
     with EmbeddedServer() as server:

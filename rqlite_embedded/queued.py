@@ -1,4 +1,4 @@
-"""Queued writes: collected from many requests, written together a moment later."""
+"""The write queue, which batches queued writes and applies them in the background."""
 
 from __future__ import annotations
 
@@ -10,12 +10,16 @@ from threading import Condition, Thread
 
 from .body import RequestStatement
 
-_MAX_SIZE = 1 << 23  # bytes; one more entry may exceed it
+_MAX_SIZE = 1 << 23  # bytes; the last entry added may exceed this limit
 
 
 @dataclass
 class Settings:
-    """When a batch is written. ``timeout`` is in seconds."""
+    """Write queue settings.
+
+    The queue holds up to `capacity` requests. It is flushed when `batch_size` requests are waiting
+    or after `timeout` seconds. If `transaction` is true, each batch runs in one transaction.
+    """
 
     capacity: int = 1024
     batch_size: int = 128
@@ -25,16 +29,16 @@ class Settings:
 
 @dataclass
 class QueueEntry:
-    """What one request left in the queue."""
+    """The statements queued by one request."""
 
     statements: list[RequestStatement]
-    size: int  # bytes in memory, about
+    size: int  # approximate memory use, in bytes
     sequence_number: int = 0
     written: bool = False
 
 
 class WriteQueue:
-    """Hands batches to ``write`` from a thread of its own. Thread safe."""
+    """A thread-safe queue that passes batches to `write` on a background thread."""
 
     def __init__(self, settings: Settings, write: Callable[[list[RequestStatement]], None]) -> None:
         self.settings = settings
@@ -43,7 +47,7 @@ class WriteQueue:
         self._entries: deque[QueueEntry] = deque()
         self._changed = Condition()
         self._last_number = time.time_ns()
-        self._size = 0  # of all entries that are not written
+        self._size = 0  # total bytes in unwritten entries
         self._closed = False
         self._thread: Thread | None = None
 
@@ -69,7 +73,7 @@ class WriteQueue:
             return self._changed.wait_for(lambda: entry.written, timeout)
 
     def close(self, timeout: float) -> None:
-        """Write what is left and stop; wait for at most ``timeout`` seconds (-1: no limit)."""
+        """Flush the queue and stop, waiting up to `timeout` seconds (-1: no limit)."""
         with self._changed:
             self._closed = True
             self._changed.notify_all()

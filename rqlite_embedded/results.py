@@ -1,4 +1,4 @@
-"""What a statement gave, and its JSON: key for key what the API's encoder writes."""
+"""Statement results, and JSON encoding that matches rqlited's output."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from typing import IO, Any
 
 from .values import Row, Value, format_float
 
-Chunks = Generator[bytes, None, None]  # a large body; read it to its end, or close it
+Chunks = Generator[bytes, None, None]  # a streamed body; either exhaust it or close it
 
 encode_string: Callable[[str], str] = json.encoder.encode_basestring
 _encode: Callable[[Any], str] = json.JSONEncoder(
@@ -21,7 +21,7 @@ _encode: Callable[[Any], str] = json.JSONEncoder(
 ).encode
 _FEW_ROWS = 8
 _CHUNK_SIZE = 1 << 16
-_SLICE = 3 << 12  # of a long value; base64 needs a multiple of 3
+_SLICE = 3 << 12  # slice length for large values; base64 needs a multiple of 3
 _NATIVE = frozenset((int, str, bool, type(None)))
 _HTML = {"<": "\\u003c", ">": "\\u003e", "&": "\\u0026", "\u2028": "\\u2028", "\u2029": "\\u2029"}
 
@@ -37,17 +37,20 @@ codecs.register_error("rqlite_embedded.mark", _mark_as_invalid)
 
 @dataclass
 class ResultFormat:
-    """The forms of results that a client may ask for."""
+    """The result format options requested in the query string."""
 
     associative: bool = False
     blob_array: bool = False
 
 
 class StoredRows:
-    """The JSON of many or long rows, in a temporary file. Results of one request share that of the ``first``."""
+    """A large result's JSON-encoded rows, stored in a temporary file.
+
+    All results in a request share one file, which is owned by `first`.
+    """
 
     def __init__(self, columns: list[str], shape: ResultFormat, first: StoredRows | None) -> None:
-        self.infinity = ""  # a number that JSON cannot show
+        self.infinity = ""  # "+Inf" or "-Inf" if a row holds a value that JSON cannot encode
         self._first = first
         self._file: IO[bytes] = first._file if first else TemporaryFile()  # noqa: SIM115 - __del__
         self._start = self._end = self._file.tell()
@@ -59,7 +62,10 @@ class StoredRows:
             self._file.close()
 
     def add(self, rows: list[Row], check_interrupt: Callable[[], None]) -> None:
-        """Store some rows. A long one has to come alone: encoding it at a stretch would stop all other threads."""
+        """Encode rows and append them to the file.
+
+        Pass a large row by itself. It is then encoded in slices, which lets other threads run.
+        """
         separator = "," if self._end > self._start else ""
         try:
             if len(rows) > 1:
@@ -74,7 +80,7 @@ class StoredRows:
         self._end = self._file.tell()
 
     def chunks(self) -> Iterator[bytes]:
-        """Read the text."""
+        """Yield the stored JSON in chunks."""
         self._file.seek(self._start)
         yield from iter(
             lambda: self._file.read(min(_CHUNK_SIZE, self._end - self._file.tell())), b""
@@ -83,7 +89,7 @@ class StoredRows:
 
 @dataclass
 class QueryResult:
-    """What a query gave. ``types`` are lower-case declared types, or inferred ones."""
+    """A query's result. `types` holds each column's declared or inferred type in lowercase."""
 
     columns: list[str] = field(default_factory=list)
     types: list[str] = field(default_factory=list)
@@ -94,7 +100,7 @@ class QueryResult:
 
 @dataclass
 class ExecuteResult:
-    """What a write gave."""
+    """The result of a write that returns no rows."""
 
     last_insert_id: int = 0
     rows_affected: int = 0
@@ -103,7 +109,7 @@ class ExecuteResult:
 
 @dataclass
 class ErrorResult:
-    """A statement that failed before it gave anything."""
+    """The result of a failed statement."""
 
     error: str
 
@@ -112,9 +118,9 @@ Result = QueryResult | ExecuteResult | ErrorResult
 
 
 def encode_results(results: Sequence[Result], shape: ResultFormat) -> str:
-    """The JSON list of ``results``, with a NUL in place of stored rows.
+    """Encode `results` as a JSON list, with a NUL placeholder for each `StoredRows`.
 
-    Raises OverflowError for an infinite number.
+    Raises OverflowError if a value is infinite.
     """
     return "[" + ",".join(["{" + ",".join(_members(each, shape)) + "}" for each in results]) + "]"
 
@@ -127,7 +133,7 @@ def encode_response(
     sequence_number: int = 0,
     raft_index: int = 0,
 ) -> str:
-    """The JSON object around the list ``results``; empty and zero members are left out."""
+    """Wrap encoded `results` in the response object, omitting empty and zero fields."""
     text = '{"results":' + results
     if error:
         text += ',"error":' + encode_string(error)
@@ -141,7 +147,7 @@ def encode_response(
 
 
 def finish(text: str, *, pretty: bool = False) -> bytes:
-    """JSON text as it goes out: escaped for HTML, indented by four blanks on demand."""
+    """Encode JSON as UTF-8 with Go's HTML escaping, and indent it if `pretty` is true."""
     for character, escape in _HTML.items():
         if character in text:
             text = text.replace(character, escape)
@@ -149,7 +155,7 @@ def finish(text: str, *, pretty: bool = False) -> bytes:
 
 
 def finish_stored(text: str, results: Iterable[Result]) -> Chunks:
-    """JSON text with NULs as it goes out, with the stored rows in their place."""
+    """Stream a JSON response, replacing each NUL placeholder with its stored rows."""
     first, *others = text.split("\0")
     yield finish(first)
     stored = [
@@ -195,10 +201,10 @@ def _rows_members(result: QueryResult, shape: ResultFormat) -> Iterator[str]:
 
 
 def _row_keys(columns: list[str], shape: ResultFormat) -> list[tuple[str, int]]:
-    """Return the text before each value, and its place in the row."""
+    """Return `(JSON key prefix, column index)` for each value to output."""
     if not shape.associative:
         return [("", i) for i in range(len(columns))]
-    # Of columns with one name the last is shown; names go out in order.
+    # Keys are sorted, and the last column wins if names are duplicated.
     places = {name: i for i, name in enumerate(columns)}
     return [(encode_string(name) + ":", places[name]) for name in sorted(places)]
 
@@ -209,7 +215,7 @@ def _encode_rows(rows: list[Row], columns: list[str], shape: ResultFormat) -> st
         keys = _row_keys(columns, shape)
         lines = [",".join([key + form[type(row[i])](row[i]) for key, i in keys]) for row in rows]
         return "{" + "},{".join(lines) + "}" if lines else ""
-    # The encoder in C takes a while to set up, and cannot write floats and BLOBs as they must be.
+    # The C encoder has a setup cost and cannot format floats or BLOBs as rqlited does.
     if len(rows) > _FEW_ROWS and {kind for row in rows for kind in map(type, row)} <= _NATIVE:
         return _encode(rows)[1:-1]
     lines = [",".join([form[type(value)](value) for value in row]) for row in rows]
@@ -247,7 +253,7 @@ _BASE: dict[type, Callable[[Any], str]] = {
     type(None): lambda _: "null",
     memoryview: lambda value: encode_string(str(value, "utf-8", "surrogateescape")),
 }
-_ENCODERS: dict[bool, dict[type, Callable[[Any], str]]] = {  # by ``blob_array``
+_ENCODERS: dict[bool, dict[type, Callable[[Any], str]]] = {  # keyed by `blob_array`
     False: _BASE | {bytes: lambda value: f'"{b64encode(value).decode()}"'},
     True: _BASE | {bytes: lambda value: "[" + ",".join(map(str, value)) + "]"},
 }

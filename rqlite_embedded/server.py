@@ -1,4 +1,4 @@
-"""Servers and handlers, put together from their parts."""
+"""`EmbeddedServer` and its configuration."""
 
 from __future__ import annotations
 
@@ -19,12 +19,19 @@ if TYPE_CHECKING:
 
 _MAX_RESULT = 1 << 28
 _MAX_STATEMENTS = 500_000
-_SHUTDOWN_TIMEOUT = 1.0  # seconds for a statement that cannot be interrupted
+_SHUTDOWN_TIMEOUT = 1.0  # seconds to wait for a statement that cannot be interrupted
 
 
 @dataclass
 class TLS:
-    """PEM files; ``ca_cert`` is what certificates of clients are checked against."""
+    """TLS settings for the embedded server.
+
+    Attributes:
+        cert: The path of the server's PEM certificate.
+        key: The path of the server's PEM private key.
+        ca_cert: The path of the PEM CA certificates used to verify clients.
+        verify_client: Require a certificate from every client.
+    """
 
     cert: str
     key: str
@@ -32,7 +39,7 @@ class TLS:
     verify_client: bool = False
 
     def context(self) -> SSLContext:
-        """The context of a server."""
+        """Return a server-side SSL context with these settings."""
         import ssl
 
         context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
@@ -46,10 +53,23 @@ class TLS:
 
 @dataclass
 class Options:
-    """How to serve a database.
+    """Settings for `EmbeddedServer`.
 
-    ``auth`` names a credential file; ``time_limit`` is the most that the statements of one request
-    may take, in seconds. ``extensions_path`` names SQLite extensions, as rqlited's flag does.
+    Attributes:
+        host: The address to listen on.
+        port: The port to listen on. The default, 0, picks a free port.
+        advertised: The `host:port` reported to clients, if it differs from the listen address.
+        node_id: The node ID reported to clients.
+        raft_addr: The Raft address reported to clients. Nothing listens on it.
+        fk: Enforce foreign keys.
+        fsync: "full", "normal" or "off". See https://sqlite.org/pragma.html#pragma_synchronous.
+        extensions: Enable the built-in math, REGEXP and hash functions.
+        extensions_path: Comma-separated paths of SQLite extensions to load.
+        auth: The path of a credentials file in rqlited's format.
+        tls: TLS settings, or None for plain HTTP.
+        allow_origin: The origin allowed to make CORS requests, or `*` for any origin.
+        time_limit: The maximum execution time per request, in seconds.
+        queue: Write queue settings.
     """
 
     host: str = "127.0.0.1"
@@ -69,10 +89,22 @@ class Options:
 
 
 class EmbeddedServer:
-    """An HTTP server in threads of its own; also a context manager.
+    """An rqlite-compatible HTTP server that runs in background threads.
 
-    ``path`` is a data directory, created if it is missing; ``file:NAME`` an SQLite file;
-    None or ``:memory:`` a temporary database.
+    Use it as a context manager, or call `start` and `stop`. It implements the API described at
+    https://rqlite.io/docs/api/api/.
+
+    Args:
+        path: A data directory, which is created if necessary, or `file:NAME` for an SQLite file.
+            None or `:memory:` creates a temporary database.
+        options: Server settings. By default, the server listens on a free loopback port.
+
+    Example:
+        >>> with EmbeddedServer() as server:
+        ...     connection = pyrqlite.connect(server.url)
+        ...     print(connection.execute("SELECT 6 * 7").fetchone()[0])
+        ...     connection.close()
+        42
     """
 
     def __init__(
@@ -85,12 +117,18 @@ class EmbeddedServer:
 
     @property
     def url(self) -> str:
-        """Where the API is, without a slash at the end."""
+        """The server's base URL, without a trailing slash."""
         scheme = "https" if self.options.tls else "http"
         return f"{scheme}://{_address(self.options.host, self.port)}"
 
     def start(self) -> EmbeddedServer:
-        """Serve; return when requests are answered. Raises DatabaseInUse, ExtensionError, OSError."""
+        """Start the server, and return it once it accepts requests.
+
+        Raises:
+            DatabaseInUse: Another server or handler has the database open.
+            ExtensionError: An extension cannot be loaded.
+            OSError: The address is unavailable or a file cannot be opened.
+        """
         options = self.options
         credentials = CredentialStore.load(options.auth) if options.auth else None
         tls = options.tls.context() if options.tls else None
@@ -126,7 +164,10 @@ class EmbeddedServer:
         return self
 
     def stop(self) -> None:
-        """Finish what runs, close the database. A second call, or one in a forked process, does nothing."""
+        """Stop the server and close the database. Running requests get one second to finish.
+
+        Does nothing if the server is already stopped, or when called in a forked child.
+        """
         if self._running is not None and self._pid == os.getpid():
             (server, service), self._running = self._running, None
             server.stop()

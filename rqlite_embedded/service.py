@@ -1,6 +1,6 @@
-"""The API over one database: which checks come in which order, and what they lead to.
+"""Validate, authorize and route API requests.
 
-No transport is known here: the HTTP server and ``open_database`` put the same bytes in.
+This layer is transport-independent. Both the HTTP server and `open_database` use it.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from .writer import Job
 
 
 class Service:
-    """Answers requests. Thread safe."""
+    """Handles API requests for one database. Thread-safe."""
 
     def __init__(
         self,
@@ -45,7 +45,7 @@ class Service:
         self.max_statements = max_statements
         self.counters = Counters()
         self.queue = WriteQueue(queue or Settings(), self._write_queued)
-        self.linearizable = False  # whether a read has gone through the log yet
+        self.linearizable = False  # whether a read has gone through the emulated Raft log yet
         self.headers = self._common_headers()
 
     def stream(
@@ -57,7 +57,7 @@ class Service:
         upload: BinaryIO | None,
         is_gone: Callable[[], bool] | None = None,
     ) -> tuple[int, dict[str, str], Chunks]:
-        """Answer one request in the calling thread; ``upload`` is read after ``body``."""
+        """Handle one request in the calling thread. `upload` holds the remainder of `body`."""
         lowered = {name.lower(): value for name, value in headers.items()}
         pending_response = self.admit(method, target, lowered)
         if isinstance(pending_response, ServerRequest):
@@ -79,11 +79,11 @@ class Service:
         )
 
     def refuse_site(self, headers: Mapping[str, str]) -> ServerResponse | None:
-        """Return a refusal if a web page of another site may have sent these headers.
+        """Return a 403 response for a cross-site browser request, or None to allow the request.
 
-        A browser lets any page send requests to this machine, and names the page in ``Origin`` or
-        ``Sec-Fetch-Site``. A page whose own name leads to this machine shows in ``Host``: if there
-        are no passwords, a browser has to use an address, a name without a dot, or the server's own.
+        `Origin` and `Sec-Fetch-Site` identify cross-site requests. To prevent DNS rebinding when
+        authentication is off, a browser's `Host` must be an IP address, a name without dots, or the
+        server's configured name.
         """
         host, origin = headers.get("host", "").lower(), headers.get("origin", "").lower()
         if origin:
@@ -93,7 +93,7 @@ class Service:
         if not own:
             return error(403, "pages of other sites need -http-allow-origin")
         if not origin and not headers.get("user-agent", "").startswith("Mozilla/"):
-            return None  # no browser
+            return None  # not a browser
         name = _name(host)
         names = ("", _name(self.node.api_addr), _name(self.node.bind_addr))
         if self.credentials or name in names or "." not in name or name.replace(".", "").isdigit():
@@ -103,9 +103,9 @@ class Service:
     def admit(
         self, method: str, target: str, headers: Mapping[str, str]
     ) -> ServerRequest | ServerResponse:
-        """Return the request that a head begins, without its body yet, or the refusal.
+        """Validate and authorize a request before its body is read.
 
-        Names in ``headers`` are in lower case.
+        Return the accepted request or an error response. Header names must be lowercase.
         """
         if method == "OPTIONS":
             return ServerResponse()
@@ -125,7 +125,7 @@ class Service:
         return ServerRequest(method, path, params, headers)
 
     def respond(self, request: ServerRequest) -> PendingResponse:
-        """Do what an admitted request asks for, in the calling thread."""
+        """Dispatch an accepted request to its endpoint in the calling thread."""
         route = _find_route(request.path)
         assert route is not None
         try:
@@ -135,17 +135,17 @@ class Service:
 
     @staticmethod
     def takes_files(request: ServerRequest) -> bool:
-        """Return whether the body may be a whole database."""
+        """Return whether the endpoint accepts a database file as its body."""
         return request.path in ("/db/load", "/boot")
 
     def allows(self, headers: Mapping[str, str], *permissions: str) -> bool:
-        """Whether the sender of these headers has all of the permissions."""
+        """Return whether the credentials in `headers` grant all of `permissions`."""
         if self.credentials is None:
             return True
         return self.credentials.allow(headers.get("authorization", ""), *permissions)
 
     def close(self, timeout: float = -1) -> None:
-        """Write what is queued, then close the database; wait ``timeout`` seconds for each."""
+        """Flush the write queue and close the database, allowing `timeout` seconds for each."""
         self.queue.close(timeout)
         self.database.close(timeout)
 
@@ -178,13 +178,16 @@ class Service:
 
 
 def _name(address: str) -> str:
-    """Return the host in HOST:PORT; nothing for an IPv6 address."""
+    """Return the host part of HOST:PORT, or "" for an IPv6 address."""
     return "" if address.startswith("[") else address.partition(":")[0].lower()
 
 
 @dataclass(frozen=True)
 class Route:
-    """One endpoint. The content type is the one of its refusals, too; no methods means all."""
+    """An endpoint's handler and access rules.
+
+    `methods=None` allows every method. `content_type` is used for 401 and 405 responses.
+    """
 
     handler: Callable[[Service, ServerRequest], PendingResponse]
     permissions: tuple[str, ...] = ()

@@ -1,8 +1,8 @@
-"""One SQLite connection, driven statement by statement as the API's server drives its own.
+"""Run statements on one SQLite connection with rqlited's semantics.
 
-A text may hold several SQL statements. Executing runs all of them and gives what the last one
-gave; querying only prepares all but the last. Each statement is prepared when its turn comes,
-and an error of preparation is told from one of running: the two end transactions differently.
+An SQL string may contain several statements. `execute` runs them all and returns the last result.
+`query` prepares them all but runs only the last. Prepare errors are distinguished from runtime
+errors because they affect transactions differently.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from .plans import StatementInfo, bind, describe, wrap_as_blobs
 from .results import ExecuteResult, QueryResult, ResultFormat, StoredRows
 from .values import Row, Value, ValueConversionError, convert_rows
 
-_STEPS_PER_CHECK = 2_000  # between two looks at the clock; a step of SQLite takes some 20 ns
+_STEPS_PER_CHECK = 2_000  # VM steps between timeout checks; a step takes about 20 ns
 _KEEPS_SCHEMA = frozenset(
     (
         *(apsw.SQLITE_INSERT, apsw.SQLITE_DELETE, apsw.SQLITE_RECURSIVE),
@@ -32,20 +32,20 @@ _KEEPS_SCHEMA = frozenset(
     )
 )
 _LONG_TAIL = 1 << 16
-_IN_MEMORY = 1 << 20  # bytes of a result; the rest waits in a temporary file
-_ALL_IN_MEMORY = 1 << 22  # the same for all results of a request
-_LONG_ROW = 1 << 17  # goes to that file at once
-_ROW_SIZE, _VALUE_SIZE = 64, 32  # bytes in memory, about
+_IN_MEMORY = 1 << 20  # bytes per result before it spills to a temporary file
+_ALL_IN_MEMORY = 1 << 22  # bytes per request before further results spill
+_LONG_ROW = 1 << 17  # bytes; larger rows spill immediately
+_ROW_SIZE, _VALUE_SIZE = 64, 32  # approximate memory overhead, in bytes
 _SIZED = frozenset((str, bytes, memoryview))
-_STORING = threading.Lock()  # a long value takes several times its size meanwhile
+_STORING = threading.Lock()  # encoding a large value uses several times its size in memory
 
 
 class StatementError(Exception):
-    """A statement failed; the text is for the client."""
+    """A statement failed. The message is sent to the client."""
 
 
 class PrepareError(StatementError):
-    """A statement could not be prepared: it never ran."""
+    """A statement could not be prepared, so it did not run."""
 
 
 class ReadOnlyError(StatementError):
@@ -53,25 +53,26 @@ class ReadOnlyError(StatementError):
 
 
 class TimedOut(Exception):
-    """The client's time limit has passed; what ran was interrupted."""
+    """The request exceeded its time limit and was interrupted."""
 
 
 class SqliteSession:
-    """A connection that runs statements. Not thread safe: its owner sees to that.
+    """Runs client statements on an SQLite connection. Not thread-safe.
 
-    ``size_limit`` limits a request's results, in bytes. If there is a limit, large results are in files.
+    `size_limit` caps a request's total result size in bytes. When it is set, large results spill to
+    temporary files.
     """
 
     def __init__(self, connection: apsw.Connection, size_limit: float = inf) -> None:
         self.connection = connection
-        self.generation = 0  # grows when the schema may have changed
+        self.generation = 0  # incremented whenever the schema may have changed
         self.schema_seen: object = None  # identifies the schema that a reader has loaded
-        self.epoch = 0  # of the pool that the connection belongs to
+        self.epoch = 0  # the reader pool's epoch when this connection was opened
         self._budget = StatementBudget(connection)
         self._has_compiled = False  # since the cache was last measured
         self._has_recompiled = False  # since the statement was described
         self._size_limit = size_limit
-        self._result_size = 0  # of this request, so far
+        self._result_size = 0  # bytes fetched for the current request
         self._first_stored: StoredRows | None = None
         self._probing = False
         self._trigger = ""
@@ -85,13 +86,13 @@ class SqliteSession:
         self._is_stopped = False
         self._deadline = inf
         self._is_gone: Callable[[], bool] | None = None
-        self.is_limited = False  # whether the client has set a time limit
-        self.shape = ResultFormat()  # of the results that are stored
+        self.is_limited = False  # whether a progress handler enforces the time limit
+        self.shape = ResultFormat()  # the format for results that spill to a file
         connection.exec_trace = self._trace
         connection.authorizer = self._authorize
 
     def close(self) -> None:
-        """Close the connection, whatever it is doing."""
+        """Force the connection to close."""
         self.connection.close(True)
         self._budget.release()
 
@@ -109,21 +110,21 @@ class SqliteSession:
         return self.connection.in_transaction
 
     def control(self, sql: str) -> None:
-        """Run a statement of transaction control. Raises StatementError."""
+        """Run a transaction control statement. Raises StatementError on failure."""
         try:
             self.connection.execute(sql)
         except apsw.Error as exc:
             raise StatementError(str(exc)) from None
 
     def roll_back(self) -> None:
-        """Leave the transaction, if there is one. End the time limit first: nothing may interrupt this."""
+        """Roll back any open transaction, first clearing the time limit to avoid interruption."""
         self.limit()
         if self.connection.in_transaction:
             self.connection.execute("ROLLBACK")
 
     @contextmanager
     def keeping_foreign_keys(self) -> Iterator[None]:
-        """Return a block for a request. If that is cut short, it may not have turned foreign keys on again."""
+        """Restore `PRAGMA foreign_keys` if the request is interrupted before it can do so."""
         before, is_complete = self.connection.config(apsw.SQLITE_DBCONFIG_ENABLE_FKEY, -1), False
         try:
             yield
@@ -141,9 +142,11 @@ class SqliteSession:
         *,
         exact: bool = False,
     ) -> None:
-        """Let what runs from now on take so many ``seconds``, and end when its client is gone.
+        """Set a time limit of `seconds` from now. With no arguments, clear the limit.
 
-        Another thread sees to it; if ``exact``, SQLite does, which takes time.
+        Statements are also interrupted once `is_gone` returns True. Normally another thread
+        enforces this through `stop_if_late`. If `exact` is true, SQLite's progress handler enforces
+        it, which is more precise but slower.
         """
         with self._limiting:
             self._deadline, self._is_gone = perf_counter() + seconds, is_gone
@@ -154,19 +157,19 @@ class SqliteSession:
         self._result_size, self._first_stored = 0, None
 
     def stop_if_late(self) -> None:
-        """Interrupt what runs for too long, or whose client is gone. Called by another thread, now and then."""
+        """Interrupt on timeout or client disconnect. Another thread calls this periodically."""
         with self._limiting:
             if self._is_late():
                 self._is_stopped = True
                 self.connection.interrupt()
 
     def check_limit(self) -> None:
-        """Raises TimedOut when the time is over."""
+        """Raise TimedOut if the time limit has expired or the request was interrupted."""
         if self._is_stopped or (self._deadline != inf and perf_counter() > self._deadline):
             raise TimedOut
 
     def _check_interrupt(self) -> None:
-        # A write has to fail in SQLite, which then undoes it.
+        # Abort only reads here. A write must fail inside SQLite in order to be rolled back.
         if self._is_stopped and self._readonly:
             raise self._interruption()
 
@@ -181,7 +184,10 @@ class SqliteSession:
     # Statements
 
     def plan(self, sql: str) -> StatementInfo:
-        """Prepare the first statement of ``sql`` without running it. Raises StatementError, TimedOut."""
+        """Prepare and describe the first statement in `sql` without running it.
+
+        May raise StatementError or TimedOut.
+        """
         text = sql.partition("\0")[0]
         cursor = self._prepare(text)
         plan = describe(text, cursor)
@@ -195,9 +201,10 @@ class SqliteSession:
         try:
             cursor.execute(text, can_cache=False)
         except (apsw.ExecTraceAbort, apsw.BindingsError):
-            pass  # the tracer has stopped it, or it wants arguments: it is prepared
+            pass  # both exceptions mean that the statement was prepared successfully
         except apsw.InterruptError:
-            raise self._interruption() from None  # a transaction goes on after a PrepareError
+            # Not a PrepareError, which would let the transaction continue.
+            raise self._interruption() from None
         except apsw.Error as exc:
             raise PrepareError(error_text(exc)) from None
         finally:
@@ -205,18 +212,24 @@ class SqliteSession:
         return cursor
 
     def reads(self, sql: str) -> bool:
-        """Whether the first statement only reads. Raises StatementError, TimedOut."""
+        """Return whether the first statement in `sql` is read-only, preparing it if necessary."""
         seen = PLANS.get(sql)
         return (seen if seen and seen.data_only else self.plan(sql)).readonly
 
     def _plan_to_run(self, sql: str, arguments: int, runs_all: bool) -> StatementInfo:
-        """Like ``plan``, but skip preparing a known statement that will run: running it raises the same error."""
+        """Like `plan`, but use cached metadata if the statement is about to run.
+
+        Running the statement reports any prepare error, so it need not be prepared twice.
+        """
         seen = PLANS.get(sql)
         runs = seen and seen.parameters <= arguments and (runs_all or not seen.tail)
         return seen if seen and runs else self.plan(sql)
 
     def query(self, statement: RequestStatement, *, qualify: bool = False) -> QueryResult:
-        """Run the last statement of the text and give its rows. Raises StatementError, TimedOut."""
+        """Run the last statement in the SQL string and return its rows.
+
+        May raise StatementError or TimedOut.
+        """
         for plan, offset in self._parts(statement, runs_all=False):
             _demand_arguments(plan, statement, offset, len(statement.args) - offset)
             if not plan.tail and not plan.empty:
@@ -226,9 +239,9 @@ class SqliteSession:
     def execute(
         self, statement: RequestStatement, *, returning: bool = True
     ) -> ExecuteResult | QueryResult:
-        """Run the statements of the text and give the counts, or rows, of the last one.
+        """Run every statement in the SQL string and return the last result.
 
-        Raises StatementError, TimedOut.
+        May raise StatementError or TimedOut.
         """
         change = ExecuteResult()
         for plan, offset in self._parts(statement, runs_all=True):
@@ -238,7 +251,7 @@ class SqliteSession:
                 _demand_arguments(plan, statement, offset, len(statement.args) - offset)
                 return self._rows(plan, bind(plan, statement, offset), False)
             else:
-                # Without any argument the server leaves the placeholders NULL.
+                # When there are no arguments at all, rqlited binds NULL to the placeholders.
                 if statement.args or self.is_limited:
                     _demand_arguments(plan, statement, offset, len(statement.args))
                 change = self._step_once(plan, bind(plan, statement, offset))
@@ -250,7 +263,7 @@ class SqliteSession:
     def _parts(
         self, statement: RequestStatement, *, runs_all: bool
     ) -> Iterator[tuple[StatementInfo, int]]:
-        """The statements of a text, each prepared after the one before it has been dealt with."""
+        """Yield `(metadata, argument offset)` for each statement, preparing them lazily."""
         if statement.binding_error:
             raise StatementError(statement.binding_error)
         self.check_limit()
@@ -259,7 +272,7 @@ class SqliteSession:
         yield plan, offset
         self._first = False
         while plan.tail:
-            self.check_limit()  # SQLite forgets an interrupt that comes between two statements
+            self.check_limit()  # SQLite ignores an interrupt that arrives between statements
             offset += plan.parameters
             try:
                 plan = self._plan_to_run(plan.tail, len(statement.args) - offset, runs_all)
@@ -275,7 +288,7 @@ class SqliteSession:
         return change
 
     def _run_script(self, sql: str) -> ExecuteResult:
-        """Run many statements at a stretch: cutting each from what follows would take for ever."""
+        """Run a long script in one call. Splitting off each statement would take quadratic time."""
         cursor = self.connection.cursor()
         self._first = False
         self._scripting = True
@@ -342,7 +355,7 @@ class SqliteSession:
     def _fetch_some(self, cursor: Iterable[Row], result: QueryResult) -> None:
         rows: list[Row] = []
         stored: StoredRows | None = None
-        size = 0  # of what is in memory
+        size = 0  # bytes currently buffered in `rows`
 
         def store(rows: list[Row]) -> None:
             nonlocal stored
@@ -368,7 +381,7 @@ class SqliteSession:
                 size = row_size
             rows.append(row)
             if row_size > _LONG_ROW:
-                row, value, size = (), None, 0  # free a long row before the next one comes
+                row, value, size = (), None, 0  # free a large row before fetching the next
                 store(rows)
         if rows and (stored or self._result_size > _ALL_IN_MEMORY):
             store(rows)
@@ -389,7 +402,7 @@ class SqliteSession:
         return cursor
 
     def _is_compile_error(self, plan: StatementInfo, error: Exception) -> bool:
-        """Whether a cached statement failed because it no longer compiles, for example after a rollback of DDL."""
+        """Return whether a cached statement no longer compiles, as after a DDL rollback."""
         try:
             self._prepare(plan.sql).close(True)
         except PrepareError as exc:
@@ -397,7 +410,7 @@ class SqliteSession:
         return False
 
     def _trace(self, cursor: apsw.Cursor, _sql: str, _bindings: object) -> bool:
-        """Called between the preparation of a statement and its first step."""
+        """Record column metadata. APSW calls this just before a statement's first step."""
         if self._probing:
             return False
         self._started, self._has_recompiled = True, False
@@ -410,8 +423,8 @@ class SqliteSession:
     def _authorize(
         self, operation: int, first: str | None, second: str | None, database: str | None, _: object
     ) -> int:
-        """Called many times whenever SQLite compiles a statement."""
-        if operation != apsw.SQLITE_PRAGMA:  # table-valued PRAGMAs compile one on every run
+        """Authorize an operation while SQLite compiles a statement, and track schema changes."""
+        if operation != apsw.SQLITE_PRAGMA:  # table-valued PRAGMAs recompile on every run
             self._has_compiled = self._has_recompiled = True
         if operation in ALWAYS_ALLOWED or (
             operation == apsw.SQLITE_FUNCTION and second != UNSAFE_FUNCTION
@@ -437,7 +450,7 @@ class SqliteSession:
         return StatementError(error_text(error))
 
     def _invalid_strings(self, plan: StatementInfo, values: Sequence[Value]) -> Iterator[Row]:
-        """The rows of a query with texts that are not UTF-8, which only arrive as BLOBs."""
+        """Rerun a query whose result has invalid UTF-8, yielding strings as memoryviews."""
         width = len(self._description)
         wrapped = plan._replace(sql=wrap_as_blobs(plan.sql, width))
         for row in self._start(wrapped, values):

@@ -30,7 +30,7 @@ NOT_UTF8 = "string field contains invalid UTF-8"
 
 
 def execute(service: Service, request: ServerRequest) -> PendingResponse:
-    """POST /db/execute: writes, at once or through the queue."""
+    """Handle POST /db/execute, which runs or queues writes."""
     if "queue" in request.params:
         service.counters.add("queued_executions")
         return _enqueue(service, request)
@@ -45,14 +45,14 @@ def execute(service: Service, request: ServerRequest) -> PendingResponse:
 
 
 def query(service: Service, request: ServerRequest) -> ServerResponse:
-    """GET and POST /db/query: reads."""
+    """Handle GET and POST /db/query, which run reads."""
     service.counters.add("queries")
     statements = _statements(service, request)
     return _read(service, request, statements, logged=_is_strong(service, request))
 
 
 def request(service: Service, request: ServerRequest) -> PendingResponse:
-    """POST /db/request: reads and writes in one list."""
+    """Handle POST /db/request, which runs a mix of reads and writes."""
     service.counters.add("requests")
     statements = parse_body(request.body, service.max_statements)
     explains = "noparse" not in request.params
@@ -64,7 +64,7 @@ def request(service: Service, request: ServerRequest) -> PendingResponse:
 
 
 def analyze(service: Service, request: ServerRequest) -> ServerResponse:
-    """GET and POST /db/sql: nothing is ever rewritten here, so this only checks the syntax."""
+    """Handle GET and POST /db/sql. Unlike rqlited, this checks syntax but never rewrites SQL."""
     start = perf_counter()
     if request.method == "POST":
         statements = parse_body(request.body, service.max_statements)
@@ -95,7 +95,7 @@ def _statements(service: Service, request: ServerRequest) -> list[RequestStateme
 def _is_strong(service: Service, request: ServerRequest) -> bool:
     level = request.params.level
     if level == "strong" or (level == "linearizable" and not service.linearizable):
-        # The server sends the first linearizable read of a term through its log, too.
+        # rqlited also sends the first linearizable read of each term through the Raft log.
         service.linearizable = True
         return True
     return False
@@ -144,7 +144,7 @@ def _write(
 
 
 def submit(service: Service, builder: ResponseBuilder, job: Job) -> PendingResponse:
-    """Give a job to the writer; ``builder`` makes its response."""
+    """Submit a job to the writer and return its pending response."""
     try:
         job.call.check()
     except BatchError as exc:
@@ -165,7 +165,7 @@ def _enqueue(service: Service, request: ServerRequest) -> ServerResponse:
     except BodyError as exc:
         if isinstance(exc, TooLarge) or (isinstance(exc, NoStatements) and not wait):
             raise
-        statements = []  # other bodies are accepted and dropped
+        statements = []  # malformed bodies are accepted and discarded
     entry = QueueEntry(
         statements, len(request.body) + sum(200 + 40 * len(s.args) for s in statements)
     )
@@ -177,7 +177,7 @@ def _enqueue(service: Service, request: ServerRequest) -> ServerResponse:
 
 
 class ResponseBuilder:
-    """Makes the response to one request from what its statements gave."""
+    """Builds a request's JSON response from its statement results."""
 
     def __init__(self, service: Service, request: ServerRequest, *, script: bool = False) -> None:
         self._params = params = request.params
@@ -188,7 +188,7 @@ class ResponseBuilder:
         self._start = perf_counter()
 
     def succeeded(self, results: list[Result], raft_index: int) -> ServerResponse:
-        """Results, statement by statement."""
+        """Return a response that contains each statement's result."""
         try:
             encoded = encode_results(results, self._shape)
         except OverflowError as exc:
@@ -203,11 +203,11 @@ class ResponseBuilder:
         return response
 
     def failed(self, message: str) -> ServerResponse:
-        """A call that failed as a whole."""
+        """Return a response with a top-level error and no results."""
         return self._respond(encode_response(error=message, time=self._time()), {})
 
     def queued(self, sequence_number: int) -> ServerResponse:
-        """Statements that have been accepted for later."""
+        """Return a response that acknowledges queued writes."""
         text = encode_response(time=self._time(), sequence_number=sequence_number)
         return self._respond(text, {})
 

@@ -1,4 +1,4 @@
-"""What the node tells of itself: /status, /nodes, /debug/vars."""
+"""Status information for the /status, /nodes and /debug/vars endpoints."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ _PRAGMAS = ("busy_timeout", "foreign_keys", "journal_mode", "synchronous", "wal_
 
 @dataclass
 class NodeIdentity:
-    """The one node: its name and its addresses, each ``host:port``."""
+    """The node's ID and its addresses in `host:port` form."""
 
     node_id: str = "1"
     api_addr: str = "localhost:4001"
@@ -38,18 +38,18 @@ class NodeIdentity:
         self.served_by = {"X-Rqlite-Served-By": self.api_addr}
 
     def listens_at(self, address: str, advertised: str = "") -> None:
-        """Note where the API is, once that is known."""
+        """Record the bound and advertised addresses once the server is listening."""
         self.bind_addr = address
         self.api_addr = advertised or address
         self.served_by = {"X-Rqlite-Served-By": self.api_addr}
 
     @property
     def url(self) -> str:
-        """Where the API is."""
+        """The advertised base URL."""
         return f"{'https' if self.tls else 'http'}://{self.api_addr}"
 
     def describe(self, seconds: float) -> dict[str, Any]:
-        """The node as /nodes and /leader show it, contacted within ``seconds``."""
+        """Return the node's entry for /nodes and /leader. `seconds` is its response time."""
         return {
             "id": self.node_id,
             "api_addr": self.url,
@@ -64,25 +64,25 @@ class NodeIdentity:
 
 
 class Counters:
-    """Named numbers that only grow."""
+    """Thread-safe named counters for /debug/vars."""
 
     def __init__(self) -> None:
         self._counts: dict[str, int] = {}
         self._lock = threading.Lock()
 
     def add(self, name: str) -> None:
-        """Count one more."""
+        """Increment the counter `name`."""
         with self._lock:
             self._counts[name] = self._counts.get(name, 0) + 1
 
     def snapshot(self) -> dict[str, int]:
-        """All of them, in order of their names."""
+        """Return a copy of the counters, sorted by name."""
         with self._lock:
             return dict(sorted(self._counts.items()))
 
 
 def report(service: Service) -> dict[str, Any]:
-    """The document of /status."""
+    """Build the /status document."""
     now = time()
     node = service.node
     return {
@@ -103,7 +103,7 @@ def report(service: Service) -> dict[str, Any]:
 
 
 def select(document: Any, key: str) -> Any:
-    """The part of the document at a dotted path; an unknown path gives an empty object."""
+    """Return the value at the dotted path `key`, or an empty dict if the path is unknown."""
     for name in key.split("."):
         if not isinstance(document, Mapping):
             return document
@@ -169,7 +169,7 @@ def _sqlite(service: Service) -> dict[str, Any]:
     size = _size(database.path)
     with database.reader() as session:
         reading = _pragmas(session)
-    # What the writer is in the middle of cannot be asked for; then it says what readers say.
+    # A busy writer cannot be queried, so fall back to the reader's values.
     writing = database.writer.inspect(_pragmas, reading)
     return {
         "db_size": size,

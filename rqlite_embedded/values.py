@@ -1,4 +1,4 @@
-"""How the API shows SQLite's values: dates, booleans, texts and types, column by column."""
+"""Convert SQLite values according to their declared column types, as rqlited does."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ from calendar import monthrange
 from collections.abc import Sequence
 
 Value = int | float | str | bytes | None
-Row = Sequence[Value | memoryview]  # a memoryview is a text that is not decoded, nor always UTF-8
+Row = Sequence[Value | memoryview]  # a memoryview is undecoded text, possibly invalid UTF-8
 
 _DATES = frozenset(("date", "datetime", "timestamp"))
 _CONVERTED = _DATES | {"boolean"}
-_TEXTS = frozenset(("text", "json", ""))  # in these columns a BLOB is shown as text
+_TEXTS = frozenset(("text", "json", ""))  # BLOBs in these columns are returned as text
 _TEXT_PREFIXES = ("varchar", "varying character", "nchar", "native character", "nvarchar", "clob")
 _INFERRED = {int: "integer", float: "real", str: "text", bytes: "blob", memoryview: "text"}
 _ZERO_TIME = "0001-01-01T00:00:00Z"
@@ -26,11 +26,11 @@ _MOMENT = re.compile(
 
 
 class ValueConversionError(Exception):
-    """A value that the API cannot show; the text is the statement's error."""
+    """A value cannot be encoded in the response. The message becomes the statement's error."""
 
 
 def _one_mark_per_byte(error: UnicodeError) -> tuple[str, int]:
-    # Python's own "replace" merges the bytes of a truncated sequence into one mark.
+    # Python's "replace" handler emits only one U+FFFD for a whole truncated sequence.
     assert isinstance(error, UnicodeDecodeError)
     return "\ufffd", error.start + 1
 
@@ -39,14 +39,15 @@ codecs.register_error("rqlite_embedded.replace", _one_mark_per_byte)
 
 
 def replace_invalid_utf8(data: bytes) -> str:
-    """``data`` as text, U+FFFD for each byte that is not UTF-8."""
+    """Decode UTF-8, replacing each invalid byte with U+FFFD."""
     return data.decode("utf-8", "rqlite_embedded.replace")
 
 
 def convert_rows(rows: list[Row], types: list[str], *, first: bool = True) -> list[Row]:
-    """The rows as the API shows them. The ``first`` ones of a result fill the empty entries of ``types``.
+    """Convert the dates, booleans and BLOBs in `rows` to rqlited's representation.
 
-    Raises ValueConversionError for a date outside of the years 0 to 9999.
+    If `first` is true, empty entries in `types` are filled in from the first row. Raises
+    ValueConversionError for a date outside the years 0 to 9999.
     """
     if not rows:
         return rows
@@ -84,7 +85,7 @@ def _convert_declared(value: Value | memoryview, declared: str) -> Value | memor
 def _unix_time(value: int) -> str:
     seconds, nanoseconds = value, 0
     if abs(value) > _MILLISECONDS:
-        # The server multiplies in 64 bits and wraps around.
+        # Reproduce rqlited's 64-bit integer overflow.
         wrapped = (value * 1_000_000 + 2**63) % 2**64 - 2**63
         seconds, nanoseconds = divmod(wrapped, 1_000_000_000)
     cycles, seconds = divmod(seconds, 146_097 * 86_400)  # the calendar repeats after 400 years
@@ -114,11 +115,11 @@ def _text_time(text: str) -> str:
 
 
 def _zone(text: str | None) -> str:
-    """The offset as RFC 3339 has it, empty if there is none such."""
+    """Return a UTC offset in RFC 3339 format, or "" if it is invalid."""
     if text is None:
         return "Z"
     hours, minutes = int(text[1:3]), int(text[4:])
-    if hours > 24 or minutes > 60:  # these bounds are Go's, both inclusive
+    if hours > 24 or minutes > 60:  # Go accepts hour 24 and minute 60
         return ""
     hours, minutes = divmod(hours * 60 + minutes, 60)
     if hours > 23:
@@ -127,7 +128,7 @@ def _zone(text: str | None) -> str:
 
 
 def format_float(value: float) -> str:
-    """``value`` as Go prints it in JSON. Raises OverflowError for an infinity."""
+    """Format a float as Go's JSON encoder does. Raises OverflowError for infinity."""
     size = abs(value)
     if 1e-4 <= size < 1e16 or size == 0:
         text = repr(value)

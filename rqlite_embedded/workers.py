@@ -1,7 +1,7 @@
-"""A pool of threads of which as few as possible are awake (leader/followers).
+"""A leader/followers thread pool that keeps as few threads awake as possible.
 
-Threads that run at the same time pass Python's global lock at each call of SQLite or of a socket.
-That costs more than a short request. So one thread runs all tasks, until one takes long.
+Concurrent threads hand off the GIL at every SQLite or socket call, which costs more than serving a
+short request. One thread therefore runs all tasks, and others wake only when a task is slow.
 """
 
 from __future__ import annotations
@@ -16,21 +16,21 @@ from contextlib import suppress
 from selectors import EVENT_READ
 from time import sleep
 
-# A task yields a socket and the event to wait for, or None to let the other tasks run first. It may block.
+# A task yields a socket and an event to wait for, or None to let other tasks run. It may block.
 Task = Iterator[tuple[socket.socket, int] | None]
-_TICK = 0.004  # seconds without progress, after which more threads work
+_TICK = 0.004  # seconds without progress before more threads are woken
 
 logger = logging.getLogger(__name__)
 
 
 class Workers:
-    """Runs tasks, in about one thread for each task that blocks. Thread safe."""
+    """Runs generator tasks, adding about one thread per blocked task. Thread-safe."""
 
     def __init__(self) -> None:
         self._ready: deque[Task] = deque()
         self._arrivals: deque[tuple[int, Task | None, int]] = deque()
         self._polling = threading.Lock()  # guards the selector; never held while a task runs
-        # Unlike epoll and kqueue, these two need no system call to add or remove a socket.
+        # Unlike epoll and kqueue, poll and select need no system call to add or remove a socket.
         self._selector = getattr(selectors, "PollSelector", selectors.SelectSelector)()
         self._wake_in, self._wake_out = socket.socketpair()
         self._wake_out.setblocking(False)
@@ -41,16 +41,19 @@ class Workers:
         threading.Thread(target=self._watch, name="rqlite-watch", daemon=True).start()
 
     def add(self, client: socket.socket, task: Task | None, event: int = EVENT_READ) -> None:
-        """Go on with a task when its socket is ready. None: go on now with the one that waits for it."""
+        """Resume `task` when `client` is ready for `event`.
+
+        If `task` is None, immediately resume the task that is already waiting on `client`.
+        """
         self._arrivals.append((client.fileno(), task, event))
         if self._polling.locked():
-            with suppress(OSError):  # full or closed: the poll ends anyway
+            with suppress(OSError):  # if the socket is full or closed, poll returns anyway
                 self._wake_out.send(b"!")
 
     def close(self) -> None:
-        """Drop the tasks that wait, and let all threads end."""
+        """Discard waiting tasks and signal all threads to exit."""
         self._closed = True
-        with suppress(OSError):  # to close is not enough: a forked process may have the socket too
+        with suppress(OSError):  # close() is not enough if a forked child shares the socket
             self._wake_out.shutdown(socket.SHUT_WR)
         with self._polling, self._wake_in, self._wake_out:
             self._selector.close()
@@ -78,7 +81,7 @@ class Workers:
         try:
             task = self._ready.popleft()
             awaited = next(task)
-        except (IndexError, StopIteration):  # another thread was faster, or the task has ended
+        except (IndexError, StopIteration):  # another thread took the task, or it has finished
             return
         if awaited is None:
             self._ready.append(task)
@@ -101,7 +104,7 @@ class Workers:
         self._progress = True
 
     def _watch(self) -> None:
-        """If all threads are held up, wake one for each task that is ready, and one to poll."""
+        """When all threads are blocked, wake one thread per ready task, plus one to poll."""
         while not self._closed:
             if not self._progress:
                 self._active.clear()

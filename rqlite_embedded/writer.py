@@ -1,9 +1,11 @@
-"""The one connection that writes, and the queue before it.
+"""The single write connection, with a job queue and group commit.
 
-Calls that wait at the same time share one transaction, and so one sync of the disk; each
-stays atomic by a savepoint of its own, and none is answered before the common commit. Where
-sharing could be noticed (PRAGMAs, transaction control, a deferred foreign key, a rollback that
-a trigger asks for), the common transaction is undone and each call runs alone.
+Jobs that are queued together share one transaction and one fsync. Savepoints keep them atomic, and
+no client gets a response before the shared commit.
+
+Jobs run separately when sharing would change their behavior. PRAGMAs and transaction control are
+never grouped. After a deferred foreign key violation or a rollback from a trigger, the group is
+rolled back and each job is rerun on its own.
 """
 
 from __future__ import annotations
@@ -27,14 +29,14 @@ from .session import SqliteSession, StatementError
 OPEN_TRANSACTION = "the request left a transaction open: it was rolled back"
 BUSY = "another write has kept the database busy for too long: nothing was written"
 _MAX_GROUP_SIZE = 128
-_CHECK = 0.5  # seconds between two looks at a client that waits
+_CHECK = 0.5  # seconds between checks for a timeout or a disconnected client
 _T = TypeVar("_T")
 
 logger = logging.getLogger(__name__)
 
 
 class Job:
-    """One call on its way through the writer."""
+    """A statement batch submitted to the writer, and its results."""
 
     def __init__(self, call: StatementBatch, run: Runner, *, shareable: bool) -> None:
         self.call = call
@@ -44,22 +46,22 @@ class Job:
         self.results: list[Result] = []
         self.error = ""
         self.index = 0
-        # Gets an item when the job is finished, and when its thread is to work for all.
+        # Signaled when the job finishes, or when its thread should take over the queue.
         self.wakeup: SimpleQueue[None] = SimpleQueue()
         self._run = run
-        self._free = threading.Lock()  # for the first: the writer, or an impatient client
+        self._free = threading.Lock()  # claimed by either `begin` or `give_up`
 
     def begin(self) -> bool:
-        """Return whether the job is to be run: False if its client has given up."""
+        """Claim the job for execution. Return False if it was already cancelled."""
         self.running = self.running or self._free.acquire(blocking=False)
         return self.running
 
     def give_up(self) -> bool:
-        """Return whether the job had not begun, and never will."""
+        """Cancel the job. Return False if it has already started."""
         return self._free.acquire(blocking=False)
 
     def run(self, session: SqliteSession, bracket: TransactionSql) -> None:
-        """Fill in the outcome."""
+        """Run the batch and store its results or error."""
         self.results, self.error = [], ""
         try:
             self.results = self._run(session, self.call, bracket)
@@ -68,7 +70,7 @@ class Job:
 
 
 class Writer:
-    """Runs jobs in the order of their arrival. Thread safe."""
+    """Runs write jobs in arrival order. Thread-safe."""
 
     def __init__(
         self,
@@ -83,18 +85,18 @@ class Writer:
         self._turn = threading.Lock()
         self._waiting: deque[Job] = deque()
 
-    # Ways in
+    # Entry points
 
     def submit(self, job: Job) -> Job:
-        """Put a job in the queue, and return it. The caller has to ``wait`` for it."""
+        """Queue a job and return it. The caller must then call `wait`."""
         self._waiting.append(job)
         return job
 
     def wait(self, job: Job, *, ignore_time_limit: bool = False) -> None:
-        """Run ``job`` in this thread, unless another one takes it along; return when it is done.
+        """Block until `job` finishes, running queued jobs in this thread if the writer is free.
 
-        Unless ``ignore_time_limit``, a job that cannot begin within its time limit fails: SQLite cannot always be
-        interrupted. If its client is gone, it does not begin.
+        An earlier write may be uninterruptible, so a job that is still queued fails when its time
+        limit expires or its client disconnects. `ignore_time_limit` disables both checks.
         """
         start = monotonic()
         while not job.finished:
@@ -102,7 +104,7 @@ class Writer:
                 try:
                     if not job.finished:
                         self._run_waiting()
-                        self._session.limit()  # nothing may interrupt the next step
+                        self._session.limit()  # clear the time limit before trimming the cache
                         self._session.trim_cache()
                 finally:
                     self._end_turn()
@@ -111,13 +113,13 @@ class Writer:
                 job.wakeup.get(timeout=_CHECK)
             except Empty:
                 if not ignore_time_limit and _should_give_up(job.call, start) and job.give_up():
-                    with suppress(ValueError):  # another thread may have taken it off
+                    with suppress(ValueError):  # another thread may have dequeued it
                         self._waiting.remove(job)
                     job.error = BUSY
                     return
 
     def _end_turn(self) -> None:
-        """Leave the connection to the thread that waits first: the others sleep until their jobs are finished."""
+        """Release the connection and wake the thread whose job is first in the queue."""
         self._session.limit()
         self._turn.release()
         with suppress(IndexError):
@@ -125,11 +127,11 @@ class Writer:
 
     @property
     def waiting(self) -> int:
-        """How many jobs nobody has taken yet."""
+        """The number of jobs in the queue."""
         return len(self._waiting)
 
     def inspect(self, action: Callable[[SqliteSession], _T], default: _T) -> _T:
-        """What ``action`` finds on the connection; ``default`` while that is at work."""
+        """Return `action(session)`, or `default` if the connection is busy."""
         if not self._turn.acquire(blocking=False):
             return default
         try:
@@ -140,13 +142,16 @@ class Writer:
     def exclusively(
         self, action: Callable[[SqliteSession], object], call: StatementBatch | None = None
     ) -> None:
-        """Run ``action`` on the connection while nothing else does. Raises BatchError if ``call`` gives up."""
+        """Run `action` with exclusive use of the connection.
+
+        Raises BatchError if `call` times out or its client disconnects while waiting.
+        """
         start = monotonic()
         while not self._turn.acquire(timeout=_CHECK):
             if call and _should_give_up(call, start):
                 raise BatchError(BUSY)
         try:
-            self._session.control("SELECT 1")  # SQLite keeps an interrupt until the next statement
+            self._session.control("SELECT 1")  # clear any pending interrupt
             action(self._session)
             self._session.generation += 1
             self._schema_changed()
@@ -154,7 +159,7 @@ class Writer:
             self._end_turn()
 
     def reopen(self) -> None:
-        """Start again with a fresh connection: whatever clients have set in the old one is gone."""
+        """Replace the connection, discarding any settings that clients changed."""
         self.exclusively(self._replace)
 
     def _replace(self, old: SqliteSession) -> None:
@@ -162,10 +167,10 @@ class Writer:
         self._session = self._open_session()
 
     def close(self, timeout: float) -> bool:
-        """Close the connection once what runs has finished; return whether it was closed.
+        """Close the connection after the current write, and return whether it was closed.
 
-        SQLite cannot interrupt a function. After ``timeout`` seconds (-1: no limit) the connection
-        is left to the end of the process: what was acknowledged is stored.
+        SQLite cannot interrupt a running SQL function. After `timeout` seconds (-1: no limit), the
+        connection is left open until the process exits. Acknowledged writes are already committed.
         """
         if not self._turn.acquire(timeout=timeout):
             logger.warning("a statement cannot be interrupted; it ends with the process")
@@ -174,11 +179,11 @@ class Writer:
         self._turn.release()
         return True
 
-    # The work
+    # Running jobs
 
     def _run_waiting(self) -> None:
         jobs: list[Job] = []
-        with suppress(IndexError):  # a client that gives up may take the last job at any time
+        with suppress(IndexError):  # a cancelled job may be removed at any time
             while self._waiting and len(jobs) < _MAX_GROUP_SIZE:
                 jobs.append(self._waiting.popleft())
         try:
@@ -190,7 +195,7 @@ class Writer:
                         self._run_alone(job)
                     self._finish(job)
         except BaseException:
-            # An interrupt of the thread that happens to work for the others, too.
+            # Even on KeyboardInterrupt, finish every job, because other threads are waiting.
             self._session.roll_back()
             for job in jobs:
                 if not job.finished:
@@ -212,7 +217,7 @@ class Writer:
             logger.exception("write failed")
             job.results, job.error = [], "internal error"
         if self._session.in_transaction:
-            # Left open, it would take in the writes of all other clients, and lose them at the end.
+            # If left open, the transaction would absorb other clients' writes and lose them.
             self._session.roll_back()
             job.results, job.error = [], job.error or OPEN_TRANSACTION
         if self._session.generation != generation:
@@ -242,5 +247,5 @@ def _should_give_up(call: StatementBatch, start: float) -> bool:
 
 
 def _has_deferred_violation(session: SqliteSession) -> bool:
-    """Whether a deferred foreign key is violated: alone, the call would have failed by now."""
+    """Return whether a deferred foreign key violation would make a commit fail."""
     return session.connection.status(apsw.SQLITE_DBSTATUS_DEFERRED_FKS)[0] != 0
