@@ -42,13 +42,13 @@ class DatabaseClient(BaseDatabaseClient):
             return command, _environment(target or _url(params), params.get("password"))
         if target:
             raise NotSupportedError(
-                "dbshell: a server in this process has no shell. Start it as a process of its own, by "
-                "python -m rqlite_embedded, and set its HOST and PORT."
+                "dbshell cannot connect to an in-process database. Start a standalone server with "
+                "python -m rqlite_embedded, and set HOST and PORT to its address."
             )
         if params.get("password"):
             raise NotSupportedError(
-                "dbshell: the shell rqlite would show the password to all users of this machine, on its command "
-                "line. Install Harlequin: pip install harlequin"
+                "dbshell: the rqlite shell would expose the password to other users on its command "
+                "line. Install Harlequin instead: pip install harlequin"
             )
         node = _nodes(params)[0]
         host, _, port = node.netloc.rpartition(":")

@@ -80,8 +80,8 @@ class SQLCompiler(compiler.SQLCompiler):
             raise missing_function("REGEXP", "regexp()")
         elif isinstance(node, Window) and _name(node.source_expression) in AGGREGATES:
             raise NotSupportedError(
-                f"{_name(node.source_expression)} is not a function of SQLite, and the SQL that replaces it "
-                "cannot have a window: use it in a Subquery"
+                f"{_name(node.source_expression)} is emulated on rqlite and cannot be used as a "
+                "window function: use it in a Subquery instead"
             )
         return super().compile(node)
 
@@ -95,8 +95,8 @@ class SQLCompiler(compiler.SQLCompiler):
         place = Place.QUERY if name in AGGREGATES else self._place(node)
         if name in RANDOM and place is Place.SCHEMA and not self.is_for_default:
             raise NotSupportedError(
-                f"{type(node).__name__} would give another value on every node: "
-                "in a schema, only db_default can have it"
+                f"{type(node).__name__} would produce a different value on every node, so it is not "
+                "allowed in generated fields, indexes or constraints: use db_default instead"
             )
         if name == "REVERSE" and place is not Place.QUERY:
             return reverse_without_loop(_max_text_length(node) + _SPARE_CHARACTERS)
@@ -121,8 +121,8 @@ class SQLCompiler(compiler.SQLCompiler):
         alias = next(iter(query.alias_map), None)
         if not query.alias_refcount.get(alias):
             raise NotSupportedError(
-                f"Here the SQL that replaces Django's functions would compute {type(node).__name__} "
-                "once for all rows: annotate the rows with the value first"
+                f"{type(node).__name__} would be evaluated once for all rows in this query, instead "
+                "of once per row: compute the value with annotate() first"
             )
         field = query.get_meta().concrete_model._meta.local_concrete_fields[0]
         column = self.compile(Col(alias, field))[0].replace("%", "%%")
@@ -228,8 +228,8 @@ def _max_text_length(node: Any) -> int:
     unlimited = ("CharField", "TextField", "JSONField")
     if not declared and (field is None or field.get_internal_type() in unlimited):
         raise NotSupportedError(
-            "In a schema and over a window, Reverse needs to know how long its text can be: "
-            "give each field in it a max_length"
+            "Reverse requires a maximum string length in schema and window expressions: "
+            "set max_length on every field that it uses"
         )
     return declared
 

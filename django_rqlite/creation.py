@@ -105,8 +105,8 @@ class DatabaseCreation(BaseDatabaseCreation):
         test["TEST"] = {RUNNING: True}
         if _locations(settings_dict) & _locations(test):
             raise ImproperlyConfigured(
-                f"DATABASES[{self.connection.alias!r}]: TEST NAME is the real database; "
-                "the tests would delete it. Leave it out"
+                f"DATABASES[{self.connection.alias!r}]: TEST NAME is the real database, which the "
+                "tests would delete. Remove TEST NAME or point it to another database"
             )
 
     def _create_test_db(self, verbosity: int, autoclobber: bool, keepdb: bool = False) -> str:
@@ -144,7 +144,8 @@ class DatabaseCreation(BaseDatabaseCreation):
         name = os.fspath(settings_dict["NAME"])
         if name.startswith(("http://", "https://")):
             raise NotSupportedError(
-                "parallel tests need a server for each process: leave out TEST NAME, or set it to a path"
+                "parallel tests need a server for each process: "
+                "remove TEST NAME or set it to a file path"
             )
         if name == ":memory:":
             folder = os.environ.get(_CLONES) or tempfile.mkdtemp(prefix="django-rqlite-")

@@ -315,6 +315,6 @@ def missing_function(name: str, functions: str) -> NotSupportedError:
     else:
         extension = f"an extension such as sqlean's {_EXTENSIONS.get(name, 'math')!r}"
     return NotSupportedError(
-        f"{name} needs the SQL function {functions}, which the server lacks, or has with another meaning: "
-        f"start every rqlited with -extensions-path and {extension} that has it"
+        f"{name} needs the SQL function {functions}, which is missing or incompatible on the "
+        f"server: start every rqlited with -extensions-path and {extension} that provides it"
     )

@@ -120,15 +120,15 @@ def _let_expression(head: str, tokens: Iterator[str], place: Place) -> str:
     }
     length = sum(map(len, parts))
     if any(map(_RANDOM.fullmatch, repeated)):
-        problem = "it would draw a random value several times: use a default in Python"
+        problem = "would generate a random value several times: use a Python default instead"
     elif length > _MAX_SQL_LENGTH:
-        problem = "it would be too long: compute its inner parts in generated fields of their own"
+        problem = "would be too long: move its subexpressions into separate generated fields"
     elif place is Place.QUERY and (length > len(kept) + _MAX_GROWTH or "SELECT" in repeated):
         return kept
     else:
         return f"({''.join(parts)})"
     if place is Place.SCHEMA:
         raise NotSupportedError(
-            f"In a schema, plain SQL replaces Django's functions. For this expression {problem}"
+            f"This expression cannot be stored in the schema, because its SQL {problem}"
         )
     return kept

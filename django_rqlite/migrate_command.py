@@ -130,7 +130,7 @@ def _record_once(
             )
             if cursor.fetchone() and (app, name) not in known:
                 raise OperationalError(
-                    f"another process has applied the migration {app}.{name} meanwhile: run migrate again"
+                    f"another process has already applied migration {app}.{name}: run migrate again"
                 )
         known.add((app, name))
     return execute(sql, params, many, context)

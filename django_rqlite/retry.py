@@ -81,8 +81,8 @@ def retry_on_conflict(
         return functools.partial(retry_on_conflict, using=using, retry=retry)
     if iscoroutinefunction(function):
         raise TypeError(
-            "a transaction belongs to one thread: decorate a function without async, and await "
-            "sync_to_async(function)(...)"
+            "retry_on_conflict does not support async functions: decorate a synchronous function "
+            "and call it with await sync_to_async(function)(...)"
         )
 
     @functools.wraps(function)
@@ -110,7 +110,7 @@ def retry_on_conflict(
                     return result
             finally:
                 if obstacle := state.obstacle():
-                    attempts.stop(f"The view is not run again: {obstacle}.")
+                    attempts.stop(f"The view is not run again because {obstacle}.")
 
         return attempts.limit(retry or default_retry())(attempt)
 

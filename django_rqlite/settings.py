@@ -84,11 +84,11 @@ def _name(settings_dict: Mapping[str, Any]) -> Any:
     """Return NAME, or raise ImproperlyConfigured if it has a wrong type or conflicts with HOST."""
     name = settings_dict["NAME"]
     if name and not isinstance(name, str | os.PathLike):
-        raise ImproperlyConfigured(f"NAME has to be a str or a path, not {type(name).__name__}")
+        raise ImproperlyConfigured(f"NAME must be a str or a path, not {type(name).__name__}")
     if name and settings_dict["HOST"] and not is_database_name(name):
         raise ImproperlyConfigured(
-            "an rqlite cluster has one database: beside HOST, leave out NAME, or give a plain name such as 'app'. "
-            "For a server in this process (a path or ':memory:'), leave out HOST"
+            "an rqlite cluster has one database: when HOST is set, NAME must be empty or a plain "
+            "name such as 'app'. To use an embedded database (a path or ':memory:'), remove HOST"
         )
     return name
 
@@ -99,8 +99,9 @@ def _check_no_cluster(settings_dict: Mapping[str, Any], alias: str) -> None:
     given += [key for key in _CLUSTER_OPTIONS if settings_dict["OPTIONS"].get(key) is not None]
     if given:
         raise ImproperlyConfigured(
-            f"DATABASES[{alias!r}] has {', '.join(given)}, but HOST is empty, so NAME would be a database in this "
-            f"process. For a cluster, set HOST, such as 'localhost'. Otherwise leave out {', '.join(given)}"
+            f"DATABASES[{alias!r}] has {', '.join(given)}, but HOST is empty, so NAME would open an "
+            "embedded database. To use a cluster, set HOST (for example, 'localhost'). "
+            f"Otherwise remove {', '.join(given)}"
         )
 
 
@@ -152,20 +153,20 @@ def _options(settings_dict: Mapping[str, Any]) -> dict[str, Any]:
     for key in options:
         if key in _DJANGO_SETTINGS:
             raise ImproperlyConfigured(
-                f"set {_DJANGO_SETTINGS[key]} beside OPTIONS, not {key} in OPTIONS"
+                f"{key} is not allowed in OPTIONS: set {_DJANGO_SETTINGS[key]} instead"
             )
         if key == "pool":
             raise ImproperlyConfigured(
-                "there is no option pool, and none is needed: all connections of a process to one cluster share "
-                "their sockets"
+                "the 'pool' option is not supported: remove it. Connections to the same cluster "
+                "already share their sockets within a process"
             )
         if key not in _KNOWN:
             known = sorted({*_KNOWN, *BACKEND_OPTIONS})
-            raise ImproperlyConfigured(f"{key!r} is not an option of rqlite. {suggest(key, known)}")
+            raise ImproperlyConfigured(f"{key!r} is not an rqlite option. {suggest(key, known)}")
     level = str(options.get("isolation_level", "")).upper()
     if level == "AUTOCOMMIT":
         raise ImproperlyConfigured(
-            "isolation_level AUTOCOMMIT would make atomic() do nothing: choose SERIALIZABLE or READ COMMITTED. "
-            "Outside of atomic() each statement is applied at once"
+            "isolation_level AUTOCOMMIT would make atomic() do nothing: choose SERIALIZABLE or "
+            "READ COMMITTED. Statements outside atomic() are already committed immediately"
         )
     return options

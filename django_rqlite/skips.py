@@ -29,11 +29,11 @@ _ABOUT_SQLITE3 = {
     ),
 }
 _ALWAYS = {
-    "A lock makes others wait that ask for it, but not plain writes.": {
+    "Row locks block other lock requests, but not plain writes.": {
         "get_or_create.tests.UpdateOrCreateTransactionTests.test_creation_in_transaction",
         "get_or_create.tests.UpdateOrCreateTransactionTests.test_updates_in_transaction",
     },
-    "An UPDATE of several rows would draw other random values on every node.": {
+    "A multi-row UPDATE would generate different random values on each node.": {
         f"db_functions.test_uuid.TestUUID.test_uuid{version}"
         for version in (4, 7)
         if django.VERSION >= (6, 1)
@@ -53,29 +53,29 @@ _ALWAYS = {
         "db_functions.math.test_round.RoundTests.test_float_with_negative_precision",
         "db_functions.math.test_round.RoundTests.test_integer_with_negative_precision",
     },
-    "Only the server knows the query with its parameters.": {
+    "Parameters are bound on the server, so the final query is unavailable.": {
         "backends.base.test_base.ExecuteWrapperTests.test_wrapper_debug",
     },
-    "It counts the names of Django's own functions in the SQL; this backend writes plain SQL.": {
+    "The test looks for Django's SQL function names, but this backend emits plain SQL.": {
         f"db_functions.datetime.test_extract_trunc.{case}.test_extract_year_{name}_lookup"
         for case in ("DateFunctionTests", "DateFunctionWithTimeZoneTests")
         for name in ("exact", "greaterthan", "lessthan")
     },
-    "It tests the module sqlite3: its versions, its transaction modes, its limit of 999 parameters.": {
+    "The test depends on the sqlite3 module's version, transaction modes or parameter limit.": {
         "backends.sqlite.test_features.FeaturesTests.test_supports_json_field_operational_error",
         "backends.sqlite.tests.Tests.test_check_database_version_supported",
         "backends.sqlite.tests.TestTransactionMode.test_valid_transaction_modes",
         "backends.sqlite.tests.TestTransactionMode.test_invalid_transaction_mode",
         *_ABOUT_SQLITE3,
     },
-    "The backend leaves foreign keys on, and the schema editor works with that.": {
+    "The schema editor does not require foreign key checks to be disabled.": {
         "backends.sqlite.tests.SchemaTests.test_constraint_checks_disabled_atomic_allowed",
         "backends.sqlite.tests.SchemaTests.test_disable_constraint_checking_failure_disallowed",
     },
-    "Who has counted rows that another transaction then deletes has to run again: that is SERIALIZABLE.": {
+    "Under SERIALIZABLE, counting rows that another transaction deletes causes a conflict.": {
         "delete_regress.tests.DeleteLockingTest.test_concurrent_delete",
     },
-    "A test database is known by TEST NAME alone, and copied to a file however processes start.": {
+    "Test databases are identified by TEST NAME alone and are always cloned to files.": {
         "backends.sqlite.test_creation.TestDbSignatureTests.test_custom_test_name",
         "backends.sqlite.test_creation.TestDbSignatureTests.test_get_test_db_clone_settings_not_supported",
     },
@@ -137,7 +137,7 @@ _NEEDED = {
 
 
 _WITHOUT_FOREIGN_KEYS = {
-    "Tables have their REFERENCES also without -fk; the test expects none.": {
+    "The backend declares REFERENCES even without -fk, which the test does not expect.": {
         f"schema.tests.SchemaTests.test_alter_field_{name}"
         for name in ("fk_keeps_index", "fk_to_o2o", "o2o_keeps_unique", "o2o_to_fk")
     },

@@ -39,7 +39,7 @@ class DatabaseValidation(BaseDatabaseValidation):
         if is_usable and not self.connection.server.foreign_keys:
             found.append(
                 checks.Warning(
-                    f"The server of the database {alias!r} does not enforce foreign keys.",
+                    f"The server for database {alias!r} does not enforce foreign keys.",
                     hint="Start every rqlited with the flag -fk. Django checks foreign keys itself only in "
                     "loaddata, in tests and after migrations. DB_CASCADE, DB_SET_NULL and DB_SET_DEFAULT "
                     "need the flag.",
@@ -50,7 +50,7 @@ class DatabaseValidation(BaseDatabaseValidation):
             listed = "; ".join(f"{name} ({', '.join(missing[name])})" for name in missing)
             found.append(
                 checks.Warning(
-                    f"The server of the database {alias!r} lacks extensions: {listed}. Queries that use "
+                    f"The server for database {alias!r} lacks extensions: {listed}. Queries that use "
                     "these functions pass on the default test database, but fail on this server.",
                     hint="Start every rqlited with -extensions-path and these extensions, for example from "
                     "sqlean. If you use none of the functions, add 'rqlite.W002' to SILENCED_SYSTEM_CHECKS.",

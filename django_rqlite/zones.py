@@ -160,7 +160,7 @@ def _parse(data: bytes) -> tuple[list[int], list[int], str]:
     head = struct.Struct(">4sc15x6l")
     magic, version, *counts = head.unpack_from(data)
     if magic != b"TZif":
-        raise ValueError("this is not a time zone file: install tzdata again")
+        raise ValueError("invalid time zone file: reinstall tzdata")
     width, place, footer = 4, head.size, ""
     if version != b"\0":  # version 2 and later repeat the data with 64-bit times
         is_utc, is_std, leaps, times, types, chars = counts
@@ -183,7 +183,7 @@ def _parse(data: bytes) -> tuple[list[int], list[int], str]:
 def _rule(text: str) -> DstRule:
     match = _RULE.fullmatch(text)
     if match is None:
-        raise ValueError(f"{text!r} is not a rule of a time zone: install tzdata again")
+        raise ValueError(f"invalid time zone rule {text!r}: reinstall tzdata")
     standard = -_seconds(match[1])
     if match[3] is None:
         return DstRule(standard)

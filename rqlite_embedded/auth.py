@@ -37,7 +37,7 @@ class CredentialStore:
                     for entry in entries
                 ]
             except (ValueError, AttributeError, TypeError) as exc:
-                raise CredentialsError(f"{path}: not a list of users: {exc}") from None
+                raise CredentialsError(f"{path}: expected a JSON list of users: {exc}") from None
         return cls(users)
 
     def allow(self, authorization: str, *permissions: str) -> bool:

@@ -90,7 +90,9 @@ def replace(database: EmbeddedDatabase, data: Iterable[bytes], time_limit: float
                         raise InvalidDatabase(f"invalid SQLite data: {problem}")
                 database.writer.exclusively(lambda session: _copy(source, session))
         except apsw.InterruptError:
-            raise InvalidDatabase("the file was not checked in time: see -time-limit") from None
+            raise InvalidDatabase(
+                "the file's integrity check timed out: increase -time-limit"
+            ) from None
         except apsw.Error as exc:
             raise InvalidDatabase(f"invalid SQLite data: {exc}") from None
     database.reopen()

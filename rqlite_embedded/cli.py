@@ -70,7 +70,7 @@ def parse(words: list[str]) -> tuple[str, Options]:
     words = [word.removesuffix("=true") for word in words if not word.endswith("=false")]
     flags = parser.parse_args(words)
     if bool(flags.http_cert) != bool(flags.http_key):
-        parser.error("-http-cert and -http-key go together")
+        parser.error("-http-cert and -http-key must be used together")
     host, port = flags.http_addr
     tls = TLS(flags.http_cert, flags.http_key, flags.http_ca_cert, flags.http_verify_client)
     return flags.data_dir, Options(
@@ -108,32 +108,36 @@ def _parser() -> ArgumentParser:
 
     queue = _DEFAULTS.queue
     where = {"type": address, "default": ("localhost", 4001)}
-    value("http-addr", "HOST:PORT", "address of the API (default localhost:4001)", **where)
-    value("http-adv-addr", "HOST:PORT", "address of the API as clients are told")
-    value("http-allow-origin", "ORIGIN", "a site whose pages may use the API; * for all")
-    value("http-cert", "FILE", "PEM certificate; turns TLS on")
+    value("http-addr", "HOST:PORT", "listen address (default localhost:4001)", **where)
+    value("http-adv-addr", "HOST:PORT", "address advertised to clients")
+    value("http-allow-origin", "ORIGIN", "origin allowed to make CORS requests, or * for any")
+    value("http-cert", "FILE", "PEM server certificate; enables HTTPS")
     value("http-key", "FILE", "PEM private key")
-    value("http-ca-cert", "FILE", "PEM certificates that sign those of clients")
-    switch("http-verify-client", "demand a certificate of every client")
+    value("http-ca-cert", "FILE", "PEM CA certificates used to verify clients")
+    switch("http-verify-client", "require a certificate from every client")
     value("auth", "FILE", "JSON file with users and permissions")
     switch("fk", "enforce foreign keys")
     modes = {"choices": FSYNC_MODES, "default": "full"}
     value("fsync", "MODE", "full (survive power loss), normal or off (default full)", **modes)
-    switch("extensions", "offer what loaded extensions give a rqlited: math, REGEXP, hashes")
-    value("extensions-path", "PATHS", "SQLite extensions: files, folders or archives, with commas")
+    switch("extensions", "enable the built-in math, REGEXP and hash functions")
+    value(
+        "extensions-path",
+        "PATHS",
+        "comma-separated SQLite extension files, directories or archives",
+    )
     limit = {"type": parse_duration, "default": _DEFAULTS.time_limit}
-    value("time-limit", "DURATION", "longest time for a request's statements (default 1m)", **limit)
-    value("node-id", "NAME", "name of the node (default 1)", default=_DEFAULTS.node_id)
-    internal = "shown as the node's internal address; nothing listens there"
+    value("time-limit", "DURATION", "maximum execution time per request (default 1m)", **limit)
+    value("node-id", "NAME", "node ID (default 1)", default=_DEFAULTS.node_id)
+    internal = "Raft address reported to clients; nothing listens on it"
     value("raft-addr", "HOST:PORT", internal, default=_DEFAULTS.raft_addr)
     capacity = {"type": positive, "default": queue.capacity}
-    value("write-queue-capacity", "N", "requests that the queue holds (default 1024)", **capacity)
+    value("write-queue-capacity", "N", "maximum queued requests (default 1024)", **capacity)
     size = {"type": positive, "default": queue.batch_size}
-    value("write-queue-batch-size", "N", "requests written together (default 128)", **size)
+    value("write-queue-batch-size", "N", "maximum requests per batch (default 128)", **size)
     stay = {"type": parse_duration, "default": queue.timeout}
-    value("write-queue-timeout", "DURATION", "longest stay in the queue (default 50ms)", **stay)
+    value("write-queue-timeout", "DURATION", "time to wait for a full batch (default 50ms)", **stay)
     switch("write-queue-tx", "write each batch in one transaction")
-    parser.add_argument("data_dir", metavar="DATA_DIR", help="created if it is missing")
+    parser.add_argument("data_dir", metavar="DATA_DIR", help="data directory, created if missing")
     return parser
 
 

@@ -45,9 +45,12 @@ class DatabaseInUse(RuntimeError):
     """
 
     def __init__(self, path: str, url: str = "", password: str = "") -> None:
-        advice = f"pyrqlite.connect('file:{path}') shares it" if password else f"connect to {url}"
+        advice = (
+            f"use pyrqlite.connect('file:{path}') to share it" if password else f"connect to {url}"
+        )
         super().__init__(
-            f"another process has {path} open" + (f": {advice}" if url else " and does not answer")
+            f"another process has {path} open"
+            + (f": {advice}" if url else " and is not responding")
         )
         self.url, self.password = url, password
 

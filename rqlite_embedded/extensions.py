@@ -45,7 +45,7 @@ def _regexp(connection: apsw.Connection, *arguments: Any) -> bool | None:
             return compiled.search(str(value), timeout=_REGEXP_TIMEOUT / share) is not None
         if connection.is_interrupted:
             raise apsw.InterruptError("interrupted")
-    raise apsw.SQLError("the regular expression takes too long")
+    raise apsw.SQLError("the regular expression timed out: simplify the pattern")
 
 
 @lru_cache(maxsize=8)

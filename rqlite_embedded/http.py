@@ -250,7 +250,7 @@ class ClientConnection:
         except OSError as exc:
             logger.debug("connection lost: %s", exc)
         except Exception:
-            logger.exception("response broken off")
+            logger.exception("failed to send the response")
         finally:
             if self._message is not None and isinstance(
                 self._message.pending_response, ServerRequest

@@ -71,7 +71,7 @@ def _unpack(archive: Path, folder: Path) -> None:
             files = {name: file.read() for name, file in opened.items() if file}
     for name, data in files.items():
         if (folder / name).parent != folder:
-            raise ValueError("it has directories")
+            raise ValueError("the archive must not contain directories")
         (folder / name).write_bytes(data)
 
 

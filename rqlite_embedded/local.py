@@ -210,7 +210,7 @@ def _open_in_new_process(path: str, settings: Mapping[str, Any]) -> NoReturn:
         if helper.stdout.readline():
             _helpers.append(helper)
         elif helper.wait():
-            raise RuntimeError("the process that should serve it has failed, see its error output")
+            raise RuntimeError("the database helper process has failed: see its error output")
 
 
 def serve(path: str, settings: str) -> None:

@@ -91,14 +91,14 @@ class Service:
         else:
             own = headers.get("sec-fetch-site") not in ("cross-site", "same-site")
         if not own:
-            return error(403, "pages of other sites need -http-allow-origin")
+            return error(403, "cross-origin request denied: allow it with -http-allow-origin")
         if not origin and not headers.get("user-agent", "").startswith("Mozilla/"):
             return None  # not a browser
         name = _name(host)
         names = ("", _name(self.node.api_addr), _name(self.node.bind_addr))
         if self.credentials or name in names or "." not in name or name.replace(".", "").isdigit():
             return None
-        return error(403, f"{name} is not the name of this server: see -http-adv-addr")
+        return error(403, f"unrecognized host name {name}: set it with -http-adv-addr")
 
     def admit(
         self, method: str, target: str, headers: Mapping[str, str]

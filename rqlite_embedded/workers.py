@@ -125,5 +125,5 @@ class Workers:
         try:
             threading.Thread(target=self._work, name="rqlite-http", daemon=True).start()
         except RuntimeError as exc:  # the system allows no more threads
-            logger.warning("requests have to wait: %s", exc)
+            logger.warning("cannot start a worker thread, so requests will be delayed: %s", exc)
             sleep(0.1)

@@ -173,7 +173,7 @@ class Writer:
         connection is left open until the process exits. Acknowledged writes are already committed.
         """
         if not self._turn.acquire(timeout=timeout):
-            logger.warning("a statement cannot be interrupted; it ends with the process")
+            logger.warning("cannot interrupt a statement; it may run until the process exits")
             return False
         self._session.close()
         self._turn.release()

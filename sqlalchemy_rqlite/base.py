@@ -243,8 +243,8 @@ class RqliteExecutionContext(SQLiteExecutionContext):
             # Once the maximum rowid is in use, SQLite picks random 62-bit keys.
             if keys != ascending and ascending[-1] - ascending[0] > 1 << 32:
                 raise exc.InvalidRequestError(
-                    "the keys of the rows of one INSERT do not ascend, so rows and objects cannot be matched: the "
-                    "largest possible key of the table is in use. Give keys yourself, or use AUTOINCREMENT"
+                    "cannot match inserted rows to objects: the table contains the largest possible "
+                    "key, so SQLite generated random keys. Assign keys explicitly or use AUTOINCREMENT"
                 )
         return rows
 

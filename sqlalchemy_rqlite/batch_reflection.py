@@ -94,8 +94,8 @@ def warn_of_losses(connection: Connection, batch: Any, new_columns: Any) -> None
     for kind, name, ddl in stored:
         if kind == "trigger":
             warnings.warn(
-                f"Batch mode drops the trigger {name} of the table {table}, even with copy_from. "
-                "Drop the trigger before the batch, and create it again afterwards.",
+                f"Batch mode drops the trigger {name} on table {table}, even with copy_from. "
+                "Drop the trigger before the batch and recreate it afterwards.",
                 stacklevel=2,
             )
         elif kind == "index" and has_collation(ddl):
@@ -111,7 +111,7 @@ def warn_of_losses(connection: Connection, batch: Any, new_columns: Any) -> None
             ]
     if lost and batch.copy_from is None:
         warnings.warn(
-            f"Batch mode drops these clauses of the table {table}: {'; '.join(lost)}. "
-            "To keep them, pass the complete Table as copy_from, and repeat a collation in type_.",
+            f"Batch mode drops these clauses from table {table}: {'; '.join(lost)}. To keep them, "
+            "pass the complete Table as copy_from, and include any collation in type_.",
             stacklevel=2,
         )

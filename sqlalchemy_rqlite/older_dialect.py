@@ -18,7 +18,7 @@ def refuse_older_dialect() -> None:
         return
     if int(found.partition(".")[0]) < 3:
         raise ImportError(
-            f"{OLDER} {found} is installed, but pyrqlite has a dialect of its own, and they overwrite each other's "
-            f"files. Run: pip uninstall {OLDER}; then, in your clone of pyrqlite: "
+            f"{OLDER} {found} is installed and conflicts with the dialect included in pyrqlite. "
+            f"Run: pip uninstall {OLDER}; then, in your clone of pyrqlite: "
             "pip install --force-reinstall --no-deps ."
         )

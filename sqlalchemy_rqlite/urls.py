@@ -25,18 +25,20 @@ def connect_arguments(url: URL) -> tuple[str | None, dict[str, Any]]:
     Raises ArgumentError if the URL is invalid or has an unsupported option.
     """
     if url.host and "@" in f"{url.host}{url.database}{list(url.query)}":
-        raise exc.ArgumentError("an @ in the URL's password has to be written as %40")
+        raise exc.ArgumentError("an @ in the URL's password must be written as %40")
     options = dict(_from_query(url))
     hosts = [*([url.host] if url.host else []), *options.pop("host", [])]
     if url.database and not (hosts or url.port or url.username):
         return _in_process(url.database), options
     if url.database and not is_database_name(url.database):
         raise exc.ArgumentError(
-            "a cluster has one database: after the host write no path, or a plain name such as /app. For a "
-            "file leave out the host: rqlite:///app.db or rqlite:///:memory:"
+            "a cluster has one database: the URL path must be empty or a plain name such as /app. "
+            "To use an embedded database, omit the host: rqlite:///app.db or rqlite:///:memory:"
         )
     if url.database and options.setdefault("name", url.database) != url.database:
-        raise exc.ArgumentError("the URL has two names for the database: leave out the option name")
+        raise exc.ArgumentError(
+            "the URL has two names for the database: remove the 'name' query parameter"
+        )
     if hosts:
         options["host"] = ",".join(hosts)
     if url.port is not None:
@@ -59,7 +61,9 @@ def _from_query(url: URL) -> Iterator[tuple[str, Any]]:
         if key == "host":
             yield key, [value] if isinstance(value, str) else list(value)
         elif not isinstance(value, str):
-            raise exc.ArgumentError(f"the option {key} is given twice in the URL: leave one out")
+            raise exc.ArgumentError(
+                f"the option {key} is given twice in the URL: remove the duplicate"
+            )
         elif key == "scheme":
             yield key, value
         elif key not in IGNORED_SQLITE3_OPTIONS:

@@ -27,10 +27,7 @@ def test_older_distribution_is_refused(tmp_path: Path) -> None:
     metadata.parent.mkdir()
     metadata.write_text("Metadata-Version: 2.1\nName: sqlalchemy-rqlite\nVersion: 2.0\n")
     said = run(tmp_path, "import sqlalchemy_rqlite")
-    assert (
-        "ImportError: sqlalchemy-rqlite 2.0 is installed, but pyrqlite has a dialect of its own"
-        in said
-    )
+    assert "ImportError: sqlalchemy-rqlite 2.0 is installed and conflicts with the dialect" in said
     assert "pip uninstall sqlalchemy-rqlite" in said
     metadata.write_text("Metadata-Version: 2.1\nName: sqlalchemy-rqlite\nVersion: 3.0\n")
     assert run(tmp_path, "import sqlalchemy_rqlite") == ""

@@ -49,7 +49,7 @@ class TestKeysOfManyRows:
                 session.merge(Author(id=2**63 - 1, name="last"))
                 session.commit()
                 session.add_all([Author(name=f"{level}{n}") for n in range(10)])
-                with pytest.raises(InvalidRequestError, match="do not ascend"):
+                with pytest.raises(InvalidRequestError, match="generated random keys"):
                     session.flush()
                 session.rollback()
 

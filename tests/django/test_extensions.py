@@ -113,7 +113,7 @@ def test_functions_with_another_meaning_are_not_used() -> None:
     Customer.objects.create(name="ann")
     found = Customer.objects.values_list(Sqrt(10**10), Sign(2**32), Sign(-0.5), Sign(0))
     assert found.get() == (10**5, 1, -1, 0)
-    with pytest.raises(NotSupportedError, match="another meaning"):
+    with pytest.raises(NotSupportedError, match="missing or incompatible"):
         Customer.objects.values_list(Log(2, 8)).get()
 
 

@@ -305,7 +305,7 @@ def test_a_default_fills_the_nulls_of_a_column(ours: Any) -> None:
         (generated(f.Reverse("note")), "max_length"),
         (generated(f.Power("x", 2)), "-extensions-path"),
         (generated(f.Sqrt(f.Sqrt("x"))), "too long"),
-        (generated(f.Random()), "only db_default"),
+        (generated(f.Random()), "use db_default"),
         (models.IntegerField(db_default=f.Floor(f.Random() * 6)), "random value several times"),
     ],
 )

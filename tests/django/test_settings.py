@@ -46,7 +46,7 @@ def parameters(**given: Any) -> dict[str, Any]:
         ({"HOST": "a", "OPTIONS": {"replica": True}}, "replica must be a file path"),
         ({"HOST": "a", "OPTIONS": {"insecure": "False"}}, "True or False"),
         ({"NAME": ":memory:", "OPTIONS": {"embedded": True}}, "must be a dict"),
-        ({"NAME": ["http://a", "http://b"]}, "NAME has to be a str"),
+        ({"NAME": ["http://a", "http://b"]}, "NAME must be a str"),
     ],
 )
 def test_a_setting_of_a_wrong_type(given: dict[str, Any], advice: str) -> None:
@@ -91,13 +91,16 @@ class TestParameters:
         [
             ({"NAME": "shop.db", "HOST": "h"}, "plain name"),
             ({"HOST": "h", "PORT": "x"}, "PORT is not a number"),
-            ({"OPTIONS": {"pool": True}}, "no option pool"),
-            ({"OPTIONS": {"levle": "none"}}, "'levle' is not an option.*Did you mean 'level'"),
+            ({"OPTIONS": {"pool": True}}, "'pool' option is not supported"),
+            (
+                {"OPTIONS": {"levle": "none"}},
+                "'levle' is not an rqlite option.*Did you mean 'level'",
+            ),
             ({"OPTIONS": {"transaction_mod": "IMMEDIATE"}}, "Did you mean 'transaction_mode'"),
             ({"NAME": "shop", "PORT": 4001}, "has PORT, but HOST is empty"),
             ({"NAME": Path("a.db"), "USER": "u", "PASSWORD": "p"}, "has USER, PASSWORD, but HOST"),
             ({"NAME": "shop", "OPTIONS": {"ca_cert": "ca.pem"}}, "has ca_cert, but HOST"),
-            ({"OPTIONS": {"host": "h"}}, "set HOST beside OPTIONS"),
+            ({"OPTIONS": {"host": "h"}}, "set HOST instead"),
             ({"OPTIONS": {"isolation_level": "autocommit"}}, "atomic\\(\\) do nothing"),
         ],
     )
@@ -151,7 +154,7 @@ class TestShell:
         given = {**DEFAULTS, "HOST": "h1:5,h2", "USER": "u"}
         arguments, _ = DatabaseClient.settings_to_cmd_args_env(given, ["-v"])
         assert arguments == ["rqlite", "-H", "h1", "-p", "5", "-s", "http", "-u", "u:", "-v"]
-        with pytest.raises(NotSupportedError, match="would show the password"):
+        with pytest.raises(NotSupportedError, match="would expose the password"):
             DatabaseClient.settings_to_cmd_args_env({**given, "PASSWORD": "p"}, [])
 
     def test_there_is_none_in_the_process(self) -> None:
@@ -311,7 +314,7 @@ class TestFunctions:
 
     def test_statistics_have_no_window(self) -> None:
         spread = models.Window(StdDev("balance"))
-        with pytest.raises(NotSupportedError, match=r"STDDEV_POP.*cannot have a window"):
+        with pytest.raises(NotSupportedError, match=r"STDDEV_POP.*cannot be used as a window"):
             list(Customer.objects.annotate(spread=spread))
 
     def test_extensions_are_used_where_they_are(self, url: str) -> None:

@@ -111,7 +111,7 @@ def test_the_permission_is_checked_before_the_method_and_after_the_query_string(
 def test_files_that_are_refused(tmp_path: Path, text: str) -> None:
     file = tmp_path / "auth.json"
     file.write_text(text)
-    with pytest.raises(CredentialsError, match="not a list of users"):
+    with pytest.raises(CredentialsError, match="expected a JSON list of users"):
         CredentialStore.load(str(file))
 
 

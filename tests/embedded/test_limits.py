@@ -168,7 +168,7 @@ def test_a_regular_expression_does_not_take_for_ever(monkeypatch: pytest.MonkeyP
             [1, 0, None]
         ]
         late = ask.query(["SELECT ? REGEXP '^(a|a)*$'", "a" * 50 + "!"]).results
-        assert late == [{"error": "the regular expression takes too long"}]
+        assert late == [{"error": "the regular expression timed out: simplify the pattern"}]
 
 
 def test_a_client_cannot_give_sqlite_an_address_to_call(ask: Ask) -> None:
