@@ -239,7 +239,7 @@ def _shortened(moments: list[int], offsets: list[int], rule: DstRule) -> Zone:
 def _is_of_rule(
     rule: DstRule, expected: list[int], moments: Sequence[int], offsets: Sequence[int]
 ) -> bool:
-    """Return whether the second of two transitions, and the offset between them, follow the rule."""
+    """Return whether `rule` predicts the later transition and the offset before it."""
     between = expected[
         bisect.bisect_right(expected, moments[0]) : bisect.bisect_left(expected, moments[1])
     ]

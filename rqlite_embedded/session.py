@@ -312,7 +312,7 @@ class SqliteSession:
         self._qualify, self._readonly = qualify, plan.readonly
         cursor = self._start(plan, values)
         if self._has_recompiled and plan.data_only:
-            # SQLite notices a schema change only at the first step, after the columns were described.
+            # SQLite detects schema changes at the first step, so the column metadata may be stale.
             self._describe_again(plan, cursor)
         description = self._description
         if not description:
@@ -391,7 +391,7 @@ class SqliteSession:
         cursor = self.connection.cursor()
         self._started = False
         caches = plan.data_only and self._budget.admits(plan.sql, values)
-        # The comment is part of the cache key, so statements that were compiled before DDL are not reused.
+        # The comment changes the cache key, so statements compiled before DDL are not reused.
         text = f"/*{self.generation}*/{plan.sql}" if caches else plan.sql
         try:
             cursor.execute(text, values, can_cache=caches)

@@ -37,7 +37,8 @@ def test_doctests(name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) ->
         if dependency in name:
             pytest.importorskip(dependency)
     if name.startswith("django_rqlite"):
-        import_module("tests.django")  # configures Django's settings
+        # Configure Django, and replace any server address that an earlier test left behind.
+        import_module("tests.django.conftest").use("default", ":memory:")
     module = import_module(name)
     monkeypatch.chdir(tmp_path)
     results = doctest.testmod(
