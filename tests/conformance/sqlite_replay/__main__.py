@@ -12,6 +12,7 @@ from collections.abc import Generator
 from contextlib import closing
 from pathlib import Path
 from tempfile import TemporaryDirectory
+from types import ModuleType
 
 from pyrqlite.local_cluster import find_rqlited
 from tests.conformance.sqlite_replay.record import Event, find_files, fixed_half, other_half, record
@@ -51,10 +52,10 @@ def _save(path: Path, content: object) -> None:
     path.write_text(json.dumps(content))
 
 
-def _events(path: Path, cache: Path) -> list[Event]:
+def _events(path: Path, cache: Path, apsw: ModuleType) -> list[Event]:
     saved = cache / "events" / f"{path.stem}.json"
     if not saved.exists():
-        _save(saved, record(path))
+        _save(saved, record(path, apsw))
     return [Event(*each) for each in json.loads(saved.read_text())]
 
 
@@ -74,7 +75,7 @@ def main() -> int:
         for mode in args.mode or MODES:
             results = {}
             for name in args.files or paths:
-                if not (events := half(_events(paths[name], cache))):
+                if not (events := half(_events(paths[name], cache, apsw))):
                     continue
                 saved = cache / half.__name__ / mode / f"{name}.json"
                 if not (args.resume and saved.exists()):

@@ -7,9 +7,8 @@ import subprocess
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from pathlib import Path
+from types import ModuleType
 from typing import Any, NamedTuple
-
-import apsw
 
 # Files about the SQL language, rather than the C API, storage or fault injection.
 _INCLUDED = re.compile(
@@ -65,9 +64,9 @@ def find_files(source: Path) -> list[Path]:
     return [p for p in paths if _INCLUDED.match(p.stem) and not _EXCLUDED.search(p.stem)]
 
 
-def record(path: Path) -> list[Event]:
-    """Run a test file on plain SQLite, and return its events."""
-    recorder, pipe = _Recorder(), subprocess.PIPE
+def record(path: Path, apsw: ModuleType) -> list[Event]:
+    """Run a test file on the oracle's SQLite, so that its events do not depend on the client's."""
+    recorder, pipe = _Recorder(apsw), subprocess.PIPE
     harness = Path(__file__).with_name("harness.tcl")
     with subprocess.Popen(["tclsh", harness, path], stdin=pipe, stdout=pipe, text=True) as tcl:
         for count, line in enumerate(tcl.stdout or ()):
@@ -121,7 +120,8 @@ def other_half(events: list[Event]) -> list[Event]:
 class _Recorder:
     """Runs and records the calls of harness.tcl, which name its public methods."""
 
-    def __init__(self) -> None:
+    def __init__(self, apsw: ModuleType) -> None:
+        self._apsw = apsw
         self.events: list[Event] = []
         self.statements = self._block = self._ticks = 0
         self._test, self._shapes = "", Counter[str]()
@@ -154,8 +154,9 @@ class _Recorder:
     def sql(self, script: str, *pairs: str) -> str:
         """Run a script with the given Tcl variables; return Tcl lists of column names and values."""
         self._block += 1
+        apsw = self._apsw
         names, cells = list[str](), list[object]()
-        for sql in _statements(script):
+        for sql in _statements(script, apsw):
             values, rows, self._ticks = _Variables(pairs), list[Any](), 0
             try:
                 for row in (cursor := self._db.execute(sql, values)):
@@ -185,11 +186,11 @@ class _Recorder:
         self.events.append(event._replace(kind="fill") if is_fill else event)
         self.statements += not is_fill
 
-    def _open(self, kind: str, image: bytes | None = None) -> apsw.Connection:
-        db, self._ticks = apsw.Connection(":memory:"), 0
+    def _open(self, kind: str, image: bytes | None = None) -> Any:
+        db, self._ticks = self._apsw.Connection(":memory:"), 0
         if image:
             db.deserialize("main", image)
-        db.limit(apsw.SQLITE_LIMIT_LENGTH, 500_000)
+        db.limit(self._apsw.SQLITE_LIMIT_LENGTH, 500_000)
         db.set_progress_handler(self._is_too_long, 10_000)
         if self.events[-1:] != [Event("reset")]:
             self.events.append(Event(kind))
@@ -213,7 +214,7 @@ class _Variables(dict[str, Any]):
         return self.setdefault(name, value)
 
 
-def _statements(script: str) -> Iterator[str]:
+def _statements(script: str, apsw: ModuleType) -> Iterator[str]:
     parts = [""]
     for chunk in re.split("(?<=;)", script):
         parts[-1] += chunk
