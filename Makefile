@@ -1,4 +1,4 @@
-# `make NAME` runs the environment NAME of tox.ini. Python, git and make are enough to start with.
+# `make NAME` runs the tox environment NAME. Only Python, git and make are required.
 PYTHON ?= python3
 ENVIRONMENTS = test test-more test-slow lint docs format benchmark oldest latest django6 package constraints
 
@@ -10,11 +10,12 @@ help: .venv-tox/installed
 $(ENVIRONMENTS): .venv-tox/installed
 	.venv-tox/bin/tox run -e $@ -- $(ARGS)
 
-# The last two run at once, since mypy uses only one core.
+# Run lint and test-more in parallel, because mypy uses only one core.
 check: test
 	.venv-tox/bin/tox run-parallel --parallel all --parallel-live -e lint,test-more
 
-# tox reports Ctrl-C as a failure. So it only installs these two, and its output is shown only after an error.
+# tox reports Ctrl-C as a failure, so `demo` and `logs` use it only for installation.
+# Its output is shown only if the installation fails.
 INSTALL = echo "Installing into .tox/$@ ..."; trap 'exit 0' INT; \
 	.venv-tox/bin/tox run -e $@ >.venv-tox/$@.log 2>&1 || { cat .venv-tox/$@.log; exit 1; }
 
@@ -30,7 +31,7 @@ logs: .venv-tox/installed
 programs: .venv-tox/installed
 	.venv-tox/bin/tox run -m $@ -- $(ARGS)
 
-# A failed installation leaves no stamp, so the next call begins anew.
+# The stamp file is created last, so a failed installation is retried from scratch.
 .venv-tox/installed: constraints.txt
 	$(PYTHON) -m venv --clear $(@D)
 	$(@D)/bin/python -m pip install --quiet --disable-pip-version-check --constraint constraints.txt tox-uv

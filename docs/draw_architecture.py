@@ -1,4 +1,4 @@
-"""Draw the core of pyrqlite and its leaves into architecture.md: `python -m docs.draw_architecture`.
+"""Update the import diagram in architecture.md: `python -m docs.draw_architecture`.
 
 The layers are declared in `tests/support/layers.py`.
 """
@@ -16,7 +16,7 @@ PICTURE = re.compile(r"```mermaid\n.*?```", re.DOTALL)
 
 
 def _arrows(layers: dict[str, str], imported: dict[str, set[str]]) -> list[str]:
-    """Return an arrow for each import among some layers that no longer way implies."""
+    """Return an arrow for each import between `layers`, omitting transitively implied imports."""
 
     def below(layer: str) -> set[str]:
         direct = imported[layer] & layers.keys()
@@ -31,7 +31,7 @@ def _arrows(layers: dict[str, str], imported: dict[str, set[str]]) -> list[str]:
 
 
 def draw() -> str:
-    """Return the picture, in the language of Mermaid."""
+    """Return the diagram as a Mermaid code block."""
     imported: dict[str, set[str]] = defaultdict(set)
     for each in imports_of(DRIVER):
         if (source := layer_of(each.source)) != (target := layer_of(each.target)):

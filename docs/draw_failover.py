@@ -1,6 +1,7 @@
-"""Draws failover.svg from a real run: `python docs/draw_failover.py`. It needs rqlited and matplotlib.
+"""Draw failover.svg from a real run: `python docs/draw_failover.py`.
 
-One client writes a row after another to three nodes. After some seconds the leader is killed.
+One client inserts rows into a three-node cluster, and the leader is killed after a few seconds.
+Requires rqlited and matplotlib.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ SECONDS, KILLED_AFTER = 10.0, 4.0
 
 
 def measure() -> tuple[list[tuple[float, float]], float]:
-    """Return when each write began and how long it took, and when the leader was killed, in seconds."""
+    """Return each write's (start, duration) and the time the leader was killed, in seconds."""
     writes, killed = [], []
     with (
         LocalCluster() as cluster,
@@ -45,14 +46,14 @@ def measure() -> tuple[list[tuple[float, float]], float]:
 
 
 def draw(writes: list[tuple[float, float]], killed: float) -> None:
-    """Draw the number of writes in each tenth of a second."""
+    """Plot a histogram of completed writes per 0.1 seconds."""
     import matplotlib as mpl
 
     mpl.use("svg")
     mpl.rcParams.update({"svg.fonttype": "none", "svg.hashsalt": "pyrqlite"})
     from matplotlib import pyplot
 
-    gray = "#808080"  # can be read on white and on black
+    gray = "#808080"  # legible on light and dark backgrounds
     figure, axes = pyplot.subplots(figsize=(8, 2.4))
     finished = [began + took for began, took in writes]
     axes.hist(finished, bins=int(SECONDS * 10), range=(0, SECONDS), color="#2f81f7")

@@ -1,4 +1,4 @@
-"""Draws harlequin.svg, a real session: `python docs/draw_harlequin.py`. It needs rqlited and harlequin."""
+"""Capture harlequin.svg: `python docs/draw_harlequin.py`. Requires rqlited and Harlequin."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ INSERT INTO star (name, magnitude) VALUES ('Sirius', -1.46), ('Vega', 0.03), ('R
 
 
 async def draw(url: str) -> None:
-    """Run one query in Harlequin, and save what it shows."""
+    """Run one query in Harlequin and save a screenshot."""
     app = Harlequin(RqliteAdapter([url]))
     async with app.run_test(size=(110, 24)) as pilot:
         while app.editor is None or not app.data_catalog.database_tree.root.children:
@@ -33,9 +33,9 @@ async def draw(url: str) -> None:
         await pilot.press("ctrl+j")
         while not app.results_viewer.tab_count:
             await pilot.pause(0.1)
-        await pilot.pause(6)  # until its messages have gone
+        await pilot.pause(6)  # wait for notifications to disappear
         picture = app.export_screenshot(title=f"harlequin -a rqlite {url}")
-    # The page must not load fonts from elsewhere.
+    # The documentation must not load external fonts.
     picture = re.sub(r"@font-face \{.*?\}\s*", "", picture, flags=re.DOTALL)
     PICTURE.write_text(picture, encoding="utf-8")
 

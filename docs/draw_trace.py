@@ -1,8 +1,10 @@
-"""Draws trace.svg from a real request: `python docs/draw_trace.py`.
+"""Draw trace.svg from a real request: `python docs/draw_trace.py`.
 
-It needs rqlited, matplotlib, fastapi, httpx, opentelemetry-sdk and opentelemetry-instrumentation-fastapi.
+A FastAPI route updates a row in a transaction. Another client changes the row before the first
+commit, which forces a retry.
 
-A FastAPI route changes a row in a transaction. Another client changes the row before the commit, once.
+Requires rqlited, matplotlib, fastapi, httpx, opentelemetry-sdk and
+opentelemetry-instrumentation-fastapi.
 """
 
 from __future__ import annotations
@@ -27,7 +29,7 @@ PICTURE = Path(__file__).with_name("trace.svg")
 
 
 def measure() -> list[Any]:
-    """Return the spans of the request, in the order of their beginning."""
+    """Return the request's spans, sorted by start time."""
     app, exporter, provider = FastAPI(), InMemorySpanExporter(), TracerProvider()
     provider.add_span_processor(SimpleSpanProcessor(exporter))
     with (
@@ -37,7 +39,7 @@ def measure() -> list[Any]:
     ):
         other.execute("CREATE TABLE star (name TEXT PRIMARY KEY, magnitude REAL)")
         other.execute("INSERT INTO star VALUES ('Vega', 0.03)")
-        # Another thread is outside of the trace, as another client is.
+        # Use a thread to keep the competing update out of the trace.
         update = "UPDATE star SET magnitude = 0.5"
         others = [Thread(target=other.execute, args=(update,))]
 

@@ -1,6 +1,6 @@
 #!/bin/sh
-# apsw 3.55.0.0: its documentation asks for a statement cache that is larger than the number of distinct statements.
-# But a cache of 100 drops a statement once 100 others have run, even if those were all the same one.
+# apsw 3.55.0.0: the documentation recommends a statement cache larger than the number of distinct statements.
+# However, a cache of size 100 evicts a statement after 100 executions of a single other statement.
 # Output seen: compiled again after 99 runs of one other statement: False, after 100: True
 set -eu
 folder=$(mktemp -d)

@@ -1,6 +1,6 @@
 #!/bin/sh
-# apsw 3.55.0.0 exports SQLITE_DBCONFIG_FP_DIGITS, with which SQLite writes a REAL with 15 digits as before 3.53.
-# Connection.config() raises an error for it, and the setting stays as it was.
+# apsw 3.55.0.0 exports SQLITE_DBCONFIG_FP_DIGITS, which can restore the 15-digit REAL format used before SQLite 3.53.
+# Passing it to Connection.config() raises an error and leaves the setting unchanged.
 # Output seen: not an error 0.30000000000000004
 set -eu
 folder=$(mktemp -d)

@@ -1,6 +1,6 @@
 #!/bin/sh
-# apsw 3.55.0.0: after ALTER TABLE, a statement from the cache gets its new columns only with its first step.
-# If an execution tracer has asked for the description before that, the cursor keeps the old one beside the new rows.
+# apsw 3.55.0.0: after ALTER TABLE, a cached statement's columns are not updated until its first step.
+# If an execution tracer reads the description earlier, the cursor returns new rows with the old description.
 # Output seen: ['a'] [(1, 2)] without the tracer: ['a', 'b'] [(1, 2)]
 set -eu
 folder=$(mktemp -d)

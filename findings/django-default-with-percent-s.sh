@@ -1,6 +1,6 @@
 #!/bin/sh
-# Django 5.2.20 on SQLite: if a migration adds a field whose default contains "%s", the existing rows get "?" in its place.
-# The default is written into the statement that copies the table, and the cursor then takes "%s" for a placeholder.
+# Django 5.2.20 on SQLite: if a migration adds a field whose default contains "%s", existing rows get "?" instead.
+# The default is inlined in the statement that copies the table, and the cursor mistakes "%s" for a placeholder.
 # Output seen: old row: 'Hello ?' new row: 'Hello %s'
 set -eu
 folder=$(mktemp -d)

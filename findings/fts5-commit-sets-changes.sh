@@ -1,6 +1,6 @@
 #!/bin/sh
-# SQLite in apsw 3.55.0.0: FTS5 stores its index at the COMMIT, and that sets changes() to 1.
-# After the COMMIT of writes to a plain table, changes() is still the count of the last write.
+# SQLite in apsw 3.55.0.0: FTS5 flushes its index on COMMIT, which sets changes() to 1.
+# With an ordinary table, changes() still returns the last write's row count after COMMIT.
 # Output seen: plain (3, 3) fts5 (3, 1)
 set -eu
 folder=$(mktemp -d)

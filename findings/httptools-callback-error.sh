@@ -1,6 +1,6 @@
 #!/bin/sh
-# httptools 0.9.0: the error that a callback raises is only kept as `__context__` of HttpParserCallbackError.
-# If feed_data() is called in an `except` block, that is overwritten, and the callback's error is lost.
+# httptools 0.9.0: an exception raised by a callback is available only as HttpParserCallbackError.__context__.
+# If feed_data() is called in an `except` block, __context__ is overwritten and the callback's exception is lost.
 # Output seen: ['ValueError'] ['LookupError']
 set -eu
 folder=$(mktemp -d)

@@ -1,6 +1,6 @@
 #!/bin/sh
 # Ibis 12.0.0 accepts sqlglot 30.41.0. With that version, drop_table() on SQLite sends an incomplete statement.
-# SQLite raises an error, and the table stays. With sqlglot 28.10.1 it is dropped.
+# SQLite raises an error and the table is not dropped. The same call works with sqlglot 28.10.1.
 # Output seen: incomplete input ['star']; then None []
 set -eu
 folder=$(mktemp -d)

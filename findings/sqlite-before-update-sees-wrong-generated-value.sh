@@ -1,6 +1,6 @@
 #!/bin/sh
 # SQLite 3.53.4 (apsw 3.53.4.0): in a BEFORE UPDATE trigger, a generated column of `new` is computed with NULL for
-# each column that neither the UPDATE nor the trigger names. The row itself is right. SQLite 3.55.0 shows that value.
+# every column that neither the UPDATE nor the trigger mentions. The stored row is correct. Fixed in SQLite 3.55.0.
 # Output seen: 3.53.4 [None, '3 boxes'] and 3.55.0 ['3 boxes', '3 boxes']
 set -eu
 folder=$(mktemp -d)

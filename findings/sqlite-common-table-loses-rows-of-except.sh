@@ -1,6 +1,6 @@
 #!/bin/sh
-# SQLite 3.53.4 (apsw 3.53.4.0): inside a common table, EXCEPT compares rows by the COLLATE of its ORDER BY, and so
-# loses rows. Alone, the same query compares by the collation of its columns. SQLite 3.55.0 does so in both places.
+# SQLite 3.53.4 (apsw 3.53.4.0): inside a CTE, EXCEPT compares rows using the ORDER BY collation, and loses rows.
+# Outside a CTE, the same query uses the column collations. SQLite 3.55.0 uses the column collations in both cases.
 # Output seen: 3.53.4 [[('ann',)], []] and 3.55.0 [[('ann',)], [('ann',)]]
 set -eu
 folder=$(mktemp -d)

@@ -1,6 +1,6 @@
 #!/bin/sh
 # SQLite in apsw 3.55.0.0: EXPLAIN or EXPLAIN QUERY PLAN of a write runs nothing, but sets changes() to 0.
-# So a tool that explains each write first gives the next statement another count. EXPLAIN of a query leaves it.
+# A tool that explains each write first therefore alters the count that the write sees. Explaining a SELECT is harmless.
 # Output seen: [2, 0, 0]
 set -eu
 folder=$(mktemp -d)

@@ -1,7 +1,7 @@
 #!/bin/sh
-# SQLite 3.50.4 (apsw 3.50.4.0): printf('%!.20g') of a very large or small REAL often gives the digits of another
-# double, although 17 digits identify each. SQLite 3.53.3 (apsw 3.53.3.1) prints all of them correctly.
-# Seen, as "some wrong near 1, near 1e250, near 1e-250": False True True, and False False False.
+# SQLite 3.50.4 (apsw 3.50.4.0): printf('%!.20g') often fails to round-trip a very large or very small REAL, although
+# 17 digits identify any double. SQLite 3.53.3 (apsw 3.53.3.1) prints the same values correctly.
+# Output seen (any errors near 1, 1e250 and 1e-250): False True True on 3.50.4, and False False False on 3.53.3.
 set -eu
 folder=$(mktemp -d)
 trap 'rm -rf "$folder"' EXIT

@@ -1,7 +1,7 @@
 #!/bin/sh
-# SQLite 3.53.4 (apsw 3.53.4.0), with foreign keys on: an UPDATE that gives a row the key that it has already fails
-# with "FOREIGN KEY constraint failed", if the row is its own parent by a deferred key. No row lacks a parent.
-# SQLite 3.55.0 accepts it.
+# SQLite 3.53.4 (apsw 3.53.4.0), with foreign keys on: if a row references itself through a deferred foreign key,
+# setting its key to the current value fails with "FOREIGN KEY constraint failed", although no row is orphaned.
+# SQLite 3.55.0 accepts the UPDATE.
 # Output seen: 3.53.4 refused and 3.55.0 updated
 set -eu
 folder=$(mktemp -d)

@@ -1,6 +1,6 @@
 #!/bin/sh
 # SQLite 3.53.3 (apsw 3.53.3.1), with foreign keys on: REPLACE stores a row whose parent is missing, if the table
-# refers to itself with ON DELETE SET NULL. INSERT refuses the same row. SQLite 3.55.0 refuses both.
+# references itself with ON DELETE SET NULL. INSERT rejects the same row. SQLite 3.55.0 rejects both statements.
 # Output seen: 3.53.3 ['stored', 'refused'] and 3.55.0 ['refused', 'refused']
 set -eu
 folder=$(mktemp -d)

@@ -1,6 +1,6 @@
 #!/bin/sh
-# SQLite 3.53.4 (apsw 3.53.4.0): a VIRTUAL generated column of type REAL gives an integer if the query sorts by
-# another column, and a real if it does not sort. SQLite 3.55.0 gives a real both times.
+# SQLite 3.53.4 (apsw 3.53.4.0): a VIRTUAL generated REAL column returns an integer if the query sorts by another
+# column, and a REAL if the query is unsorted. SQLite 3.55.0 returns a REAL in both cases.
 # Output seen: 3.53.4 [10.0, 10] and 3.55.0 [10.0, 10.0]
 set -eu
 folder=$(mktemp -d)

@@ -1,7 +1,7 @@
 #!/bin/sh
-# SQLite 3.53.4 (apsw 3.53.4.0), with foreign keys on: UPDATE OR REPLACE that gives a row the text key of another row
-# fails with "UNIQUE constraint failed" for a column that it does not set, if a child table has ON UPDATE CASCADE.
-# The child table is empty, and all values of that column differ. SQLite 3.55.0 replaces the other row.
+# SQLite 3.53.4 (apsw 3.53.4.0), with foreign keys on: an UPDATE OR REPLACE that sets a TEXT key to another row's key
+# fails with "UNIQUE constraint failed" on an unchanged column, if a child table has ON UPDATE CASCADE.
+# The child table is empty, and the column has no duplicates. SQLite 3.55.0 replaces the other row.
 # Output seen: 3.53.4 UNIQUE constraint failed: team.name, and 3.55.0 [('a', 'blue')]
 set -eu
 folder=$(mktemp -d)

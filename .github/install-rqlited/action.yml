@@ -1,8 +1,8 @@
 name: install rqlited
-description: Put a real rqlited where the tests look for it
+description: Download rqlited and set RQLITED_PATH for the tests
 inputs:
   version:
-    description: The tag of a release
+    description: The rqlite release tag
     default: v10.2.7
 runs:
   using: composite

@@ -17,7 +17,7 @@ jobs:
     name: ${{ matrix.environment }} (${{ matrix.os }}, Python ${{ matrix.python }})
     runs-on: ${{ matrix.os }}-latest
     timeout-minutes: 30
-    # Not every package that the tests use is made for free-threaded Python.
+    # Some test dependencies do not support free-threaded Python.
     continue-on-error: ${{ endsWith(matrix.python, 't') }}
     strategy:
       fail-fast: false

@@ -1,4 +1,4 @@
-# A look ahead: what the next releases of others will break. It blocks nobody.
+# Test weekly against the newest dependencies to catch breakage early. Failures do not block merges.
 name: latest
 
 on:

@@ -3,6 +3,19 @@
 SQLite's CAST never fails: `CAST('2024-05-06' AS DATETIME)` is 2024, and `CAST('n/a' AS INTEGER)` is
 0 (https://www.sqlite.org/lang_expr.html#castexpr). Each template here converts the value `{0}`, or
 yields NULL if the new type cannot represent it.
+
+For example, when a table rebuild changes `age` from text to integer, `SELECT age FROM person`
+becomes:
+
+>>> age = conversion_sql("age", "text", "integer", label="person.age")
+>>> print(f"SELECT {age} FROM person")  # doctest: +NORMALIZE_WHITESPACE
+SELECT CASE WHEN age IS NOT NULL
+    THEN coalesce(CASE WHEN CAST(age AS INTEGER) = age THEN CAST(age AS INTEGER) END,
+        json_extract('{}', 'cannot convert person.age to its new type: '
+            || substr(quote(age), 1, 60)))
+END FROM person
+
+The `json_extract` call has an invalid path, so it raises an error that includes the value.
 """
 
 from __future__ import annotations
