@@ -1,4 +1,4 @@
-"""A table for the tests of this folder, which run their coroutines by `asyncio.run`."""
+"""Fixtures for the asyncio tests, which run their coroutines with `asyncio.run`."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ TABLE = "CREATE TABLE t (id INTEGER PRIMARY KEY, n INTEGER); INSERT INTO t VALUE
 
 @pytest.fixture
 def url(server: RunningServer) -> str:
-    """Each kind of server in turn, with a table `t` of one row: its key 1, and 0."""
+    """The URL of each kind of server, with a table `t` that contains the row (1, 0)."""
     connection = pyrqlite.connect(server.url, autocommit=True)
     connection.executescript(TABLE)
     connection.close()

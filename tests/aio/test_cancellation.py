@@ -1,4 +1,4 @@
-"""A cancellation at any await: what the application is told agrees with what is stored."""
+"""After cancellation at any await, the reported outcome matches the stored data."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A task that is cancelled, or that blocks the event loop, fails no call of another task."""
+"""Cancelling a task or blocking the event loop does not cause errors in other tasks."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Reads by key that wait at the same time go as one statement, and each ends as if it had gone alone."""
+"""Concurrent key lookups are merged into one statement without changing their results."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Many tasks at once, cancelled at any moment, on one cluster with blocking clients beside them."""
+"""Stress tests with many tasks, random cancellations and blocking clients on the same cluster."""
 
 from __future__ import annotations
 

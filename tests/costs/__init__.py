@@ -1,1 +1,1 @@
-"""What common work costs: requests, bytes and Raft entries, with and without foreign keys."""
+"""Requests, bytes and Raft entries for common workloads, with and without foreign keys."""

@@ -1,4 +1,4 @@
-"""Tables with all that real ones have, and their models for Django."""
+"""Realistic tables (constraints, defaults, triggers, FTS5) and their Django models."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ from django.db.models.functions import Now
 import pyrqlite
 from tests.django.conftest import use
 
-# More than a fetch may bring.
+# Exceeds the row limit of a fetch.
 ROWS = 2500
-# The key of each table, and its value in the row `n`.
+# Each table's primary key definition, and the SQL expression for the key of row `n`.
 _KEYS = {
     "article": ("INTEGER NOT NULL PRIMARY KEY AUTOINCREMENT", "n"),
     "document": ("TEXT NOT NULL PRIMARY KEY", "printf('%032x', n)"),
@@ -52,7 +52,7 @@ END;
 
 
 def create(url: str, table: str, rows: int, *, is_deferred: bool = True) -> None:
-    """Make `article` or `document`, with rows that are named "old 1" and so on."""
+    """Create the `article` or `document` table, with rows named "old 1", "old 2" and so on."""
     key, value = _KEYS[table]
     deferred = "DEFERRABLE INITIALLY DEFERRED" if is_deferred else ""
     with closing(pyrqlite.connect(url, autocommit=True)) as connection:
@@ -62,7 +62,7 @@ def create(url: str, table: str, rows: int, *, is_deferred: bool = True) -> None
 
 
 def count_changes(url: str, table: str, rows: int) -> int:
-    """Return how many rows were deleted or have a stock of 6. Fails if the search index does not match them."""
+    """Check the search index, then count the rows that were deleted or have a stock of 6."""
     with closing(pyrqlite.connect(url, autocommit=True)) as connection:
         connection.execute(
             f"INSERT INTO {table}_words ({table}_words, rank) VALUES ('integrity-check', 1)"
@@ -75,7 +75,7 @@ def count_changes(url: str, table: str, rows: int) -> int:
 
 @contextmanager
 def django_at(url: str, **options: Any) -> Iterator[None]:
-    """Let Django use this database."""
+    """Point Django's default database at `url` for the duration of the block."""
     use("default", url, **options)
     try:
         yield

@@ -1,4 +1,4 @@
-"""A server with foreign keys and one without, and counts that do not depend on time."""
+"""Servers with and without foreign keys, and a fake clock that makes counts reproducible."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from tests.support.servers import fresh
 def shared_url(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[str]:
-    """A real node if there is one, else the embedded server: the driver sends the same to both."""
+    """The URL of rqlited if installed, or of the embedded server. Both get the same requests."""
     if (binary := find_rqlited()) is None:
         with EmbeddedServer(None, Options(fk=request.param)) as server:
             yield server.url
@@ -36,11 +36,11 @@ def url(shared_url: str) -> str:
 
 @pytest.fixture(autouse=True)
 def _long_transactions(fake_clock: FakeClock) -> None:
-    """Each commit looks at its reads again, as it does after some milliseconds."""
+    """Make every commit recheck its reads, as in a long-running transaction."""
     fake_clock.be_slow()
 
 
 @pytest.fixture
 def short_transactions(fake_clock: FakeClock) -> None:
-    """No commit does."""
+    """Make every commit skip the recheck of its reads."""
     fake_clock.be_fast()

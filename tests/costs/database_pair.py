@@ -1,4 +1,4 @@
-"""Run the same statements through the driver and on plain SQLite, each time on the same rows, and count."""
+"""Compare the cost of statements through the driver and in plain SQLite, on identical data."""
 
 from __future__ import annotations
 
@@ -14,15 +14,15 @@ import pyrqlite
 from pyrqlite._transaction.workspace.prefetch import KeptRows
 from tests.costs.steps import StepCounter, counted_server
 
-# Statements with their values. A list of values is for `executemany`.
+# (SQL, parameters) pairs. A list of parameters is run with `executemany`.
 Work = Sequence[tuple[str, Any]]
 
 
 class Counts(NamedTuple):
-    plain: int  # the steps of the statements as they are written
-    rows: int  # that they have returned or changed
-    ours: int  # the steps of the server
-    fetched: int  # the rows that the sandbox was given
+    plain: int  # VM steps in plain SQLite
+    rows: int  # rows returned or changed
+    ours: int  # VM steps on the server
+    fetched: int  # rows fetched into the sandbox
 
 
 class DatabasePair:
@@ -60,7 +60,7 @@ class DatabasePair:
         return True
 
     def count(self, work: Work, *, in_transaction: bool) -> Counts:
-        """Return the costs of the second run: the first makes plans, and the driver's own tables."""
+        """Measure `work` after a warm-up run that creates the plans and system tables."""
         rows: list[int] = []
         for _ in range(2):
             plain = self._plain_counter.steps(lambda: rows.append(self._run_plain(work)))
@@ -95,7 +95,7 @@ class DatabasePair:
 
 @contextmanager
 def database_pair(script: str, *, foreign_keys: bool) -> Iterator[DatabasePair]:
-    """Start both with the database that a script makes."""
+    """Yield a server and a plain SQLite database, both initialized by `script`."""
     with (
         counted_server(foreign_keys=foreign_keys) as (url, counter),
         closing(pyrqlite.connect(url, autocommit=True)) as connection,

@@ -1,4 +1,4 @@
-"""Count what the driver sends."""
+"""Measure the driver's requests, bytes, Raft entries and function calls."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import pytest
 
 from pyrqlite import events
 
-# For long loops. With foreign keys they cost more, so that is the harder case.
+# For long loops: the quick suite runs only the costlier case, with foreign keys on.
 keys_off_is_slow = pytest.mark.parametrize(
     "shared_url",
     [pytest.param(False, id="keys_off", marks=pytest.mark.slow), pytest.param(True, id="keys_on")],
@@ -26,10 +26,10 @@ def is_logged(request: events.SentRequest) -> bool:
 
 @dataclass
 class Cost:
-    """What some work has taken."""
+    """The measured cost of a workload."""
 
     requests: list[events.SentRequest] = field(default_factory=list)
-    calls: int = 0  # of functions: unlike CPU time, they are the same on a busy machine
+    calls: int = 0  # Python function calls; unlike CPU time, independent of machine load
 
     @property
     def entries(self) -> int:
@@ -74,7 +74,10 @@ def measure(work: Callable[[], object]) -> Cost:
 def assert_linear(
     loop: Callable[[range], object], size: int, *, reserves_keys: bool, entries: int = 1
 ) -> None:
-    """Run a transaction for `size` numbers and for a quarter as many. All differ, and are below 2 * size."""
+    """Assert that the cost of `loop` grows linearly from `size // 4` to `size` iterations.
+
+    The ranges passed to `loop` are disjoint and stay below `2 * size`.
+    """
     loop(range(1, 3))  # loads the schema, and makes the plans
     small = measure(lambda: loop(range(3, 3 + size // 4)))
     large = measure(lambda: loop(range(size, 2 * size)))

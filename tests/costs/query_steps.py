@@ -1,7 +1,7 @@
-"""Compare the steps that the server takes for a query with those of plain SQLite, on tables of two sizes.
+"""Compare a query's VM steps on the server and in plain SQLite, at two table sizes.
 
-The driver may add a constant, and a constant for each row of the result. So between the two sizes, what it adds may
-grow only with the result.
+The driver may add a constant overhead per query and per result row. The overhead must not grow with
+the table.
 """
 
 from __future__ import annotations
@@ -20,26 +20,26 @@ from tests.costs.steps import CountedServer, StepCounter
 from tests.support.plain_http import send_once
 from tests.support.recorded_queries import RecordedQuery
 
-# A transaction also asks for the keys of up to 101 rows. A third of the small table has reached that constant.
+# A transaction also fetches up to 101 keys. Even a third of the small table exceeds that limit.
 SIZES = (330, 990)
 STEPS_PER_ROW, STEPS_PER_VALUE = 10, 16
 STEPS_PER_QUERY = 10_000
 # Far less than one step for each additional row of a table.
 _NOISE = 100
-# A query that takes more in plain SQLite, such as a product of tables, is left out.
+# Skip queries that need more steps than this in plain SQLite, such as cross joins.
 _MAX_STEPS = 300_000
 
-# Returns the value of a column that need not be unique, given the number of the row.
+# Maps a row number to the value of a non-unique column.
 Spread = Callable[[int], int]
 SPREADS: dict[str, Spread] = {"distinct": lambda row: row, "repeated": lambda row: 1 + row % 3}
 
 
 class Cost(NamedTuple):
-    """The steps of one query, run in one way, at one size."""
+    """The VM steps for one query, execution mode and table size."""
 
     plain: int
     sent: int
-    for_rows: int  # what the rows of the result may add
+    for_rows: int  # the overhead allowed for the result rows
     statements: list[tuple[str, int]]  # the most expensive ones that the server has run
 
     @property
@@ -55,7 +55,7 @@ class Comparison(NamedTuple):
 
     @property
     def is_within_bound(self) -> bool:
-        # A plan that is better than the plain one is no fault, even if its lead shrinks.
+        # Beating plain SQLite is fine, even if the advantage shrinks on the larger table.
         constant = max(self.small.excess, 0) + _NOISE
         return self.large.excess <= min(constant, STEPS_PER_QUERY)
 
@@ -63,7 +63,10 @@ class Comparison(NamedTuple):
 def compare(
     server: CountedServer, queries: Sequence[RecordedQuery], spread: Spread
 ) -> list[Comparison]:
-    """Return the costs of each query in each way. Neighbours with the same schema share their tables."""
+    """Measure each query in each execution mode.
+
+    Consecutive queries with the same schema share their tables.
+    """
     found = []
     for schema, group in groupby(queries, lambda query: query.schema):
         same = list(group)
@@ -128,7 +131,7 @@ class _Ways(NamedTuple):
     tables: Sequence[str]
 
     def run(self, query: RecordedQuery) -> Iterator[tuple[str, int]]:
-        """Yield the name of each way, and the steps of the server."""
+        """Yield the name of each execution mode and the server's VM steps."""
         client, steps = self.client, self.counter.steps
 
         def read() -> None:
@@ -171,7 +174,7 @@ def _create(plain: apsw.Connection, schema: Sequence[str], size: int, spread: Sp
 
 
 def _fill(plain: apsw.Connection, table: str, size: int, spread: Spread) -> list[str]:
-    """Insert small numbers, so that joins find partners. Return the names of the columns."""
+    """Fill a table with small numbers, so that joins match. Return the column names."""
     columns: list[Any] = plain.execute(
         "SELECT name, type = 'BLOB', pk OR name IN (SELECT ifnull(c.name, t.name) FROM pragma_index_list(?1) i,"
         ' pragma_index_info(i.name) c WHERE i."unique") FROM pragma_table_info(?1) t',
@@ -186,7 +189,7 @@ def _fill(plain: apsw.Connection, table: str, size: int, spread: Spread) -> list
 
 
 def _index(plain: apsw.Connection, table: str, columns: Sequence[str]) -> None:
-    """Index each column and each foreign key. The fewer rows SQLite reads, the more a scan of ours shows."""
+    """Index every column and foreign key, so that a scan added by the driver stands out."""
     parts: list[Any] = plain.execute(
         'SELECT id, "from" FROM pragma_foreign_key_list(?) ORDER BY id, seq', (table,)
     ).fetchall()

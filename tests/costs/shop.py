@@ -1,7 +1,8 @@
-"""A shop of any size with each kind of key, and what ORMs do with it.
+"""A shop schema with configurable size and key type, and typical ORM statements for it.
 
-In a statement, `<key>` stands for the columns of the key, `<7>` for their values in row 7, and `<key=7>` for
-the condition that finds this row. `<buyer>` and `<buyer=7>` are the same for the foreign key of a sale.
+In a statement, `<key>` expands to the primary key columns, `<7>` to their values in row 7, and
+`<key=7>` to the condition that selects row 7. `<buyer>` and `<buyer=7>` do the same for a sale's
+foreign key.
 """
 
 from __future__ import annotations
@@ -41,7 +42,7 @@ INSERT INTO shop (id, name) VALUES (1, 'a'), (2, 'b');
 
 
 def script(kind: str, size: int) -> str:
-    """Return the SQL that makes the shop. All buyers are of one shop, and all sales are new."""
+    """Return the setup script. All buyers belong to one shop, and all sales are 'new'."""
     is_composite = kind == "composite"
     tables = _TABLES.format(
         key=KEYS[kind],
@@ -63,7 +64,7 @@ def script(kind: str, size: int) -> str:
 
 
 def spell(kind: str, sql: str) -> str:
-    """Return a statement for this kind of key."""
+    """Expand the `<...>` placeholders in `sql` for the key type `kind`."""
     key = ["region", "id"] if kind == "composite" else ["id"]
 
     def values(number: str) -> list[str]:

@@ -1,7 +1,7 @@
-"""Count the steps of SQLite's virtual machine. Unlike CPU time, they are the same on a busy machine.
+"""Count SQLite VM steps, which unlike CPU time do not depend on machine load.
 
-A step is not always cheap: `count(*)` of a whole table is one. Compiling a statement counts a few steps, as does
-each entry of a schema that a connection loads. So do the work once before you count it.
+A step is not always cheap: `count(*)` over a whole table is a single step. Compiling a statement
+and loading the schema also take steps, so warm up before measuring.
 """
 
 from __future__ import annotations
@@ -19,10 +19,10 @@ from rqlite_embedded import EmbeddedServer, Options
 
 
 class StepCounter:
-    """Counts the steps of some connections, with those of triggers and virtual tables."""
+    """Counts VM steps on a set of connections, including triggers and virtual tables."""
 
     def __init__(self, *connections: apsw.Connection) -> None:
-        self.by_statement: Counter[str] = Counter()  # of the last work, to explain a failure
+        self.by_statement: Counter[str] = Counter()  # last run only, for failure messages
         self._running: Counter[str] = Counter()
         self._sql = ""
         self._steps = 0
@@ -58,7 +58,7 @@ class StepCounter:
 
 
 class CountedServer(NamedTuple):
-    """An embedded server. `counter.steps(work)` counts all that it runs, and nothing that the driver runs."""
+    """An embedded server whose `counter` counts server-side VM steps only."""
 
     url: str
     counter: StepCounter

@@ -1,4 +1,4 @@
-"""A key that the driver has chosen for a row is taken for free only while that is checked."""
+"""The driver assumes that a generated key is unused only while it validates that assumption."""
 
 from __future__ import annotations
 

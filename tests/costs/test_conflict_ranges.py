@@ -1,4 +1,4 @@
-"""A client beside a follower, far from the leader."""
+"""Transactions from a client that is close to a follower and far from the leader."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""DDL that no row can make fail needs no dry run. Nor does the next key of a table that DDL has left alone."""
+"""DDL that cannot fail on existing rows needs no dry run.
+
+Generating a key for a table that the DDL did not touch needs no dry run either.
+"""
 
 from __future__ import annotations
 

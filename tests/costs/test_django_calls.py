@@ -1,4 +1,4 @@
-"""Outside of `atomic()`, a common call of Django's ORM costs few requests, however many rows it has."""
+"""Outside `atomic()`, common Django ORM calls need few requests, regardless of the row count."""
 
 from __future__ import annotations
 

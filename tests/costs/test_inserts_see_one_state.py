@@ -1,4 +1,4 @@
-"""If another client makes an earlier INSERT impossible, an explicit transaction shows nothing of that client."""
+"""An explicit transaction never sees concurrent changes that contradict its earlier INSERTs."""
 
 from __future__ import annotations
 

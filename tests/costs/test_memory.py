@@ -1,4 +1,4 @@
-"""A transaction keeps little of what it has read, and its commit needs little more."""
+"""Transactions and their commits use little memory, even after large reads."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""One statement that writes many rows costs the client little more than `executemany` of them."""
+"""A multi-row write costs the client little more than the equivalent `executemany`."""
 
 from __future__ import annotations
 

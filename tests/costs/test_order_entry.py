@@ -1,4 +1,4 @@
-"""Transactions of the shapes of TPC-C are one Raft entry each, and have SQLite's results."""
+"""TPC-C-style transactions take one Raft entry each and return the same results as SQLite."""
 
 from __future__ import annotations
 

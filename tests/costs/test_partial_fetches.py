@@ -1,4 +1,4 @@
-"""A statement for which the sandbox has only the first rows, or those of a subquery, gives SQLite's result."""
+"""Results match SQLite when the sandbox fetches only the first rows, or a subquery's rows."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What follows from a text and the schema is decided once, also if the statement reads the clock."""
+"""A statement is planned once per schema, even if it reads the clock."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A query takes the steps that it takes in SQLite, a constant more, and a constant for each row of its result."""
+"""The driver adds only a constant number of VM steps per query and per result row."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""ROLLBACK TO costs as much as what it undoes, however long the transaction is."""
+"""The cost of ROLLBACK TO depends on the work undone, not on the transaction's length."""
 
 from __future__ import annotations
 

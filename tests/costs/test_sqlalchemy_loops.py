@@ -1,4 +1,4 @@
-"""Loops of SQLAlchemy in one transaction cost in proportion to their rows."""
+"""The cost of a SQLAlchemy loop in one transaction is linear in the number of rows."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Each way to stream keeps few rows in memory. By a key, it also asks for few at a time."""
+"""All streaming methods keep few rows in memory. Keyset pagination also keeps responses small."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Tasks that begin together wait for one load of the schema. It is built once, and their plans are kept."""
+"""Tasks that start together share one schema load and its plan cache."""
 
 from __future__ import annotations
 

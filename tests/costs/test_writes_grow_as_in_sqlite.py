@@ -1,8 +1,9 @@
-"""On larger tables, writes and transactions cost more only if they do in SQLite.
+"""The cost of writes and transactions grows with table size only where it grows in SQLite.
 
-All that the server runs counts: guards, fetches, dry runs, locks and commit checks. A bounded prefetch is
-a constant: the first 101 rows of an index value, or a small table after many fetches. So both sizes are above 101,
-and the transactions are short. They are below the limit of a fetch, which would hide that it grows.
+All server work counts: guards, fetches, dry runs, locks and commit checks. Bounded prefetches (the
+first 101 rows for an index value, or a small table after many fetches) are a constant cost, so both
+table sizes exceed 101 rows and the transactions are short. Both sizes stay below the fetch limit,
+which would mask any growth.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Each pair of ways to use the driver gives what its pages promise, or is refused."""
+"""Pairwise tests of the driver's interfaces, modes and options."""
 
 import pytest
 

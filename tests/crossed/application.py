@@ -1,4 +1,4 @@
-"""A small application that checks its results, and that each of its options has an effect."""
+"""A small application that checks its results and verifies that each option takes effect."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ def loading_rows(expected: range) -> Iterator[None]:
 
 
 class Recorder:
-    """A transport that keeps the requests that it passes on."""
+    """A transport that records the requests it forwards."""
 
     def __init__(self, inner: Transport, sent: list[Request]) -> None:
         self._inner, self._sent = inner, sent
@@ -73,7 +73,10 @@ class Recorder:
 
 
 class Application:
-    """Each step begins and ends outside of a transaction. `other` is a client with plain options."""
+    """Test scenarios, each of which starts and ends outside a transaction.
+
+    `other` is a second connection with the PLAIN configuration.
+    """
 
     def __init__(self, ways: Configuration, connection: Any, other: Any) -> None:
         self.ways, self.connection, self.other = ways, connection, other
@@ -106,10 +109,10 @@ class Application:
     def check_targets(self, targets: list[str]) -> None:
         level = self.ways["level"]
         assert targets
-        if level in (None, "weak"):  # after a write, the driver may ask for more
+        if level in (None, "weak"):  # the driver may raise the level after a write
             assert "level=none" not in targets[0], targets
         elif self.ways["replica"] and "level=linearizable" in targets[0]:
-            # The node answers in place of a poll, which has to show earlier commits.
+            # This read replaces a replica poll, so it must see all earlier commits.
             assert level in ("auto", "linearizable") or self.ways["freshness"], targets
         else:
             assert f"level={level}" in targets[0], targets
@@ -254,7 +257,7 @@ class Application:
             except pyrqlite.ProgrammingError:
                 has_state = self.ways["temp"] or self.ways["mode"] != "AUTOCOMMIT"
                 if self.ways["interface"] == "asyncio" and has_state:
-                    return 0  # tasks must not share these
+                    return 0  # tasks must not share a transaction or TEMP tables
                 raise
 
         with ThreadPoolExecutor(3) as pool:
@@ -274,9 +277,9 @@ class Application:
 
 
 def run(ways: Configuration, url: str, folder: Path) -> None:
-    """Run all steps of the application that a configuration has."""
+    """Run every scenario that applies to the configuration."""
     with ExitStack() as stack:
-        # On a busy machine, the driver would give these reads to a node.
+        # Raise the time limits so that reads do not fall back to a node on a busy machine.
         stack.enter_context(
             mock.patch.multiple(
                 "pyrqlite._replica.replica_reader", _MAX_SECONDS=60, _MAX_SECONDS_IN_LOOP=60
@@ -317,7 +320,7 @@ def run(ways: Configuration, url: str, folder: Path) -> None:
 
 
 def run_after_fork(ways: Configuration, url: str, folder: Path) -> None:
-    """Run the application in the child of a process that has a connection, and goes on using it."""
+    """Run the application in a forked child while the parent keeps using its connection."""
     with closing(connect(ways, url, folder)) as connection:
 
         def balance() -> Any:

@@ -1,4 +1,4 @@
-"""A pair of ways to use the driver works, or is refused. No option is silently ignored."""
+"""Every pair of driver features either works or is rejected. No option is silently ignored."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The ways to use the driver, and configurations that cover each pair of them."""
+"""Driver options, and a set of configurations that covers every pair of values."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ Configuration = dict[str, Any]
 Pair = frozenset[tuple[str, Any]]
 
 AT_LEADER = ("weak", "linearizable", "strong")
-# The first value of each is the plain one.
+# The first value of each option is the baseline.
 WAYS: dict[str, tuple[Any, ...]] = {
     "interface": ("blocking", "asyncio", "sqlite3"),
     "mode": ("AUTOCOMMIT", "SERIALIZABLE", "READ COMMITTED", "DEFERRED", "IMMEDIATE"),
@@ -35,12 +35,12 @@ def is_refused(ways: Configuration) -> bool:
 
 
 def pairs_of(ways: Configuration) -> set[Pair]:
-    """Return the pairs that a configuration has."""
+    """Return all pairs of (option, value) settings in a configuration."""
     return set(map(frozenset, combinations(ways.items(), 2)))
 
 
 def covering_set() -> list[Configuration]:
-    """Choose working configurations greedily, until none has a new pair."""
+    """Greedily choose valid configurations until no candidate covers a new pair."""
     random = Random(0)
     drawn = [{name: random.choice(values) for name, values in WAYS.items()} for _ in range(600)]
     left = [(w, pairs_of(w)) for w in drawn if not is_refused(w)]
@@ -58,5 +58,5 @@ def name_of(ways: Configuration) -> str:
 
 
 WORKING = covering_set()
-# These pairs have configurations of their own, so that they hide no other pair.
+# Invalid pairs are tested separately, so that their errors do not mask other pairs.
 REFUSED: list[Configuration] = [{"freshness": True, "level": level} for level in (None, *AT_LEADER)]

@@ -1,1 +1,1 @@
-"""The proof that what the driver sends comes out the same on every node, and at every replay of its log."""
+"""The driver's writes have the same effect on every node and on every Raft log replay."""

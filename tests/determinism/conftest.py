@@ -1,4 +1,4 @@
-"""Clusters whose nodes do what makes nodes differ."""
+"""Clusters configured to provoke differences between nodes."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.support.servers import fresh
 def uneven_nodes(
     rqlited_binary: Path, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[RqlitedCluster]:
-    """Three nodes; at its snapshots one optimizes and another vacuums its database."""
+    """Three nodes. At each snapshot, one node optimizes its database and another vacuums."""
     directory = tmp_path_factory.mktemp("uneven")
     with running_cluster(rqlited_binary, directory, per_node=PER_NODE) as cluster:
         yield cluster

@@ -1,4 +1,4 @@
-"""The storm: writers whose transactions read in every shape, while nodes are killed, optimized and vacuumed."""
+"""Run varied concurrent transactions while nodes are killed, optimized and vacuumed."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ SCHEMA = (
     "CREATE INDEX by_kind ON item(kind)",
     "CREATE TABLE journal(line TEXT, account INTEGER)",
     "CREATE TABLE done(id TEXT PRIMARY KEY)",
-    # Each hit moves a counter, by a transaction that has read it in one of many ways.
+    # Each hit increments a counter, after reading it with one of COUNTER_READS.
     "CREATE TABLE counter(id INTEGER PRIMARY KEY, hits INTEGER, due TIMESTAMP, changed TEXT)",
     "CREATE TRIGGER counter_changed AFTER UPDATE OF hits ON counter BEGIN "
     "UPDATE counter SET changed = strftime('%Y-%m-%d %H:%M:%f', 'now') WHERE id = new.id; END",
@@ -70,9 +70,9 @@ INVARIANTS = {
     "SELECT count(*) FROM purchase WHERE member NOT IN (SELECT id FROM member)": (0,),
     "PRAGMA integrity_check": ("ok",),
 }
-# How the driver's warning and its error begin, if a transaction reads the counters after its own hit.
+# Prefix of the warning or error raised when a transaction reads a counter it has updated.
 PROVISIONAL = "counter.changed may hold a time"
-EXACT_WRITER = 1  # repeats commits whose answers were lost
+EXACT_WRITER = 1  # the writer that retries commits after a lost response
 
 Action = Callable[[Connection, random.Random], object]
 
@@ -135,7 +135,7 @@ READS: Sequence[Action] = (
 
 
 def _transfer(connection: Connection, chance: random.Random) -> None:
-    """Moves money: what was read is written back where reads are part of the transaction."""
+    """Transfer money: by read-modify-write at SERIALIZABLE, otherwise by relative updates."""
     source, target = chance.sample(range(ACCOUNTS), 2)
     amount = chance.randrange(1, 5)
     for account, change in ((source, -amount), (target, amount)):
@@ -150,7 +150,7 @@ def _transfer(connection: Connection, chance: random.Random) -> None:
 
 
 def _own_writes(connection: Connection, chance: random.Random) -> None:
-    """Writes rows and looks at them."""
+    """Insert a row and read it back."""
     account = _account(chance)
     insert = "INSERT INTO item(account, kind, price) VALUES (?, ?, ?)"
     key = connection.execute(insert, (account, _kind(chance), chance.random())).lastrowid
@@ -200,7 +200,7 @@ COUNTER_READS = (
 
 
 def _hit(connection: Connection, chance: random.Random) -> None:
-    """Moves a counter and its date, perhaps by what was read behind a savepoint and is undone."""
+    """Advance a counter and its date, sometimes using a read from a rolled-back savepoint."""
     counter = chance.randrange(COUNTERS)
     if connection.isolation_level == "SERIALIZABLE":
         is_undone = chance.random() < 0.5
@@ -218,7 +218,7 @@ def _hit(connection: Connection, chance: random.Random) -> None:
 
 
 def _buy(connection: Connection, chance: random.Random) -> None:
-    """Adds a member, or goes on if there is one: the error is all that was seen of it."""
+    """Add a purchase. If the member already exists, only an IntegrityError reveals that."""
     member = chance.randrange(MEMBERS)
     with suppress(IntegrityError):
         connection.execute("INSERT INTO member VALUES (?, ?)", (member, f"Member {member}"))
@@ -246,7 +246,7 @@ WRITES: Sequence[Action] = (
 
 @dataclass
 class Tally:
-    """What became of the transactions, by their ids: each attempt has one."""
+    """Transaction attempt IDs, grouped by outcome."""
 
     acknowledged: set[str] = field(default_factory=set)
     failed: set[str] = field(default_factory=set)
@@ -256,7 +256,7 @@ class Tally:
     lock: threading.Lock = field(default_factory=threading.Lock)
 
     def note(self, ids: set[str], which: str) -> None:
-        """Count attempts."""
+        """Record the attempts `ids` under the outcome `which`."""
         with self.lock:
             found: set[str] = getattr(self, which)
             found |= ids
@@ -264,7 +264,7 @@ class Tally:
 
 
 class FaultInjector:
-    """Threads that write, and others that do harm, until `stop` is set."""
+    """Runs writer threads until `stop` is set, and kills nodes on request."""
 
     def __init__(self, cluster: RqlitedCluster, seed: int) -> None:
         self.cluster = cluster
@@ -275,7 +275,7 @@ class FaultInjector:
 
     @contextmanager
     def blowing(self, writers: int) -> Iterator[None]:
-        """The block runs while the threads do; they have all ended behind it."""
+        """Run the writer threads during the block, and join them on exit."""
         threads = [
             threading.Thread(target=self._guarded, args=(self._write, number))
             for number in range(writers)
@@ -291,8 +291,7 @@ class FaultInjector:
                 thread.join()
 
     def kill_nodes(self, count: int) -> None:
-        """End one node after another as `kill -9` does, and start it again, each time behind some more
-        acknowledged transactions."""
+        """Kill and restart a random node `count` times, waiting for more commits in between."""
         chance = random.Random(self.seed + self.tally.counts["kills"])
         for _ in range(count):
             self.wait_for_more(10)
@@ -305,7 +304,7 @@ class FaultInjector:
             node.wait_ready()
 
     def wait_for_more(self, count: int) -> None:
-        """Wait until so many more transactions were acknowledged, or a writer has failed."""
+        """Wait until `count` more transactions are acknowledged or a writer fails."""
         wanted = len(self.tally.acknowledged) + count
         wait_until(
             lambda: len(self.tally.acknowledged) >= wanted or self.stop.is_set(),
@@ -343,7 +342,7 @@ class FaultInjector:
             connection.close()
 
     def _one(self, connection: Connection, chance: random.Random, name: str) -> None:
-        """One transaction, tried until it is through; each attempt has an id of its own."""
+        """Run one transaction with retries, giving each attempt its own ID."""
         ids: list[str] = []
         actions = [*chance.sample(READS, 2), chance.choice(WRITES), chance.choice(READS)]
         if chance.random() < 0.5:
@@ -355,7 +354,7 @@ class FaultInjector:
                 try:
                     action(connection, chance)
                 except NotSupportedError as error:
-                    # After a hit, the time of its trigger is not final. The transaction goes on.
+                    # After a hit, the trigger's timestamp is provisional. The error is not fatal.
                     if _hit not in actions[:place] or not str(error).startswith(PROVISIONAL):
                         raise
                     self.tally.counts["provisional reads refused"] += 1
@@ -382,7 +381,7 @@ class FaultInjector:
             self.tally.note(set(ids[:-1]), "failed")
 
     def _write_plainly(self, _: int) -> None:
-        """A client that lets each node fill in its own time, and takes keys that others have reserved."""
+        """Write over plain HTTP, using each node's clock and ignoring key reservations."""
         chance = random.Random(self.seed)
         number = 0
         while not self.stop.wait(0.03):

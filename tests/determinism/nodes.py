@@ -1,4 +1,4 @@
-"""What tests of replication do to nodes, and how they look at what each of them holds."""
+"""Helpers to restart, snapshot and inspect individual nodes."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from typing import Any
 
 from tests.support.rqlited import RqlitedCluster, RqlitedError, RqlitedNode, wait_until
 
-OPTIMIZER, VACUUMER = 1, 2  # what the nodes of these numbers do at each of their snapshots
+OPTIMIZER, VACUUMER = 1, 2  # indexes of the nodes that optimize or vacuum at each snapshot
 PER_NODE = {
     OPTIMIZER: ("-auto-optimize-int", "1ms"),
     VACUUMER: ("-auto-vacuum-int", "1ms"),
@@ -18,7 +18,7 @@ PER_NODE = {
 
 
 def post(node: RqlitedNode, target: str, statements: Iterable[Any]) -> list[dict[str, Any]]:
-    """The results of statements sent to one node by plain HTTP; RqlitedError where one failed."""
+    """Send statements over plain HTTP and return the results. Raise RqlitedError on failure."""
     response = node.send("POST", target, json.dumps(list(statements)).encode())
     answer: dict[str, Any] = response.json if response.status == 200 else {"error": response.text}
     failures = [result["error"] for result in answer.get("results", []) if "error" in result]
@@ -29,13 +29,13 @@ def post(node: RqlitedNode, target: str, statements: Iterable[Any]) -> list[dict
 
 
 def execute(cluster: RqlitedCluster, *statements: Any) -> None:
-    """What a client does that knows nothing of this driver."""
-    # The server's rewriter would put one moment in the place of clocks, in the defaults of a table too.
+    """Execute statements on the leader, bypassing the driver."""
+    # Disable rqlite's rewriter, which would freeze time functions even in column defaults.
     post(cluster.leader(), "/db/execute?norwrandom&norwtime", statements)
 
 
 def rows(node: RqlitedNode, sql: str) -> list[tuple[Any, ...]]:
-    """The rows that this node itself holds."""
+    """Query the node's local copy of the database."""
     result = post(node, "/db/query?level=none", [sql])[0]
     return [tuple(row) for row in result.get("values", [])]
 
@@ -54,7 +54,7 @@ def _has_applied(node: RqlitedNode, index: int) -> bool:
 
 
 def replay(cluster: RqlitedCluster, nodes: Sequence[RqlitedNode] | None = None) -> None:
-    """End nodes (default: all) as `kill -9` does; started again they execute their logs again."""
+    """Kill and restart `nodes` (default: all), so that they replay their Raft logs."""
     chosen = cluster.nodes if nodes is None else nodes
     for node in chosen:
         node.kill()
@@ -65,18 +65,18 @@ def replay(cluster: RqlitedCluster, nodes: Sequence[RqlitedNode] | None = None) 
 
 
 def snapshot(node: RqlitedNode) -> None:
-    """Have a node make a snapshot; what is in it is not executed again."""
+    """Trigger a snapshot, so that the node no longer replays earlier entries."""
     response = node.send("POST", "/snapshot")
     if response.status != 200 and "nothing new" not in response.text:
         raise RqlitedError(f"{node} made no snapshot: {response}")
 
 
 def let_differ(cluster: RqlitedCluster) -> None:
-    """Have one node analyze its tables, and another number its rows anew, as nodes do by themselves."""
+    """Trigger automatic maintenance: one node analyzes its tables, another renumbers rowids."""
     settle(cluster)
     optimizer = cluster.nodes[OPTIMIZER]
     snapshot(optimizer)
-    if not _is_analyzed(optimizer):  # all tables are looked at once in the life of a process
+    if not _is_analyzed(optimizer):  # a process examines all tables only once
         replay(cluster, [optimizer])
         execute(cluster, "CREATE TABLE _anew(a)", "DROP TABLE _anew")
         settle(cluster)
@@ -86,7 +86,7 @@ def let_differ(cluster: RqlitedCluster) -> None:
 
 
 def lead_without_statistics(cluster: RqlitedCluster) -> None:
-    """See to it that the node that has analyzed its tables does not lead."""
+    """Ensure that the leader is not the node that analyzes its tables."""
     while cluster.leader() is cluster.nodes[OPTIMIZER]:
         replay(cluster, [cluster.leader()])
 
@@ -102,7 +102,7 @@ def _is_analyzed(node: RqlitedNode) -> bool:
 
 
 def contents(node: RqlitedNode) -> dict[str, list[str]]:
-    """The rows of each table as this node holds them, as sorted texts."""
+    """Return the node's rows by table, as sorted JSON strings."""
     names = "SELECT name FROM sqlite_schema WHERE type = 'table' AND name NOT LIKE 'sqlite_%'"
     return {
         name: sorted(json.dumps(row) for row in rows(node, f'SELECT * FROM "{name}"'))
@@ -111,7 +111,7 @@ def contents(node: RqlitedNode) -> dict[str, list[str]]:
 
 
 def differing_tables(cluster: RqlitedCluster) -> set[str]:
-    """The names of the tables that do not hold the same on all nodes."""
+    """Return the names of the tables whose contents differ between nodes."""
     first, *others = map(contents, cluster.nodes)
     return {
         name

@@ -1,4 +1,4 @@
-"""The triggers that capture a RETURNING leave all nodes equal, also one that replays its log."""
+"""RETURNING capture triggers leave all nodes identical, even after a log replay."""
 
 from __future__ import annotations
 

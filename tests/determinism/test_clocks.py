@@ -1,4 +1,4 @@
-"""Clocks and random sources: each node has its own, and reads it anew when it replays its log."""
+"""Clocks and random functions, which each node evaluates separately and again on log replay."""
 
 from __future__ import annotations
 

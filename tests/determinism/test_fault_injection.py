@@ -1,4 +1,4 @@
-"""The storm, on a cluster and on a single node. PYRQLITE_STORM_KILLS=30 makes it longer."""
+"""Fault injection on a cluster and a single node. Set PYRQLITE_STORM_KILLS=30 for a longer run."""
 
 from __future__ import annotations
 

@@ -1,8 +1,7 @@
-"""Another process has locked the database file of one node, as a backup does for a moment, while commits arrive:
-the node waits, and applies them.
+"""A node waits and applies commits when another process, such as a backup, locks its file.
 
-SQLite waits for a lock only if the transaction begins with a write. After a SELECT the first write fails at once,
-and the transaction is missing on that node for good.
+SQLite waits for a lock only if the transaction begins with a write. After a SELECT, the first write
+would fail immediately and the node would lose the transaction permanently.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""No write succeeds on some nodes only. The embedded server is the new leader, and other nodes are in its list."""
+"""In a mixed-version cluster, a write never succeeds on only some of the nodes.
+
+The embedded server acts as an upgraded leader that reports other nodes in its node list.
+"""
 
 from __future__ import annotations
 

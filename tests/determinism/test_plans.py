@@ -1,6 +1,6 @@
-"""Plans: each node analyzes its tables by itself, so that one query has other plans on other nodes.
+"""Query plans can differ between nodes, because each node gathers its own statistics.
 
-One node of the cluster has analyzed its tables here, and the others have not.
+In these tests, only one node has analyzed its tables.
 """
 
 from __future__ import annotations

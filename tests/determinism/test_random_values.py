@@ -1,4 +1,7 @@
-"""No random value stands for several rows. A script, which is not split, may find at most one row."""
+"""Rows never share a random value.
+
+Writes in scripts are not split, so they may match at most one row.
+"""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Writes that some nodes refuse and others do not: all later commits still arrive on every node.
+"""Later commits still reach every node after a write has failed on only some nodes.
 
-The trigger reads `total_changes()`: a node that was started again has forgotten it. So the same write comes out
-differently there, as with a trigger that reads a clock.
+The trigger reads `total_changes()`, which a restart resets. The write therefore behaves differently
+on a restarted node, as it would if the trigger read a clock.
 """
 
 from __future__ import annotations

@@ -1,5 +1,4 @@
-"""Thousands of rows whose defaults read clocks and random sources: the same on every node with this driver, and
-other ones with plain HTTP."""
+"""Time and random defaults match on all nodes with this driver, but diverge with plain HTTP."""
 
 from __future__ import annotations
 

@@ -1,5 +1,4 @@
-"""A node that replays its log serves old data for a while, and so an old schema: no INSERT may be completed by
-that."""
+"""INSERT defaults must not come from the stale schema of a node that is replaying its log."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""What a node has beside the data: the state of its connection to SQLite, its numbering of rows, its statistics.
+"""Node-local state: SQLite connection state, implicit rowids and planner statistics.
 
-All of it is gone, or another one, on a node that was started again behind a snapshot.
+This state is lost or different after a node restarts from a snapshot.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Transactions whose fate can be looked up on each node: each leaves its number in a table."""
+"""Transactions that record their number in a table, to show which nodes applied them."""
 
 from __future__ import annotations
 
@@ -30,8 +30,10 @@ def connected(cluster: RqlitedCluster, **options: Any) -> Iterator[Connection]:
 
 @dataclass
 class Fate:
-    """The numbers of the transactions that were acknowledged, and of those that were refused; and those that
-    each node holds, before and after it has replayed its log."""
+    """The numbers of acknowledged and refused transactions.
+
+    `before` and `after` list the numbers stored on each node before and after a log replay.
+    """
 
     acknowledged: set[int] = field(default_factory=set)
     refused: set[int] = field(default_factory=set)
@@ -40,12 +42,12 @@ class Fate:
 
     @property
     def kept(self) -> bool:
-        """Whether every node holds just what was acknowledged, before and after."""
+        """Whether all nodes have exactly the acknowledged transactions, before and after replay."""
         return all(held == self.acknowledged for held in (*self.before, *self.after))
 
 
 def run(cluster: RqlitedCluster, body: Body, count: int = 5, **options: Any) -> Fate:
-    """Run `body` as several transactions, each with its number inserted behind it; replay all nodes' logs."""
+    """Run `body` in `count` numbered transactions, then replay the log on every node."""
     fate = Fate()
     with connected(cluster, **options) as connection:
         for number in range(count):

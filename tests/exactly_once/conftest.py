@@ -19,12 +19,12 @@ TABLE = "CREATE TABLE t (id INTEGER PRIMARY KEY, n INTEGER CHECK (n < 1000))"
 
 
 class Bank:
-    """A table `t` with one counter of the key 1; asked without a proxy, changed through one."""
+    """A counter in row 1 of table `t`, written through a proxy and inspected directly."""
 
     def __init__(self, url: str, io_mode: IOMode, stack: ExitStack) -> None:
         self._url, self._io_mode, self._stack = url, io_mode, stack
         self._direct = stack.enter_context(closing(pyrqlite.connect(url, autocommit=True)))
-        # With the table of keys, whose making would have a first commit look again.
+        # Create the key table now. Creating it later would make the first commit revalidate.
         self._direct.executescript(f"{TABLE}; {create(ROW_KEYS)}; INSERT INTO t VALUES (1, 0)")
 
     def proxy(self, acts: Mapping[str, Sequence[Act]]) -> Proxy:
@@ -35,11 +35,10 @@ class Bank:
         return self._stack.enter_context(closing(self._io_mode.connect(proxy.url, **options)))
 
     def rows(self) -> list[tuple[int, int]]:
-        """What the table holds."""
         return self._direct.execute("SELECT id, n FROM t ORDER BY id", level="strong").fetchall()
 
     def execute(self, sql: str) -> Callable[[], object]:
-        """Something that another client does when it is called."""
+        """Return a callback that executes `sql` as another client."""
         return lambda: self._direct.execute(sql)
 
 

@@ -1,4 +1,4 @@
-"""A proxy between the driver and a server that loses, repeats and delays what a test tells it to."""
+"""A scriptable HTTP proxy that drops, duplicates and delays requests and responses."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ class Message(NamedTuple):
 
 
 class Reply(NamedTuple):
-    """Bytes for the client; after them its connection is closed unless it is kept."""
+    """The bytes to send to the client. The connection is then closed unless `keep` is set."""
 
     data: bytes = b""
     keep: bool = False
@@ -42,7 +42,7 @@ Act = Callable[["Proxy", Message], Reply]
 
 
 def step_of(target: str, body: bytes) -> str:
-    """What a request is to the driver."""
+    """Classify a request as TABLE, INVALIDATE, APPLY, DRY_RUN or READ."""
     if f"CREATE TABLE IF NOT EXISTS {INTERNAL_PREFIX}".encode() in body:
         return TABLE
     if f"SELECT counts FROM {IDEMPOTENCY_KEYS} WHERE slot = ?".encode() in body:
@@ -53,7 +53,10 @@ def step_of(target: str, body: bytes) -> str:
 
 
 class Proxy:
-    """Forwards to `url`; `acts` has, for each step, what to do with its requests, one after the other."""
+    """Forwards requests to `url`.
+
+    `acts` maps a request type (see `step_of`) to the actions for successive requests of that type.
+    """
 
     def __init__(self, url: str, acts: Mapping[str, Sequence[Act]] | None = None) -> None:
         self._upstream = url
@@ -70,19 +73,19 @@ class Proxy:
         return f"http://127.0.0.1:{self._server.server_address[1]}"
 
     def script(self, step: str, *acts: Act) -> None:
-        """What to do with the next requests of a step."""
+        """Queue actions for the next requests of type `step`."""
         self._acts.setdefault(step, []).extend(acts)
 
     def count(self, step: str) -> int:
-        """How many requests of this step came."""
+        """Return the number of requests of type `step` received so far."""
         return sum(message.step == step for message in self.seen)
 
     def unused(self) -> list[str]:
-        """The steps that did not come as often as they should have failed."""
+        """Return the request types that still have queued actions."""
         return [step for step, acts in self._acts.items() if acts]
 
     def forward(self, message: Message) -> bytes:
-        """Hand the request to the server; its answer."""
+        """Send the request to the server and return the raw HTTP response."""
         response = send_once(
             self._upstream, message.method, message.target, message.body, message.headers
         )
@@ -92,7 +95,7 @@ class Proxy:
         return "\r\n".join([*head, "", ""]).encode("latin-1") + response.body
 
     def release_held(self) -> None:
-        """Let the held requests go on, and wait until the server has answered one."""
+        """Release the held requests and wait for the server's first response."""
         self.released.set()
         assert self.arrived_late.wait(SECONDS)
 
@@ -129,8 +132,8 @@ class Proxy:
             timeout = SECONDS
 
             def do_GET(self) -> None:
-                """Answer heartbeats, or the driver gives up a request whose act takes some seconds."""
-                # With a list of nodes the driver would go around the proxy.
+                """Respond to health checks, so that the driver keeps waiting for slow requests."""
+                # Reject discovery, which would let the driver bypass the proxy.
                 self.send_response(200 if self.path.startswith("/readyz") else 501)
                 self.send_header("Content-Length", "0")
                 self.end_headers()
@@ -140,7 +143,7 @@ class Proxy:
                 headers = {"Content-Type": self.headers["content-type"]}
                 step = step_of(self.path, body)
                 message = Message(step, "POST", self.path, headers, body, self.connection)
-                # The watchdog's reads depend on time, so they are neither counted nor given to an act.
+                # Watchdog reads depend on timing, so they bypass the counts and the script.
                 is_watchdog = body == LEADER_READ.body
                 reply = forward(proxy, message) if is_watchdog else proxy.reply(message)
                 with contextlib.suppress(OSError):
@@ -148,67 +151,67 @@ class Proxy:
                 self.close_connection = not reply.keep
 
             def log_message(self, format: str, *args: object) -> None:
-                """Say nothing."""
+                """Suppress the access log."""
 
         return Handler
 
 
 def forward(proxy: Proxy, message: Message) -> Reply:
-    """What a good proxy does."""
+    """Relay the request and the response unchanged."""
     return Reply(proxy.forward(message), True)
 
 
 def drop_request(proxy: Proxy, message: Message) -> Reply:
-    """The server never sees it."""
+    """Close the connection without forwarding the request."""
     return Reply()
 
 
 def drop_response(proxy: Proxy, message: Message) -> Reply:
-    """The server obeys, and the client hears nothing."""
+    """Forward the request, then close the connection without responding."""
     proxy.forward(message)
     return Reply()
 
 
 def reset(proxy: Proxy, message: Message) -> Reply:
-    """The server obeys, and the client gets a reset."""
+    """Forward the request, then reset the connection."""
     proxy.forward(message)
     message.client.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
     return Reply()
 
 
 def cut_response(proxy: Proxy, message: Message) -> Reply:
-    """The end of the answer is missing."""
+    """Forward the request and truncate the response."""
     return Reply(proxy.forward(message)[:-7])
 
 
 def bad_gateway(proxy: Proxy, message: Message) -> Reply:
-    """The server obeys, and the client is told of a failure between."""
+    """Forward the request, then respond with HTTP 502."""
     proxy.forward(message)
     return Reply(b"HTTP/1.1 502 -\r\nContent-Length: 4\r\n\r\noops", True)
 
 
 def duplicate(proxy: Proxy, message: Message) -> Reply:
-    """The server gets it twice, and the client the second answer."""
+    """Forward the request twice and return the second response."""
     proxy.forward(message)
     return forward(proxy, message)
 
 
 def delay_response(proxy: Proxy, message: Message) -> Reply:
-    """The server obeys, and the answer comes when the client waits no longer."""
+    """Forward the request and withhold the response until the client disconnects."""
     data = proxy.forward(message)
     _wait_until_given_up(message)
     return Reply(data)
 
 
 def delay_request(proxy: Proxy, message: Message) -> Reply:
-    """The server gets it when the client waits no longer."""
+    """Forward the request only after the client disconnects."""
     _wait_until_given_up(message)
     proxy.forward(message)
     return Reply()
 
 
 def hold(proxy: Proxy, message: Message) -> Reply:
-    """The server gets it when the test says so."""
+    """Forward the request only after the test calls `release_held()`."""
     assert proxy.released.wait(SECONDS)
     proxy.forward(message)
     proxy.arrived_late.set()
@@ -216,7 +219,7 @@ def hold(proxy: Proxy, message: Message) -> Reply:
 
 
 def around(before: Callable[[], object], act: Act, after: Callable[[], object]) -> Act:
-    """Do something before and after another act."""
+    """Wrap `act` with the callbacks `before` and `after`."""
 
     def both(proxy: Proxy, message: Message) -> Reply:
         before()

@@ -1,4 +1,4 @@
-"""Every branch of applying a write exactly once, against replies that a test gives."""
+"""Every branch of exactly-once delivery, tested with scripted responses."""
 
 from __future__ import annotations
 

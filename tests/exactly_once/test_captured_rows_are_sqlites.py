@@ -1,4 +1,4 @@
-"""The rows that triggers capture for a RETURNING are SQLite's, whether the answer arrives or is lost."""
+"""RETURNING rows captured by triggers match SQLite, even if the response is lost."""
 
 from __future__ import annotations
 

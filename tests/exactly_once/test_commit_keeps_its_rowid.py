@@ -1,6 +1,6 @@
-"""If the answer to a commit of one write is lost, `lastrowid` is still SQLite's.
+"""`lastrowid` is correct even if the response to a single-write commit is lost.
 
-Programs such as persist-queue read it after each commit, whether they need it or not.
+Libraries such as persist-queue read it after every commit.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Many clients, a proxy that fails at random: every counter is what its clients were told."""
+"""Counters match the acknowledged writes when many clients use a randomly failing proxy."""
 
 from __future__ import annotations
 

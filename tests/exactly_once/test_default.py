@@ -1,4 +1,7 @@
-"""`exactly_once` is the default, except in the interface of version 2, and it gives up after about 10 seconds."""
+"""`exactly_once` is on by default, except in the pyrqlite 2 API.
+
+It gives up after about 10 seconds.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Each step of a write, disturbed in each way: it is applied once and known, or unknown and never repeated."""
+"""Inject each kind of fault at each stage of a write.
+
+The write is either applied exactly once, or reported as unknown and never repeated.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""After an UPDATE or DELETE has returned no row, a read looks first. The result is still that of the write."""
+"""An UPDATE or DELETE that last returned no rows is preceded by a read that checks for matches.
+
+This optimization does not change the result.
+"""
 
 from __future__ import annotations
 

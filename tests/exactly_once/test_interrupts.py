@@ -1,4 +1,4 @@
-"""Ctrl-C at any point of a call: what the next statement says agrees with what is stored."""
+"""After Ctrl-C at any point, the outcome reported by the next statement matches the data."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A first attempt that arrives after its retry: the application was told the truth, and it stays true."""
+"""A first attempt that arrives after its retry does not change the reported outcome."""
 
 from __future__ import annotations
 

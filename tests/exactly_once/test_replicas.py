@@ -1,4 +1,4 @@
-"""The table of ids is the same on a node that has executed its log once more."""
+"""The idempotency key table is unchanged after a node replays its log."""
 
 from __future__ import annotations
 

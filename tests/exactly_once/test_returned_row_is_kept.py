@@ -1,4 +1,4 @@
-"""A write that returns plain columns is one request. If its answer is lost, the rows are still SQLite's."""
+"""RETURNING with plain columns takes one request, and its rows survive a lost response."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The keys take little space, and a request whose key is gone is still not applied again."""
+"""Idempotency keys take little space, and a request is not reapplied after its key expires."""
 
 from __future__ import annotations
 

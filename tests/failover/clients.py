@@ -1,4 +1,4 @@
-"""Clients that go on while a cluster suffers, and a count of what they were told against what is there."""
+"""Clients that run during cluster faults, and a check of their outcomes against the data."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ Perform = Callable[[Connection, Operation], object]
 
 @dataclass
 class Tally:
-    """What became of the operations, by what the clients were told, and when those that succeeded did."""
+    """Operations grouped by reported outcome. `at` holds the time of each success."""
 
     acknowledged: set[Operation] = field(default_factory=set)
     failed: set[Operation] = field(default_factory=set)
@@ -45,7 +45,7 @@ class Tally:
         return max((later - before for before, later in pairwise(sorted(self.at))), default=0.0)
 
     def __or__(self, other: Tally) -> Tally:
-        """Those of both."""
+        """Merge two tallies."""
         return Tally(
             self.acknowledged | other.acknowledged,
             self.failed | other.failed,
@@ -55,7 +55,7 @@ class Tally:
         )
 
     def show_errors(self) -> None:
-        """Print what the clients were told, each text once."""
+        """Print each distinct error message."""
         for text in sorted({str(error) for error in self.errors}):
             print(text)
 
@@ -67,8 +67,10 @@ class Tally:
 
 
 class Clients:
-    """Some threads, each with a connection, that perform operations until each has so many acknowledged since
-    `inject_fault` was called. `first` is the number of the first of them, in what they write."""
+    """`count` threads that call `perform` in a loop, each on its own connection.
+
+    Clients are numbered from `first`. `inject_fault` determines when they stop.
+    """
 
     def __init__(
         self,
@@ -90,7 +92,7 @@ class Clients:
 
     @contextmanager
     def working(self) -> Iterator[None]:
-        """Work while the block runs, and behind it until each client has reached its goal."""
+        """Run the clients during the block. On exit, wait for each to reach its goal."""
         self._goals = [float("inf")] * self._count
         with ThreadPoolExecutor(self._count) as pool:
             self._futures = [pool.submit(self._work, client) for client in range(self._count)]
@@ -102,12 +104,12 @@ class Clients:
                 self._goals = [0.0] * self._count
 
     def inject_fault(self, fault: Callable[[], object], then: int) -> None:
-        """Do harm while they work; then they go on until each has `then` more operations acknowledged."""
+        """Call `fault`, and let each client stop after `then` more acknowledged operations."""
         fault()
         self._goals = [done + then for done in self._done]
 
     def wait(self, more: int) -> None:
-        """Wait until each client has so many more operations acknowledged."""
+        """Wait until each client has completed `more` additional operations."""
         goals = [done + more for done in self._done]
 
         def reached() -> bool:
@@ -126,7 +128,7 @@ class Clients:
                 self._done[client] += self._try(connection, (self._first + client, number))
 
     def _try(self, connection: Connection, operation: Operation) -> bool:
-        """Whether it was acknowledged."""
+        """Perform an operation, record its outcome, and return whether it was acknowledged."""
         tally = self.tally
         try:
             self._perform(connection, operation)
@@ -150,7 +152,7 @@ def write(connection: Connection, operation: Operation) -> None:
 
 
 def transact(connection: Connection, operation: Operation) -> None:
-    """A transaction of a read and three writes, run again where others interfere."""
+    """Run a transaction with one read and three writes, retrying on conflict."""
     while True:
         try:
             (n,) = connection.execute("SELECT n FROM total").fetchone()
@@ -167,13 +169,13 @@ def transact(connection: Connection, operation: Operation) -> None:
 def connecting(
     hosts: Sequence[str], *, io_mode: IOMode = SYNC, **options: Any
 ) -> Callable[[], Connection]:
-    """A way to make connections to these nodes."""
+    """Return a connection factory for `hosts`."""
     options = {"autocommit": True, "timeout": 2.0, "connect_timeout": 1.0, **options}
     return lambda: io_mode.connect(f"http://{','.join(hosts)}", **options)
 
 
 def check(connect: Callable[[], Connection], tally: Tally, parts: int = 1) -> None:
-    """Nothing acknowledged is lost, nothing is there twice or in part, nothing that failed is there."""
+    """Assert that acknowledged writes are stored once and in full, and failed writes not at all."""
     with closing(connect()) as connection:
         query = "SELECT client, number, part FROM written ORDER BY client, number, part"
         rows = connection.execute(query, level="strong").fetchall()

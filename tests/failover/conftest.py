@@ -1,4 +1,4 @@
-"""One cluster for all faults: each is over when the next begins."""
+"""A shared cluster that is restored to health before each test."""
 
 from __future__ import annotations
 
@@ -26,13 +26,13 @@ def fault_cluster(
 
 @pytest.fixture
 def cluster(fault_cluster: RqlitedCluster) -> RqlitedCluster:
-    """Three nodes that are well, with empty tables."""
+    """Three healthy nodes with freshly created tables."""
     heal(fault_cluster)
     return fault_cluster
 
 
 def heal(cluster: RqlitedCluster) -> None:
-    """Have all nodes well, with empty tables."""
+    """Revive all nodes and recreate the tables."""
     cluster.revive()
     with closing(connecting(hosts_of(cluster), timeout=30.0)()) as connection:
         connection.executescript(";".join(SCHEMA))
@@ -45,7 +45,7 @@ def hosts_of(cluster: RqlitedCluster) -> list[str]:
 
 @dataclass
 class Wired:
-    """A cluster, each node of which the clients reach by a wire of its own."""
+    """A cluster that clients reach through one `Wire` relay per node."""
 
     cluster: RqlitedCluster
     wires: dict[str, Wire]
@@ -63,7 +63,7 @@ class Wired:
 
 @contextmanager
 def wired_to(cluster: RqlitedCluster) -> Iterator[Wired]:
-    """A wire to each node."""
+    """Put a `Wire` relay in front of each node."""
     with ExitStack() as stack:
         wires = {
             node.http_address: stack.enter_context(Wire(node.http_port)) for node in cluster.nodes

@@ -1,7 +1,7 @@
-"""The network between nodes: each pair of them can be cut, in one direction or in both.
+"""Simulated one-way and two-way partitions between nodes.
 
-A node advertises the address of a relay in front of its Raft port. The relay has to know which node a connection
-comes from; on Linux /proc says which process has the other end of it.
+Each node advertises a relay in front of its Raft port. The relay identifies the calling node by
+looking up the owner of the peer socket in Linux's /proc.
 """
 
 from __future__ import annotations
@@ -22,9 +22,9 @@ Way = tuple[RqlitedNode, RqlitedNode]
 
 
 class Network:
-    """Carries what nodes say to each other, unless the way is cut: then it is held, and arrives when it is mended.
+    """Relays Raft traffic. Data on a cut link is held until `repair()`.
 
-    Connections stay open meanwhile, and new ones are taken, as by a network that loses all packets.
+    A cut produces no errors: connections stay open and new connections are accepted.
     """
 
     def __init__(self) -> None:
@@ -36,27 +36,27 @@ class Network:
         self._threads: list[threading.Thread] = []
 
     def add(self, node: RqlitedNode) -> str:
-        """Put a relay in front of a node that has not started yet; the address to advertise."""
+        """Create a relay for a node that has not started yet. Return the address to advertise."""
         listener = socket.create_server(("127.0.0.1", 0))
         self._relays[node] = listener
         self._start(self._accept, node, listener)
         return _address(listener.getsockname())
 
     def cut(self, *ways: Way) -> None:
-        """From now on nothing that the first node of a way says reaches the second."""
+        """Block traffic for each (sender, receiver) pair."""
         with self._changed:
             self._cut.update(ways)
 
     def part(self, one: RqlitedNode, *others: RqlitedNode) -> None:
-        """Cut the ways between a node and others, in both directions."""
+        """Block traffic between `one` and `others` in both directions."""
         self.cut(*((one, other) for other in others), *((other, one) for other in others))
 
     def isolate(self, node: RqlitedNode) -> None:
-        """Part a node from all the others."""
+        """Disconnect a node from all other nodes."""
         self.part(node, *(other for other in self._relays if other is not node))
 
     def repair(self) -> None:
-        """Let through what was held, and all that comes."""
+        """Restore all links and deliver the held data."""
         with self._changed:
             self._cut.clear()
             self._changed.notify_all()
@@ -94,11 +94,11 @@ class Network:
                 self._start(self._carry, client, node)
 
     def _carry(self, client: socket.socket, node: RqlitedNode) -> None:
-        """Carry one connection to its end."""
+        """Relay one connection until it closes."""
         with client, socket.socket() as server, contextlib.suppress(OSError):
             caller = self._caller(client)
             if caller is None:
-                return  # it is gone
+                return  # the caller has disconnected
             self._wait_for((caller, node))
             server.connect(("127.0.0.1", node.raft_port))
             with self._changed:
@@ -115,7 +115,7 @@ class Network:
             self._open.difference_update((client, server))
 
     def _pass_all(self, source: socket.socket, target: socket.socket, way: Way) -> None:
-        """Carry what comes from one end, and its end."""
+        """Relay data in one direction, including the end of the stream."""
         try:
             while data := source.recv(CHUNK_SIZE):
                 self._wait_for(way)
@@ -131,14 +131,14 @@ class Network:
             self._changed.wait_for(lambda: self._ended or way not in self._cut)
 
     def _caller(self, client: socket.socket) -> RqlitedNode | None:
-        """The node that has the other end of a connection; None where it has let go of it."""
+        """Return the node that opened the connection, or None if it has closed its socket."""
         here, there = _address(client.getsockname()), _address(client.getpeername())
 
         def found() -> Sequence[RqlitedNode | None]:
             inode = _inode(there, here)
             if inode is None or self._ended:
                 return [None]
-            # A node that has only just started may have called before its process is known here.
+            # A starting node may connect before its PID is recorded.
             return [node for node in self._relays if node.running and inode in _sockets(node.pid)]
 
         return wait_until(found, what=f"the caller {there} of {here} is known")[0]
@@ -154,7 +154,7 @@ def _hang_up(end: socket.socket) -> None:
 
 
 def _inode(here: str, there: str) -> str | None:
-    """The inode of the socket of this machine that has these two ends."""
+    """Return the inode of the socket with local address `here` and peer address `there`."""
     wanted = [_in_hexadecimal(here), _in_hexadecimal(there)]
     with open("/proc/self/net/tcp", encoding="ascii") as table:
         for line in table:

@@ -1,4 +1,4 @@
-"""Faults that send no reset and no error, on real nodes, for clients with the default options."""
+"""Silent faults (no TCP reset or error) on real nodes, for clients with default options."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ USERS = (User("admin", "secret", ("all",)), User("no-status", "secret", ("query"
 
 @contextmanager
 def cluster_with_users(binary: Path, directory: Path) -> Iterator[RqlitedCluster]:
-    """Run three nodes with USERS, and with rqlite's own time-outs."""
+    """Run three nodes with USERS and rqlite's default timeouts."""
     options = NodeOptions(users=(*USERS, User("*", "", ("join",))), raft_timeout="1s")
     with running_cluster(binary, directory, options=options) as cluster:
         yield cluster
@@ -23,7 +23,10 @@ def cluster_with_users(binary: Path, directory: Path) -> Iterator[RqlitedCluster
 
 @contextmanager
 def prepared(cluster: RqlitedCluster, fault: str) -> Iterator[tuple[list[str], Callable[[], None]]]:
-    """Yield the addresses for clients, and the function that causes the fault. It ends with the block."""
+    """Yield the addresses to connect to and a callback that injects `fault`.
+
+    The fault is repaired on exit.
+    """
     leader, followers = cluster.leader(), cluster.followers()
     with ExitStack() as stack:
         if fault.endswith("proxy"):

@@ -1,4 +1,4 @@
-"""Tasks that are cancelled in the middle of what they do, while the leader is killed or stopped."""
+"""Tasks are cancelled mid-operation while the leader is killed or suspended."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The site of the Django tutorial, with the settings that it prints, serves all pages while leaders are killed."""
+"""The Django tutorial's site, with its documented settings, keeps serving as leaders are killed."""
 
 from __future__ import annotations
 

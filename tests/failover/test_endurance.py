@@ -1,4 +1,4 @@
-"""A Django bank under gunicorn keeps its books while one fault follows the other."""
+"""A Django banking application under gunicorn stays consistent through a series of faults."""
 
 from __future__ import annotations
 

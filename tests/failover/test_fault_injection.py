@@ -1,4 +1,4 @@
-"""Faults of all kinds, one upon the other, chosen by chance."""
+"""Random, overlapping faults of all kinds."""
 
 from __future__ import annotations
 

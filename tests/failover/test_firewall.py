@@ -1,4 +1,4 @@
-"""Groups of commits are serializable and applied once, while firewalls cut the network."""
+"""Group commits are serializable and applied exactly once during firewall partitions."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Nodes come, go, and are found."""
+"""Membership changes and node discovery."""
 
 from __future__ import annotations
 

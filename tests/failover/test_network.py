@@ -1,4 +1,4 @@
-"""The client's way to the leader is cut, or never was there."""
+"""The client loses its route to the leader, or never had a route."""
 
 from __future__ import annotations
 

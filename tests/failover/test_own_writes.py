@@ -1,4 +1,4 @@
-"""A read at the default level sees what its process has written, whichever node takes itself for the leader."""
+"""At the default level, a process reads its own writes, whichever node claims to be leader."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The network between the nodes is cut; clients reach all of them, or only those on their side."""
+"""Partitions between nodes, with clients that reach either all nodes or only one side."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Reads while the leader dies, stops, or steps down: what each level promises, and that they go on."""
+"""Consistency and availability of each read level when the leader dies, hangs or steps down."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Clients without a `timeout` go on after faults that send no reset and no error."""
+"""Clients without a `timeout` recover from faults that produce no TCP reset or error."""
 
 from __future__ import annotations
 

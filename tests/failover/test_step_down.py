@@ -1,4 +1,4 @@
-"""The leader steps down without a word to the driver, and its successor dies or stops."""
+"""The leader steps down unnoticed by the driver, and its successor then dies or hangs."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A load balancer for TCP ties each socket to one node. Clients must find the nodes that work."""
+"""Clients find healthy nodes behind a TCP load balancer that pins each socket to one node."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""TEMP tables are in the client, so no failure of a node loses them."""
+"""TEMP tables live on the client, so they survive node failures."""
 
 from __future__ import annotations
 

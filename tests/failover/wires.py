@@ -1,4 +1,4 @@
-"""A wire to a node that can be cut and mended: what was sent meanwhile arrives when it is mended."""
+"""A TCP relay between clients and nodes that holds all data while it is cut."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ CHUNK_SIZE = 65536
 
 
 class Wire:
-    """Forwards TCP connections to ports of this machine in turn, in both directions, unless it is cut."""
+    """Forwards TCP connections to local `ports` in round-robin order."""
 
     def __init__(self, *ports: int) -> None:
         self.ports = ports
@@ -30,12 +30,12 @@ class Wire:
         return f"127.0.0.1:{self._listener.getsockname()[1]}"
 
     def cut(self) -> None:
-        """From now on nothing gets through; connections stay open, and new ones are taken."""
+        """Hold all traffic. Connections stay open and new connections are accepted."""
         self.held.clear()
         self._repaired.clear()
 
     def repair(self) -> None:
-        """Let through what was held, and all that comes."""
+        """Deliver the held data and resume forwarding."""
         self._repaired.set()
 
     def __enter__(self) -> Wire:
@@ -84,7 +84,7 @@ class Wire:
     def _pass(self, source: socket.socket, target: socket.socket) -> bool:
         data = source.recv(CHUNK_SIZE)
         self._wait_repaired(holding=bool(data))
-        # What the client has said before it gave up still arrives.
+        # Deliver the data even if the client has timed out in the meantime.
         if data:
             target.sendall(data)
         return bool(data)

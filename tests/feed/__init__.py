@@ -1,1 +1,1 @@
-"""The change log and the feed: does a consumer end with what the server has?"""
+"""Change log and feed tests: a consumer must end up with the same data as the server."""

@@ -1,4 +1,4 @@
-"""A consumer of the feed, a program without the driver, and what the server really has."""
+"""A feed consumer, and helpers that read and write the database without the driver."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ Tables = dict[str, dict[tuple[Any, ...], dict[str, Any]]]
 
 
 class Consumer:
-    """Keeps the rows that the feed has given, by table and key."""
+    """Mirrors the rows delivered by the feed, by table and key."""
 
     def __init__(self, connection: Connection, tables: Sequence[str] | None = None) -> None:
         self.connection, self.names = connection, tables
@@ -25,7 +25,7 @@ class Consumer:
         self.position: str | None = None
 
     def read(self, limit: int | None = None) -> list[Change]:
-        """Handle so many changes, or all, with a new iterator."""
+        """Apply up to `limit` changes (default: all) from a new iterator."""
         feed = self.connection.changes(after=self.position, tables=self.names, follow=False)
         changes = self.apply(islice(feed, limit))
         if limit is None:
@@ -48,19 +48,19 @@ class Consumer:
         return handled
 
     def check(self, expected: Tables) -> None:
-        """Fail unless it has these rows, with the same types."""
+        """Assert that the mirrored rows match `expected` in value and type."""
         for name in expected.keys() | self.tables.keys():
             own, real = (comparable(each.get(name, {})) for each in (self.tables, expected))
             assert own == real, f"{name}: only here {own - real}, only on the server {real - own}"
 
 
 def comparable(rows: dict[tuple[Any, ...], dict[str, Any]]) -> set[str]:
-    """Return the rows as texts. A key with a NULL does not identify a row, so these are left out."""
+    """Return the rows as strings, skipping keys that contain NULL, which are not unique."""
     return {repr(each) for each in rows.items() if None not in each[0]}
 
 
 def outside(url: str, *statements: str, may_fail: bool = False) -> int:
-    """Run statements as a program that knows nothing of the driver. Return how many have succeeded."""
+    """Execute statements over plain HTTP and return how many succeeded."""
     body = json.dumps(statements).encode()
     results = send_once(url, "POST", "/db/execute?norwrandom&norwtime", body).json["results"]
     errors = [each["error"] for each in results if "error" in each]
@@ -76,7 +76,7 @@ def download(url: str) -> bytes:
 
 
 def opened(file: bytes) -> closing[apsw.Connection]:
-    """Open the bytes of a file."""
+    """Open a serialized database in memory."""
     database = apsw.Connection(":memory:")
     database.deserialize("main", file[:18] + b"\1\1" + file[20:])  # memory has no WAL mode
     return closing(database)
@@ -115,12 +115,12 @@ def begin(url: str, consumer: Consumer, *statements: str) -> None:
 
 
 def catch_up(url: str, consumer: Consumer) -> list[Change]:
-    """Let the consumer read to the end, and compare it with the server. Return what it has read."""
+    """Read the feed to its end, check the consumer against the server, and return the changes."""
     changes = consumer.read()
     consumer.check(tables_in(download(url)))
     return changes
 
 
 def resets_in(changes: Iterable[Change]) -> list[str]:
-    """Return the tables of the resets."""
+    """Return the table name of each reset."""
     return [change.table for change in changes if change.is_reset]

@@ -49,17 +49,17 @@ class Fuzzer:
         self.url, self.connection, self.random = url, connection, Random(seed)
         self.statements = Statements(self.random)
         self.consumer = Consumer(connection)
-        # Only restores may end this one: no random statement names its table.
+        # No random statement touches `quiet`, so only a restore may invalidate this position.
         self.of_quiet = Consumer(connection, ["quiet"])
         self.counts: Counter[str] = Counter()
-        # What was done since the last comparison.
+        # Actions since the last comparison.
         self.history: list[str] = []
         self._feed: pyrqlite.Feed | None = None
         self._backup: bytes | None = None
         self._was_restored = False
 
     def run(self, statements: int) -> None:
-        """Run so many statements. Raises AssertionError at the first difference."""
+        """Run at least `statements` statements. Raise AssertionError at the first difference."""
         self.connection.execute("CREATE TABLE counter AS SELECT 0 AS n")
         self.connection.execute("CREATE TABLE quiet (id INTEGER PRIMARY KEY)")
         self.connection.admin.track()
@@ -78,7 +78,7 @@ class Fuzzer:
                 self.migrate()
             else:
                 self.random.choices([*actions], [*actions.values()])[0]()
-        while not self.counts["restores"]:  # chance may leave them out of a short run
+        while not self.counts["restores"]:  # ensure that even a short run has a restore
             self.write_outside()
             self.restore()
         self.compare()
@@ -145,14 +145,14 @@ class Fuzzer:
             self.connection.admin.load(io.BytesIO(backup))
         else:
             self.history.append("load outside")
-            self._read(None)  # only a saved position tells that a consumer has seen later rows
+            self._read(None)  # detecting the restore requires a saved position
             assert send_once(self.url, "POST", "/db/load", backup).status == 200
             self.connection.admin.track()  # the log gets another stamp
         self._was_restored, self.of_quiet.position = True, None
         self._list_objects(backup)
 
     def read_some(self) -> None:
-        """Handle a few changes. Then perhaps crash, also before the position is saved."""
+        """Apply a few changes, then maybe simulate a crash, possibly losing the new position."""
         saved = self.consumer.position
         is_continued = self._read(self.random.randrange(40))
         if self.random.random() < 0.6:
@@ -166,7 +166,7 @@ class Fuzzer:
         consumer = self.consumer
         self.history.append(f"read {limit}")
         try:
-            # An iterator that has read before may end at what it knew then.
+            # An existing iterator may stop at the end of the log as it last saw it.
             if self._feed is not None:
                 self.counts["changes"] += len(consumer.apply(islice(self._feed, limit)))
             if self._feed is None or limit is None:
@@ -191,7 +191,7 @@ class Fuzzer:
         )
 
     def poll(self) -> None:
-        """Keep the replica near the end of the log. Else it would download more often than apply changes."""
+        """Keep the replica current, so that it mostly applies changes instead of downloading."""
         self.history.append("poll")
         poll_next(self.replica.connection)
         self.replica.connection.execute("SELECT n FROM counter")
@@ -199,14 +199,14 @@ class Fuzzer:
     def compare(self) -> None:
         if self.random.random() < 0.3:
             outside(self.url, *self._record("outside", ["INSERT INTO quiet VALUES (NULL)"]))
-        # After either, no read may lack what was written before.
+        # After either branch, replica reads must see all earlier writes.
         if self.random.random() < 0.5:
             self.history.append("own write")
             self.replica.connection.execute("UPDATE counter SET n = n + 1")
         else:
             poll_next(self.replica.connection)
         file = download(self.url)
-        # Who comes first renews the triggers after the DDL of other programs.
+        # Whichever reader runs first recreates the triggers after external DDL.
         if is_replica_first := self.random.random() < 0.5:
             self.replica.check(file)
         self._read(None)
@@ -220,7 +220,7 @@ class Fuzzer:
 
 
 def fuzz(url: str, seed: int, statements: int) -> Counter[str]:
-    """Run on an empty database, with a short log and small pages. Return what was done, and how often."""
+    """Fuzz an empty database, using a short log and small pages. Return the action counts."""
     # Tiny pages cost many requests, and a replica that is more than ten pages behind downloads.
     rows, size = [(15, 10_000), (400, 3000), (150, 10_000), (400, 400), (400, 10_000)][seed % 5]
     with (
@@ -281,7 +281,7 @@ def main() -> None:
     total: Counter[str] = Counter()
     seed = options.seed
     while (left := options.statements - total["statements"]) > 0:
-        # A new database now and then, so that a seed repeats a failure in a short time.
+        # Start a new database regularly, so that a seed reproduces its failure quickly.
         with _server(options.server, options.fk) as url:
             total += fuzz(url, seed, min(left, 5000))
         print(

@@ -1,4 +1,4 @@
-"""A connection with a replica, compared with the file of the server."""
+"""Compare a replica with the server's database file."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.transactions.clients import query
 
 
 class Replica:
-    """`connection` reads from the file at `path`."""
+    """A connection that reads from the replica at `path`."""
 
     def __init__(self, url: str, path: Path) -> None:
         self.path = path
@@ -30,7 +30,7 @@ class Replica:
         self.connection.close()
 
     def check(self, server_file: bytes) -> None:
-        """Fail unless the next reads have these rows, and the replica gets to them too."""
+        """Assert that reads match `server_file` immediately, and that the replica catches up."""
         with opened(server_file) as server:
             reads = {
                 sql: _texts(server.execute(sql))
@@ -59,7 +59,7 @@ def _texts(rows: Any) -> list[str]:
 
 
 def _content(database: apsw.Connection) -> list[str]:
-    """Return the definitions and rows of the user's tables, with their rowids, and whether the indexes agree."""
+    """Return the definitions, integrity check results, rowids and rows of all user tables."""
     rows: list[object] = []
     for name in user_tables(database):
         defined = "SELECT sql FROM sqlite_schema WHERE tbl_name = ? AND type != 'trigger'"

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from itertools import count
 from random import Random
 
-# Each has the columns k, a and b. `{parent}` is another table, or the same.
+# Every shape has columns k, a and b. `{parent}` may be any table, including the table itself.
 SHAPES = (
     "(k INTEGER PRIMARY KEY, a UNIQUE, b)",
     "(k INTEGER PRIMARY KEY AUTOINCREMENT, a TEXT COLLATE NOCASE UNIQUE, b REAL)",
@@ -33,7 +33,7 @@ RESOLUTIONS = ("", "", "OR REPLACE", "OR REPLACE", "OR IGNORE", "OR ABORT", "OR 
 
 @dataclass
 class Statements:
-    """Makes statements for the tables that the server has. Many fail, as those of real programs do."""
+    """Generates statements for the server's current tables. Many are expected to fail."""
 
     random: Random
     tables: list[str] = field(default_factory=list)
@@ -78,7 +78,10 @@ class Statements:
         return f"CREATE TABLE {name} {shape}"
 
     def undone_migration(self) -> list[str]:
-        """Return DDL that may change rows, and ends with the same definitions. Only the driver's is noticed."""
+        """Return a migration that may change rows but restores the original schema.
+
+        The feed detects such a migration only if the driver runs it.
+        """
         table, name = self.random.choice(self.tables), self._name("n")
         replace = f"REPLACE INTO {table} (k, a, b) VALUES {self._row()}"
         ignore = f"AFTER INSERT ON {table} BEGIN SELECT RAISE(IGNORE); END"
@@ -91,7 +94,7 @@ class Statements:
         )
 
     def migration(self) -> list[str]:
-        """Return DDL. No name is used twice, so that other programs may send it too."""
+        """Return random DDL. Names are never reused, so it can also run without the driver."""
         if len(self.tables) < 4:
             return [self.new_table()]
         choice, name = self.random.choice, self._name("n")

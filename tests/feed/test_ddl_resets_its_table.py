@@ -1,4 +1,4 @@
-"""DDL of the driver resets its table, also if the definitions are the same afterwards."""
+"""DDL sent by the driver logs a table reset, even if the definition ends up unchanged."""
 
 from __future__ import annotations
 

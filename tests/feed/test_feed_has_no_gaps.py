@@ -1,4 +1,4 @@
-"""A feed goes on after any position, or raises an error."""
+"""A feed resumes from any position without gaps, or raises an error."""
 
 from __future__ import annotations
 

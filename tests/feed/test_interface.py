@@ -1,4 +1,4 @@
-"""The iterators, the command and the example."""
+"""The change feed's iterators, command-line interface and example application."""
 
 from __future__ import annotations
 

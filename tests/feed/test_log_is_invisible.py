@@ -1,4 +1,4 @@
-"""Programs get the same answers from tracked tables, for the same requests."""
+"""Tracking a table changes neither the application's results nor the requests sent."""
 
 from __future__ import annotations
 

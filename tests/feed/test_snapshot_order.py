@@ -1,4 +1,4 @@
-"""The first rows come in the order of `tables`, else parents first."""
+"""The initial snapshot follows the order of `tables`. By default, parent tables come first."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Two releases of the driver on one database do not replace each other's triggers without end."""
+"""Two driver releases that share a database do not keep replacing each other's triggers."""
 
 from __future__ import annotations
 

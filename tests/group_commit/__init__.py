@@ -1,1 +1,1 @@
-"""Requests of several threads or tasks that go as one."""
+"""Group commit: requests from several threads or tasks are merged into one."""

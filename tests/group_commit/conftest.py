@@ -1,4 +1,4 @@
-"""Calls whose writes go as one group, in a known order."""
+"""Helpers that force writes into a single group, in a known order."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ Call = Callable[[], Any]
 
 
 class Gathering:
-    """Keeps writes waiting, as if a request were under way."""
+    """Holds writes in the queue, as if another request were in flight."""
 
     def __init__(self, pool: ThreadPoolExecutor, kind: type) -> None:
         self._pool, self._kind = pool, kind
@@ -44,7 +44,7 @@ class Gathering:
             self._joined.release()
 
     def add(self, call: Call) -> Future[Any]:
-        """Begin a call, and return when its write waits, or when it has ended."""
+        """Start `call`, and return once it has queued its write or finished."""
         joined = self._joined = threading.Semaphore(0)
         future = self._pool.submit(call)
         future.add_done_callback(lambda _: joined.release())
@@ -57,7 +57,7 @@ _JOIN = group_commit.GroupQueues.join
 
 @contextmanager
 def gathering(kind: type = WriteRequest) -> Iterator[Gathering]:
-    """Return a block at whose end the writes that wait are sent. It ends when all calls have."""
+    """Hold writes during the block. On exit, send them and wait for all calls to finish."""
     with ThreadPoolExecutor(40) as pool, pytest.MonkeyPatch.context() as patch:
         made = Gathering(pool, kind)
         patch.setattr(group_commit._Queue, "is_slow", lambda queue: False)
@@ -97,7 +97,7 @@ class Site:
         self.proxy = stack.enter_context(Proxy(url))
 
     def create(self, script: str) -> None:
-        """Make tables, and let the process learn all that a first write has to."""
+        """Run `script`, then warm up the driver so that later writes need no setup requests."""
         connection = self.connect()
         connection.executescript(f"{script}; CREATE TABLE warm (a)")
         for _ in range(2):
@@ -109,7 +109,7 @@ class Site:
         return self._stack.enter_context(closing(self._io_mode.connect(self.proxy.url, **options)))
 
     def write(self, sql: str, values: Sequence[Any] = (), **options: Any) -> Call:
-        """Return a call that runs a write on a new connection, and returns its count and rowid."""
+        """Return a callback that writes on a new connection and returns (rowcount, lastrowid)."""
         connection = self.connect(**options)
         return lambda: ((cursor := connection.execute(sql, values)).rowcount, cursor.lastrowid)
 
@@ -118,7 +118,7 @@ class Site:
             return connection.execute(sql, level="strong").fetchall()
 
     def post(self, body: bytes, target: str = "/db/execute?noparse") -> list[dict[str, Any]]:
-        """Do what another program does."""
+        """Send a request over plain HTTP, bypassing the driver and the proxy."""
         headers = {"Content-Type": "application/json"}
         results: list[dict[str, Any]] = send_once(self.url, "POST", target, body, headers).json[
             "results"

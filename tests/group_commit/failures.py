@@ -1,4 +1,4 @@
-"""A schema in which a write can fail in each way, and what plain SQLite makes of a write."""
+"""Writes that succeed or fail in various ways, with plain SQLite as the oracle."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ SCHEMA = """
     CREATE TRIGGER refuse BEFORE INSERT ON late WHEN new.name GLOB '!*' BEGIN SELECT RAISE(ROLLBACK, 'no'); END;
     INSERT INTO t VALUES (1, 'taken', 0, NULL)
 """
-# Each takes a name that is not used yet.
+# Each statement takes one parameter: an unused name.
 SUCCESSES = [
     "INSERT INTO t (name, n) VALUES (?, 1)",
     "INSERT INTO t (name, n) VALUES (?1, 1), (?1 || '+', 2) -- a comment",
@@ -48,7 +48,7 @@ def oracle(*, has_keys: bool) -> sqlite3.Connection:
 
 
 def outcome(connection: Any, sql: str, name: str) -> Any:
-    """Return the count of a write and its new rowid, or the class and text of its error."""
+    """Run a write and return (rowcount, lastrowid), or (error class name, message)."""
     try:
         cursor = connection.execute(sql, [name])
     except Exception as error:

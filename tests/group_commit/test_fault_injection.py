@@ -1,4 +1,4 @@
-"""Many writers at once: with each kind of failure, with lost answers, and with a leader that is killed."""
+"""Concurrent writers with failing statements, lost responses and a killed leader."""
 
 from __future__ import annotations
 

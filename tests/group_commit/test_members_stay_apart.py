@@ -1,4 +1,4 @@
-"""Writes that wait at the same time take one request, and each ends as if it had gone alone."""
+"""Concurrent writes share one request, and each has the same outcome as if sent alone."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Requests that wait at the same time go as one, and each keeps its own outcome, deadline and cancellation."""
+"""Queued requests are merged, but each keeps its own outcome, deadline and cancellation."""
 
 from __future__ import annotations
 

@@ -1,1 +1,1 @@
-"""The model checker: programs run through the driver's public API, and plain SQLite judges all that they see."""
+"""The model checker: runs generated programs through the driver, with SQLite as the oracle."""

@@ -33,7 +33,7 @@ def main() -> int:
     )
     options = parser.parse_args()
 
-    # The caches of plans are large, and each full collection looks at all of them.
+    # Collect rarely, because every full collection scans the large plan caches.
     gc.set_threshold(100_000)
     generate = large_program if options.large else random_program
     generated = (generate(seed, options.steps) for seed in count(options.seed))

@@ -1,4 +1,4 @@
-"""The driver's side: one connection, and what it tells about each step."""
+"""Run program steps on a driver connection and record their outcomes."""
 
 from __future__ import annotations
 
@@ -20,16 +20,16 @@ OPTIONS: dict[Mode, dict[str, Any]] = {
 
 
 class Abandoned(Exception):
-    """Leaves a `transaction()` block with a rollback."""
+    """Raised to roll back a `transaction()` block."""
 
 
 class Client:
     def __init__(self, url: str, mode: Mode, program: Program, file: str | None) -> None:
         io_mode = ASYNCIO if program.asyncio else SYNC
-        # With asyncio each call is another task, which would wait for a lock.
+        # With asyncio, each call runs in a new task and would block on a held lock.
         options = {"lock_timeout": 0, **OPTIONS[mode]} if program.asyncio else OPTIONS[mode]
         if program.replica:
-            # With `freshness` a transaction can begin on a late file, which is the harder case.
+            # `freshness` lets a transaction begin on a stale replica, which is the harder case.
             options = {"replica": file, "freshness": 1e6, **options}
         self.connection = io_mode.connect(url, exactly_once=program.exactly_once, **options)
         if program.calls_python:
@@ -106,7 +106,10 @@ class Client:
                 raise Abandoned
 
     def _new_keys(self, step: Step, told: Outcome) -> tuple[int | None, ...]:
-        """Return the automatic key of each row. A query would change what the driver knows, so avoid it."""
+        """Return each row's generated key.
+
+        Prefer `lastrowid`, because an extra query would change the driver's state.
+        """
         assert step.keys
         tags = step.keys.tags
         if len(tags) == 1 and told.lastrowid and "DO UPDATE" not in step.sql:

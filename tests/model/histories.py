@@ -1,4 +1,4 @@
-"""Programs to check: random long ones, and all small ones."""
+"""Program generators: long random programs, and an exhaustive set of small programs."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def random_program(seed: int, length: int = STEPS) -> Program:
         if random.random() < restore:
             steps.append(Step(client, "backup" if random.random() < 0.4 else "restore"))
     fk, asyncio, exactly_once, blocks = (random.random() < share for share in (0.7, 0.1, 0.85, 0.4))
-    # An old transaction repeats its reads before the commit, and a young one relies on versions alone.
+    # A long transaction rechecks its reads at commit. A short transaction checks only versions.
     pauses = random.choice([[0.0], [0.0, 0.003], [0.0] * 6 + [0.009, 0.05], [0.05]])
     steps = [step._replace(pause=random.choice(pauses)) for step in steps]
     if shell:
@@ -54,7 +54,10 @@ def random_program(seed: int, length: int = STEPS) -> Program:
 
 
 def _with_late_columns(statements: Statements, steps: list[Step]) -> Iterator[Step]:
-    """Let another program add a column just before some commits. Any request in between would tell of it."""
+    """Add a column without the driver just before some commits.
+
+    Any request between the DDL and the commit would reveal the change early.
+    """
     for number, step in enumerate(steps):
         if step.call == "commit" and statements.random.random() < 0.2:
             statements.turn_to_any_table()
@@ -64,7 +67,7 @@ def _with_late_columns(statements: Statements, steps: list[Step]) -> Iterator[St
 
 
 def with_file(program: Program, seed: int) -> Program:
-    """Return the program for clients that read a replica, which is late at times."""
+    """Return a variant of `program` whose clients read a replica that sometimes lags."""
     random, steps = Random(seed), list[Step]()
     for step in program.steps:
         if random.random() < 0.1:
@@ -138,7 +141,7 @@ def _script(statements: Statements, call: Call) -> Step:
     return Step(0, call, first.sql + rest, (), keys)
 
 
-# The table `account`, the foreign key of `orders`, and what else there is.
+# (definition of `account`, foreign key clause of `orders`, *additional DDL)
 SMALL_SCHEMAS = [
     ("(id INTEGER PRIMARY KEY AUTOINCREMENT, name TEXT UNIQUE, n INT)", "DEFERRABLE INITIALLY DEFERRED"),
     ("(id TEXT PRIMARY KEY, name TEXT COLLATE NOCASE UNIQUE, n INT)", "ON DELETE CASCADE ON UPDATE CASCADE"),
@@ -172,7 +175,7 @@ SMALL_WRITES = [
 
 
 def small_programs() -> Iterator[Program]:
-    """Yield each transaction of two statements, with each write of another client after each of them."""
+    """Yield every two-statement transaction, with every concurrent write after either statement."""
     alphabet = SMALL_READS + SMALL_WRITES
     firsts = [[sql] for sql in alphabet]
     firsts += [["SAVEPOINT s", sql, "ROLLBACK TO s"] for sql in SMALL_WRITES]

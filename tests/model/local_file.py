@@ -1,4 +1,4 @@
-"""The file of a program's clients, which the program lets fall behind: a real replica."""
+"""A real replica whose lag is controlled by the generated program."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from pyrqlite._replica.freshness import ReplicaFreshness
 from pyrqlite._replica.replica_writer import DatabaseCopy
 from tests.replica.sites import from_replica
 
-# No time ends, so that the load of the machine does not decide who answers.
+# Disable timeouts, so that machine load does not decide where a read is served.
 _TIMEOUTS = {
     "freshness.CLOCK_SECONDS": 1e6,
     "replica_reader._MAX_SECONDS": 1e6,
@@ -33,18 +33,19 @@ _TIMEOUTS = {
 
 
 class Replica:
-    """It polls at the step `follow`, and when a client needs that. Downloads run while the program goes on.
+    """A replica that polls at a `follow` step or on demand, and downloads in the background.
 
-    After the step `miss` it polls before each step, but only its clock goes on: it loses the rows for good.
+    After a `miss` step, it polls before every step but discards the changed rows, so only its clock
+    advances.
     """
 
     def __init__(self, url: str, stack: ExitStack) -> None:
         for name, value in _TIMEOUTS.items():
             stack.enter_context(mock.patch(f"pyrqlite._replica.{name}", value))
-        stack.enter_context(mock.patch.object(ReplicaFreshness, "warn"))  # of each download
+        stack.enter_context(mock.patch.object(ReplicaFreshness, "warn"))  # downloads warn
         self.path = str(Path(stack.enter_context(TemporaryDirectory())).resolve() / "file")
         self.mode = "follow"
-        # The place of its rows among the states of the model; they may be newer.
+        # Index of the oldest model state that the replica may contain.
         self.state = 0
         apply = DatabaseCopy.apply
 
@@ -60,12 +61,12 @@ class Replica:
 
     @property
     def hits(self) -> int:
-        """How many reads it has answered."""
+        """The number of reads served by the replica."""
         reader = replica_reader._files.get(self.path)
         return reader.hits if reader else 0
 
     def update(self, newest: int) -> None:
-        """Take from the node what the mode allows."""
+        """Poll the server if the current mode calls for it."""
         if self.mode == "miss":
             from_replica(self._connection, "SELECT 1")  # this also waits for a download
         elif self.mode == "follow":
@@ -77,7 +78,7 @@ class Replica:
 
 
 def _end_threads() -> None:
-    """Else a download might track the tables of the next program."""
+    """Stop the replica threads, so that a download cannot track the next program's tables."""
     forget_clusters()
     for thread in threading.enumerate():
         if thread.name == "pyrqlite file":

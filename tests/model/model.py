@@ -1,29 +1,31 @@
-"""What a client may see. This is the specification of transactions.
+"""The transaction specification: which outcomes a client may observe.
 
-The database is a list of committed states. SQLite *explains* a transaction on one of them if it gives
-the same outcome for each of its steps.
+The database is a list of committed states. A state *explains* a transaction if SQLite, starting
+from that state, produces the same outcome for every step.
 
-- A transaction that changes data is explained on the newest state when it commits. That gives the next state.
-- After each step, a transaction is explained on some state of its lifetime, also if it never commits. One that
-  began by itself may mix states, but then it must not commit. So may any after DDL without the driver, which
-  moves no version.
-- At READ COMMITTED a read is explained alone, unless the transaction has written its row. What ROLLBACK TO
-  has undone need not hold, as in a database with locks.
-- A lone client never gets SerializationError, at any isolation level.
-  A conflict needs a write of somebody else during the transaction. But DDL without the driver, or a restore, may
-  cost each client one later conflict that names the schema. Another client's INSERT may take an automatic key
-  before it commits, which is a conflict of the INSERT that had this key.
-- A new key is higher than all keys that are there, except those that others have committed since the
-  transaction's first INSERT into that table. If ROLLBACK TO has undone its row, others may get it again.
-  The first INSERT may show the next key of an earlier state of its transaction, but that must not commit.
-- The driver may say that it does not know `lastrowid`, `last_insert_rowid()` or `changes()`, but not after
+- When a writing transaction commits, the newest state must explain it. The result becomes the next
+  state.
+- After each step, some state from the transaction's lifetime must explain it, even if it never
+  commits. An implicit transaction may mix states, but must not commit if it does. The same applies
+  to any transaction after external DDL, which bumps no version.
+- At READ COMMITTED, each read is explained separately unless the transaction wrote the row. Results
+  undone by ROLLBACK TO need not stay valid, as in a lock-based database.
+- A lone client never gets SerializationError at any isolation level: a conflict requires a
+  concurrent write. However, external DDL or a restore may cause one later schema conflict per
+  client. An INSERT may also conflict if another client's uncommitted INSERT takes its generated
+  key.
+- A generated key exceeds all existing keys, except keys that other clients committed after the
+  transaction's first INSERT into that table. Keys undone by ROLLBACK TO may be reused. The first
+  INSERT may return a key based on an earlier state, but that key must not be committed.
+- The driver may report `lastrowid`, `last_insert_rowid()` or `changes()` as unknown, except after
   an INSERT with an INTEGER PRIMARY KEY.
-- From its first write on, a transaction of `sqlite3` has the lock. Then others cannot write, except by the queue or
-  without the driver: they get "database is locked". As in SQLite, a write that fails may keep the lock.
-  A restore may end it.
-- With a local file, the lifetime of a transaction begins at the state of that file, unless that lacks a write of a
-  client. That explains neither the error of a first write, nor anything under the lock.
-- A TEMP table follows the transactions of its connection. To write it takes no lock.
+- A `sqlite3` transaction holds the database lock from its first write. Other writers get "database
+  is locked" unless they use the queue or bypass the driver. As in SQLite, a failed write may keep
+  the lock. A restore may release it.
+- With a replica, a transaction's lifetime starts at the replica's state, provided that state
+  includes all client writes. A stale state cannot explain an error in the first write, or any
+  result under the lock.
+- TEMP tables take part in their connection's transactions. Writing to them takes no lock.
 - Any other error that SQLite does not raise is a difference.
 """
 
@@ -56,13 +58,13 @@ class Model:
         self.has_met_restore = False  # during the open transaction
         self._has_refused_write = False  # during the open transaction
         self._events: list[Event] = []  # of the open transaction
-        self._undone: list[list[Event]] = []  # those of each ROLLBACK TO
-        self._inserts: list[Event] = []  # those with automatic keys, also undone ones
-        self._outdated: list[Event] = []  # those whose keys are of an earlier state
-        self.file_state: int | None = None  # the oldest state that a local file may show
-        self._began = 0  # the newest state when it began
-        self._first = 0  # the same, or that of the file
-        self._functions = (0, 0)  # of the connection when it began
+        self._undone: list[list[Event]] = []  # the events undone by each ROLLBACK TO
+        self._inserts: list[Event] = []  # INSERTs with generated keys, even if undone
+        self._outdated: list[Event] = []  # INSERTs with keys based on an earlier state
+        self.file_state: int | None = None  # the oldest state that the replica may show
+        self._began = 0  # the newest state when the transaction began
+        self._first = 0  # `_began`, or the replica's state at that time
+        self._functions = (0, 0)  # last_insert_rowid() and changes() at that time
         self._loaded: int | None = None  # the state on which the oracle has run `_events`
 
     @property
@@ -208,7 +210,7 @@ class Model:
     def _compare(self, step: Step, told: Outcome) -> Difference | None:
         truth = self.oracle.run(step, told.keys)
         if step.call == "queue" and not told.error:
-            return None  # nobody hears of its errors
+            return None  # errors in queued writes are not reported
         if told.lastrowid is None and not self.oracle.has_inserted_key:
             truth = truth._replace(lastrowid=None)
         if not self.knows_functions and not self.oracle.has_inserted_key:
@@ -290,7 +292,8 @@ class Model:
                 highest, max(own[-1:] or keys_in(self.states[self._first], table), default=0)
             )
         if new[0] <= highest:
-            # AUTOINCREMENT also spends keys on skipped rows. Nobody has seen those, so they may be given again.
+            # AUTOINCREMENT also consumes keys for skipped rows. No client has seen these keys, so
+            # they may be reused.
             seen = {key for state in self.states for key in keys_in(state, table)}.union(own)
             seen |= {key for (key,) in self.oracle.db.execute(f"SELECT id FROM {table}")} - {*new}
             highest = max((key for key in seen if key <= highest), default=0)
@@ -302,7 +305,7 @@ class Model:
         self._outdated.append((step, told))
 
     def _is_outdated(self, table: str, new: list[int]) -> bool:
-        """Return whether only rows that others have committed during the transaction have higher keys."""
+        """Return whether all higher keys belong to rows committed concurrently by other clients."""
         added = {key for state in self.states[self._first :] for key in keys_in(state, table)}
         added -= {*keys_in(self.states[self._first], table)}
         higher = self.oracle.db.execute(f"SELECT id FROM {table} WHERE id > ?", new[:1])

@@ -1,4 +1,4 @@
-"""Plain SQLite: what a step gives, on a private copy of some committed state."""
+"""The oracle: runs steps in plain SQLite, on a private copy of a committed state."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def first_state(setup: Iterable[str]) -> bytes:
 
 
 class Oracle:
-    """The twin of one connection."""
+    """The plain SQLite counterpart of one driver connection."""
 
     def __init__(self, mode: Mode, fk: bool) -> None:
         self.mode = mode
@@ -69,11 +69,11 @@ class Oracle:
         return self.db.last_insert_rowid(), self.db.changes()
 
     def keep_temporary(self) -> None:
-        """Have `load` return to the TEMP tables as they are now."""
+        """Save the current TEMP tables for `load` to restore."""
         self._temporary = self.db.serialize("temp")
 
     def load(self, state: bytes, functions: tuple[int, int]) -> None:
-        """Begin anew with this database, `last_insert_rowid()` and `changes()`."""
+        """Reset the database to `state`, and `last_insert_rowid()` and `changes()` to `functions`."""
         if self.db.in_transaction:
             self.db.execute("ROLLBACK")
         for name, file in ("main", state), ("temp", self._temporary):
@@ -93,7 +93,8 @@ class Oracle:
         try:
             if not self.db.in_transaction and self._begins(step):
                 if self.mode == "sqlite3" and step.call == "execute":
-                    # `sqlite3` prepares a statement before it begins. Unlike that, EXPLAIN resets changes().
+                    # `sqlite3` prepares a statement before BEGIN. EXPLAIN simulates this, but
+                    # resets changes(), which must be restored.
                     functions = self.functions
                     list(self.db.execute(f"EXPLAIN QUERY PLAN {step.sql}", step.parameters))
                     self._set_functions(*functions)
@@ -144,7 +145,7 @@ class Oracle:
         before = self.db.last_insert_rowid()
         rows = rows_as_text(list(self.db.execute(sql, step.parameters)), ordered=step.is_ordered)
         rowid, changes = self.functions
-        # In SQLite 3.53, ADD COLUMN describes the query by which it checks the rows.
+        # In SQLite 3.53, ADD COLUMN reports the columns of its internal validation query.
         columns = () if sql.startswith("ALTER") else self._columns
         outcome = Outcome("", rows, columns, changes if step.is_write else None)
         if not step.is_insert:

@@ -18,22 +18,25 @@ Call = Literal[
     "shell",  # bare HTTP, without the driver
     "backup",
     "restore",  # client 0 does it by bare HTTP, the others by the driver
-    "lag",  # these three are for the file
+    "lag",  # "lag", "miss" and "follow" control the replica
     "miss",
     "follow",
 ]
 
 
 class NewKeys(NamedTuple):
-    """The rows of an INSERT that get automatic keys. These may have gaps, so the model takes the driver's."""
+    """The rows of an INSERT that get generated keys.
+
+    Keys may have gaps, so the model adopts the keys that the driver chose.
+    """
 
     table: str
-    tags: tuple[int, ...]  # the column `tag` of each row, by which its key is found
+    tags: tuple[int, ...]  # each row's `tag` value, used to look up its key
     sql: str  # the statement for the model, in which `new_key(0)` is the first key
 
     @property
     def query(self) -> str:
-        """The query by which the checker learns the keys. It takes the first and the last tag."""
+        """The query that looks up the keys. Its parameters are the first and last tag."""
         return f"SELECT tag, id FROM {self.table} WHERE tag BETWEEN ? AND ?"
 
 
@@ -45,9 +48,9 @@ class Step(NamedTuple):
     sql: str = ""
     parameters: Any = ()
     keys: NewKeys | None = None
-    asks_rowid: bool = False  # not always: the question may change what the commit checks
-    rereads: str = ""  # an UPDATE by key, if this step reads the row of it
-    pause: float = 0  # the seconds that pass before it, on the fake clock
+    asks_rowid: bool = False  # optional, because reading lastrowid can affect validation
+    rereads: str = ""  # the UPDATE whose row this step reads back, if any
+    pause: float = 0  # seconds to advance the fake clock before this step
 
     @property
     def is_read(self) -> bool:
@@ -87,11 +90,15 @@ class Step(NamedTuple):
 
 
 class Program(NamedTuple):
-    """Steps that cannot run where they stand, such as a second BEGIN, are skipped. So any part is a program."""
+    """A test case for the model checker.
+
+    Steps that are invalid in context, such as a second BEGIN, are skipped. Any subsequence is
+    therefore a valid program.
+    """
 
     setup: tuple[str, ...]
     steps: tuple[Step, ...]
-    modes: tuple[Mode, ...]  # of each client
+    modes: tuple[Mode, ...]  # one per client
     fk: bool = True
     asyncio: bool = False
     exactly_once: bool = True
@@ -117,16 +124,16 @@ class Program(NamedTuple):
 
 
 class Outcome(NamedTuple):
-    """All that a program can see of a step."""
+    """The observable outcome of a step."""
 
-    error: str = ""  # the class
+    error: str = ""  # the exception class name
     rows: tuple[str, ...] = ()  # as text, so that 1 is not 1.0
     columns: tuple[str, ...] = ()
     rowcount: int | None = None
     lastrowid: int | None = None
     in_transaction: bool = False
     keys: tuple[int | None, ...] = ()  # for the tags of `NewKeys`
-    message: str = ""  # of the error; not compared
+    message: str = ""  # the error message; not compared
 
     def __repr__(self) -> str:
         pairs = self._asdict().items()

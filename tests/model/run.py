@@ -28,10 +28,10 @@ def check(program: Program, urls: Sequence[str], counts: Counter[str]) -> None:
     with warnings.catch_warnings(), ExitStack() as stack:
         warnings.simplefilter("ignore", pyrqlite.errors.DeterminismWarning)
         warnings.simplefilter("error", pyrqlite.RowcountWarning)
-        # Each program stands for a new process, which does not know the schema of the program before.
+        # Simulate a new process, so that the previous program's schema is not cached.
         forget_clusters()
-        # The program says which transactions are old, and not the load of the machine.
-        # Waits stay real, so that the lock keeper does its rounds.
+        # A fake clock makes transaction age depend on the program, not on machine load.
+        # Waits still use real time, so that leases are renewed.
         clock = stack.enter_context(installed_clock())
         if program.copies:
             stack.enter_context(mock.patch.object(table_cache, "_FETCHES_BEFORE_COPY", 0))
@@ -56,11 +56,11 @@ class Run:
         self.operator = stack.enter_context(closing(pyrqlite.connect(urls[0], autocommit=True)))
         self.shell = Oracle("autocommit", program.fk)
         self.models = [Model(mode, program.fk, self.states, counts) for mode in program.modes]
-        # The garbage collector does not see the cycle through a function of SQLite.
+        # The garbage collector cannot see reference cycles through SQLite user functions.
         for oracle in (self.shell, *(model.oracle for model in self.models)):
             stack.callback(oracle.db.close)
         self.file = Replica(urls[0], stack) if program.replica else None
-        # The state after the last write of a client. A file that lacks it must not answer.
+        # The state after the last client write. An older replica must not serve reads.
         self._own_state = 0
         path = self.file.path if self.file else None
         self.clients = [

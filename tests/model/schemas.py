@@ -1,4 +1,4 @@
-"""Random schemas: three tables that refer to each other, and what applications build around them."""
+"""Random schemas: three related tables, with indexes, triggers, views and full-text search."""
 
 from __future__ import annotations
 
@@ -51,13 +51,15 @@ COMMON = [
 
 
 class Table(NamedTuple):
-    """Each table has its key, `name`, `n`, `state`, `data`, `tag`, and the keys of its parent and its owner."""
+    """A table with a primary key, optional foreign keys to `parent` and `owner`, and the columns
+    `name`, `n`, `state`, `data` and `tag`.
+    """
 
     name: str
-    kind: str  # of `KEYS`
+    kind: str  # a key of `KEYS`
     parent: Table | None
     has_unique_name: bool
-    owner: Table | None = None  # its key is one column
+    owner: Table | None = None  # must have a single-column primary key
 
     @property
     def key(self) -> list[str]:
@@ -72,7 +74,7 @@ class Table(NamedTuple):
         return self.kind in ("rowid", "autoincrement")
 
     def key_of(self, number: int) -> list[Any]:
-        """Return the values of the key of the row with this number."""
+        """Return the primary key values for row `number`."""
         scattered = bytes([number * 157 % 256]) * 16
         keys: dict[str, list[Any]] = {
             "uuid": [scattered.hex()],
@@ -94,7 +96,7 @@ class Schema(NamedTuple):
 
 
 def random_schema(random: Random) -> Schema:
-    # Plain tables take the driver's short ways, so some schemas must have almost nothing.
+    # Some schemas must be nearly bare, to exercise the driver's fast paths.
     richness = random.choice([0.03, 0.15, 0.3])
     tables: list[Table] = []
     for name in "account", "orders", "item":

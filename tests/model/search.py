@@ -1,4 +1,4 @@
-"""Servers for programs, and the search for the smallest program that shows a difference."""
+"""Start servers for the model checker, and shrink failing programs."""
 
 from __future__ import annotations
 
@@ -30,10 +30,11 @@ SERVERS = ("embedded", "rqlited", "cluster")
 
 
 class Checker(ExitStack):
-    """Runs programs on one kind of server. It starts one with `-fk` and one without, when they are needed.
+    """Runs programs on one kind of server, started on demand with and without `-fk`.
 
-    Versions of SQLite differ in rare cases, and the driver may give the answer of the client's or of the server's.
-    So a program with a difference is judged again by the apsw in `oracle`, a folder.
+    SQLite versions differ in rare cases, and the driver may match either the client's version or
+    the server's. A failing program is therefore checked again with the apsw in the `oracle`
+    directory.
     """
 
     def __init__(self, server: str, oracle: Path | None = None) -> None:
@@ -49,7 +50,7 @@ class Checker(ExitStack):
             with mock.patch("tests.model.oracle.apsw", self._other_apsw):
                 if other := self._difference(program, Counter()):
                     return other
-            if self._difference(program, Counter()):  # else it came from timing, not from versions
+            if self._difference(program, Counter()):  # rule out a timing-dependent failure
                 counts["programs that only the server's SQLite explains"] += 1
                 return None
         return difference
@@ -108,7 +109,7 @@ def _load_apsw(folder: Path) -> ModuleType:
 
 
 def _shrink(items: tuple[T, ...], keep: Callable[[tuple[T, ...]], bool]) -> None:
-    """Offer the items without ever smaller runs of them, from the end."""
+    """Try removing ever smaller slices, back to front. `keep` accepts or rejects each result."""
     size = len(items)
     while size > 1:
         size = (min(size, len(items)) + 1) // 2 or 1
@@ -118,7 +119,10 @@ def _shrink(items: tuple[T, ...], keep: Callable[[tuple[T, ...]], bool]) -> None
 
 
 def refuses_too_much(counts: Counter[str]) -> bool:
-    """Whether the refusals that are allowed one by one are too many. Refusing all would never be wrong."""
+    """Return whether needless conflicts or unknown values are too frequent.
+
+    Each is allowed individually, so without this limit a driver that refused everything would pass.
+    """
     return (
         counts["needless conflicts"] > 5 + counts["commits"] * 0.05
         or counts["unknown functions"] > 5 + counts["statements"] * 0.025

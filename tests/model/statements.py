@@ -1,6 +1,7 @@
-"""Random statements from a grammar. Values are few, so that statements meet at the same rows.
+"""Generate random statements from a grammar, with few values so that they hit the same rows.
 
-In a rule, `<name>` is another rule or a part of the table, and `$column` is a value for that column.
+In a rule, `<name>` expands to another rule or a part of the table, and `$column` to a value for
+that column.
 """
 
 from __future__ import annotations
@@ -76,7 +77,7 @@ GRAMMAR: dict[str, dict[str, float]] = {
         "<state>": 2,
         "<search>": 2,
     },
-    # Joins by any columns, for the tests of regions.
+    # Joins on arbitrary columns, for the conflict range tests.
     "join": {
         "SELECT * FROM <t> c <joined> WHERE c.id IN ($id, $id)": 4,
         "SELECT * FROM <t> c <joined> WHERE c.name = $name AND p.n > 1": 1,
@@ -140,7 +141,7 @@ GRAMMAR: dict[str, dict[str, float]] = {
         "INSERT INTO counter SELECT state, count(*) FROM <t> WHERE state NOTNULL GROUP BY 1 "
         "ON CONFLICT DO UPDATE SET n = n + excluded.n": 1,
     },
-    # What only the connection has: the TEMP table `mine`, and the function `py`.
+    # Connection-local objects: the TEMP table `mine` and the function `py`.
     "private": {
         "<private_ddl>": 2,
         "<private_write>": 6,
@@ -208,28 +209,28 @@ GRAMMAR: dict[str, dict[str, float]] = {
 
 
 class Statements:
-    """Writes steps of client 0 about `table`."""
+    """Generates steps for client 0 that operate on `table`."""
 
     def __init__(self, random: Random, schema: Schema) -> None:
         self.random = random
         self.schema = schema
         self.table = self._child = schema.tables[1]
         self._tags = count(1)
-        self._values: list[Any] = []  # `#3` in a text stands for the fourth of these
+        self._values: list[Any] = []  # `#3` in a template refers to `_values[3]`
 
     def turn_to_any_table(self) -> None:
         self.table = self.random.choices(self.schema.tables, [4, 2, 1])[0]
         self._child = self.table if self.table.parent else self.schema.tables[1]
 
     def step(self, rule: str, style: str = "") -> Step:
-        """Return a statement whose values are written as `?`, `:name` or `literal`; by default, any."""
+        """Expand `rule` into a step. `style` is "?", ":name" or "literal" (default: random)."""
         text = self.expand(rule)
-        if self.schema.has_search:  # whenever FTS5 stores what it has buffered, that sets changes()
+        if self.schema.has_search:  # FTS5 sets changes() whenever it flushes its buffer
             text = text.replace("changes()", "last_insert_rowid()")
         return Step(0, "execute", *self._bind(text, style))
 
     def private(self) -> Step:
-        """Return a statement that uses what only the connection has."""
+        """Return a statement that uses the TEMP table or the Python function."""
         if self.random.random() < 0.9:
             return self.step("<private>")
         steps = [
@@ -260,7 +261,7 @@ class Statements:
         rows = [self._row(automatic) for _ in range(self.random.choice([1, 1, 1, 1, 2, 3]))]
         rows = [{c: value for c, value in row.items() if c not in omitted} for row in rows]
         if automatic and len({str(row["name"]).lower().strip() for row in rows}) < len(rows):
-            del rows[1:]  # if one replaced another, nobody could ask for the key of the first
+            del rows[1:]  # the key of a replaced row could not be looked up
         verb = "INSERT" if automatic and len(rows) > 1 else self.expand("<verb>")
         tail = self.expand("<upsert>" * (verb == "INSERT") + "<returning>" * returning)
         asks_rowid = automatic or self.random.random() < 0.3
@@ -270,7 +271,7 @@ class Statements:
         row = self._row(False) | dict(zip(self.table.key, self.table.key_of(number), strict=True))
         names = [table.name for table in self.schema.tables]
         if self.table.owner and self.table.owner.name in names[names.index(self.table.name) + 1 :]:
-            row["owner"] = None  # else the row would be refused: its owner comes later
+            row["owner"] = None  # the owner row does not exist yet
         return self._insert("INSERT", [row], "", "literal").sql
 
     def expand(self, text: str) -> str:
@@ -295,7 +296,7 @@ class Statements:
         values = {column: self._value(column) for column in ("name", "n", "state", "data")}
         parent = self._parent() if self.table.parent else {}
         if automatic and self.table.parent and self.table.parent.name == self.table.name:
-            # It might refer to itself, and after an error nobody knows which key it had.
+            # The row might reference itself, and its key is unknown after an error.
             parent = dict.fromkeys(parent)
         if self.table.owner:
             is_own = automatic and self.table.owner.name == self.table.name

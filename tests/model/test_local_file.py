@@ -1,4 +1,4 @@
-"""Clients that read a replica, which may be late or wrong. Each rule about it is needed."""
+"""Model checks with a stale or incorrect replica, showing that each replica rule is necessary."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Hostile programs for the sandbox, and a sabotage for each of its rules."""
+"""Adversarial programs for the sandbox, and a mutation test for each sandbox rule."""
 
 from __future__ import annotations
 

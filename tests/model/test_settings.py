@@ -1,4 +1,4 @@
-"""The checker runs the driver with the settings that users have."""
+"""The model checker runs the driver with production settings."""
 
 from __future__ import annotations
 

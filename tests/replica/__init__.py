@@ -1,1 +1,1 @@
-"""The option `replica`."""
+"""Tests for the `replica` option."""

@@ -1,7 +1,7 @@
-"""A process that runs transactions on a replica until its input ends. It prints what it saw.
+"""Run transactions on a replica until stdin closes, then print the counts as JSON.
 
-The accounts always have the sum 0. The two doctors of a ward are never both off duty. `total.n` counts the
-increments, also those of a program without the driver.
+Invariants: the accounts sum to 0, each ward has a doctor on duty, and `total.n` counts all
+increments, including increments made without the driver.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ INSERT INTO total VALUES (1, 0);
 BALANCE = "SELECT n FROM account WHERE id = ?"
 
 
-# Each returns whether what it has read is a possible state.
+# Each transaction returns whether its reads satisfy the invariants.
 
 
 def transfer(connection: Connection) -> bool:
@@ -59,7 +59,7 @@ def increment(connection: Connection) -> bool:
 
 
 def work(url: str, path: str) -> Counter[str]:
-    """Return how many transactions of each kind it has committed, and what must not be."""
+    """Return the counts of commits, by kind, and of invariant violations."""
     seen: Counter[str] = Counter()
     connection = pyrqlite.connect(url, replica=path, lock_timeout=60)
     while not select.select([sys.stdin], [], [], 0)[0]:

@@ -1,7 +1,7 @@
-"""One machine of a Django site with logins and carts, and a replica of its own.
+"""One server of a Django site with logins and carts, using its own replica.
 
-Each line of its input is a request, as JSON: the path and the cookie. It prints the status, the page, the cookie,
-and how many reads the replica has answered so far.
+Each line on stdin is a JSON request: [path, cookie]. Each output line is [status, page, cookie,
+replica hits so far].
 """
 
 from __future__ import annotations

@@ -24,7 +24,7 @@ CREATE INDEX line_t ON line (t);
 
 @pytest.fixture(autouse=True)
 def long_timeouts(monkeypatch: pytest.MonkeyPatch, fake_clock: FakeClock) -> None:
-    """On a busy machine no time ends either."""
+    """Disable timeouts and background polls, so that machine load cannot affect the tests."""
     monkeypatch.setattr(freshness, "CLOCK_SECONDS", 1e6)
     monkeypatch.setattr(replica_reader, "_MAX_SECONDS", 1e6)
     monkeypatch.setattr(replica_reader, "_MAX_SECONDS_IN_LOOP", 1e6)
@@ -45,14 +45,14 @@ def site(server: RunningServer, tmp_path: Path) -> Iterator[Site]:
 
 @pytest.fixture
 def any_site(embedded_server: Server, tmp_path: Path) -> Iterator[Site]:
-    """For what does not depend on the server."""
+    """A site on the embedded server, for tests that do not depend on the kind of server."""
     with Site(embedded_server.url, tmp_path, is_fresh=False) as made:
         yield made
 
 
 @pytest.fixture
 def path(site: Site) -> str:
-    """The path of a replica that is downloaded already. The database has the TABLES, and nothing in them."""
+    """The path of a downloaded replica that contains the empty TABLES."""
     site.writer.executescript(TABLES)
     site.warm()
     return str(site.path)
@@ -60,5 +60,5 @@ def path(site: Site) -> str:
 
 @pytest.fixture
 def connect(site: Site, path: str, io_mode: IOMode) -> Connect:
-    """Opens connections that apply each statement at once, without `replica` unless it is given."""
+    """A factory for autocommit connections. They use a replica only if `replica` is passed."""
     return lambda **options: site.connect(io_mode.connect, **{"replica": None, **options})

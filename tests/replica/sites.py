@@ -1,4 +1,4 @@
-"""A server, a folder for its replica, and the ways to look at both."""
+"""Helpers to set up and inspect a server and its replica."""
 
 from __future__ import annotations
 
@@ -22,7 +22,10 @@ ROWS = "SELECT * FROM t ORDER BY id"
 
 
 class Site:
-    """`writer` has no replica, and is as if on another machine. The table `t` has one row."""
+    """A database with a one-row table `t`, and a path for its replica.
+
+    `writer` has no replica and simulates a client on another machine.
+    """
 
     def __init__(self, url: str, folder: Path, *, is_fresh: bool = True) -> None:
         if not is_fresh:
@@ -46,23 +49,23 @@ class Site:
         return self._opened[-1]
 
     def warm(self, **options: Any) -> tuple[Connection, Counting]:
-        """Return such a connection once the replica answers, and what it sends from then on."""
+        """Connect and wait for the replica. Return the connection and a request recorder."""
         connection = self.connect(**options)
         from_replica(connection)
         return connection, counting(connection)
 
     def without_driver(self, *statements: str) -> None:
-        """Run statements as another program does."""
+        """Execute statements over plain HTTP."""
         response = send_once(self.url, "POST", "/db/execute", json.dumps(statements).encode()).json
         assert not any("error" in each for each in response["results"]), response
 
     def assert_same(self, connection: Connection, *queries: str) -> None:
-        """Assert that the replica gets to the rows of the server, types and all."""
+        """Assert that the replica catches up to the server's rows, comparing types too."""
         for sql in queries or [ROWS]:
             assert repr(from_replica(connection, sql)) == repr(query(self.writer, sql))
 
     def stop(self) -> None:
-        """Forget all that this process knows of the replica, as a new one would."""
+        """Discard the in-memory replica state, simulating a process restart."""
         for connection in self._opened[1:]:
             connection.close()
         forget_clusters()
@@ -89,7 +92,7 @@ def poll_next(connection: Connection) -> None:
 
 
 def from_replica(connection: Connection, sql: str = ROWS) -> list[Any]:
-    """Return the rows of a query after a poll, as soon as the replica answers it."""
+    """Force a poll, repeat the query until the replica serves it, and return the rows."""
     reader = replica_of(connection).reader
     poll_next(connection)
 

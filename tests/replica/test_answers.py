@@ -1,4 +1,4 @@
-"""A replica gives the answer of the server: its rows in their order, its types, its names and its errors."""
+"""A replica returns the same rows, order, types, column names and errors as the server."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A unit of work sees every commit that ended before it began, on any machine. That costs it one poll."""
+"""A consistency scope sees all earlier commits from any machine, at the cost of one poll."""
 
 from __future__ import annotations
 

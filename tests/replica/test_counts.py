@@ -1,4 +1,4 @@
-"""What a page, a checkout, an order and a point read cost with a replica."""
+"""The cost of a page view, a checkout, an order and a point read with a replica."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A download costs the leader a copy of its database, so only what needs one causes one."""
+"""The replica downloads only when necessary, because the leader has to copy its database."""
 
 from __future__ import annotations
 

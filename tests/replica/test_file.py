@@ -1,4 +1,4 @@
-"""Whose the file is, and what happens if it, the disk or the cluster fails."""
+"""Ownership of the replica file, and recovery from file, disk and cluster failures."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Django and SQLAlchemy read from a replica, also in a process that starts while no node answers."""
+"""Django and SQLAlchemy read from a replica, even if the cluster is down at startup."""
 
 from __future__ import annotations
 

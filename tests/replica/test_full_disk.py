@@ -1,4 +1,4 @@
-"""The nodes answer while the replica's disk is full."""
+"""Reads fall back to the cluster while the replica's disk is full."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A replica whose row differs from that of the cluster, so that a read shows where it comes from."""
+"""Read routing, tested with a row that differs between the replica and the cluster."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""In a snapshot, and at the level none, the file answers a query however long it takes."""
+"""Replica queries never fall back for being slow in a snapshot or at level `none`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`connection.replica` tells whether the file answers, how old it is, and why not."""
+"""`connection.replica` reports the replica's readiness, its age, and why it is not ready."""
 
 from __future__ import annotations
 

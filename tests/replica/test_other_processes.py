@@ -1,4 +1,4 @@
-"""The next request of a user may reach another process. What does that see?"""
+"""Consistency when a user's successive requests reach different processes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a program may expect of reads from a replica, and what they cost."""
+"""The guarantees and costs of replica reads."""
 
 from __future__ import annotations
 

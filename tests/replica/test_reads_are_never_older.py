@@ -1,4 +1,8 @@
-"""In a unit of work, a read is never older than a write of its machine, a change of its feed, or a second."""
+"""Staleness bounds within a consistency scope.
+
+A read sees all writes from its machine and all changes delivered by its feed, and is at most one
+second stale.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A transaction that the program has begun reads one snapshot of the replica, until it needs more than the file."""
+"""An explicit transaction reads from one replica snapshot until it needs the cluster."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The rules by which a replica stays the same as its cluster."""
+"""The rules that keep a replica in sync with its cluster."""
 
 from __future__ import annotations
 

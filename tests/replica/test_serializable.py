@@ -1,6 +1,6 @@
-"""Transactions stay serializable with a replica, also beside programs without the driver.
+"""Transactions stay serializable with a replica, even while other drivers write.
 
-REPLICA_WRITES=1000 in the environment makes the storm longer.
+Set REPLICA_WRITES=1000 for a longer stress test.
 """
 
 from __future__ import annotations

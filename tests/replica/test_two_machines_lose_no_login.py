@@ -1,4 +1,4 @@
-"""A Django site on two machines, which get a user's requests in turn, loses nothing while its leader is killed."""
+"""A Django site load-balanced over two machines loses no session data when the leader is killed."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""A process that reads a replica and writes to the cluster, until its input ends. It prints what it saw.
+"""Read a replica and write to the cluster until stdin closes, then print the counts as JSON.
 
-Row k of `counter` is written by worker k alone, row 0 by transactions of all workers. The rows of `account` always
-have the sum 0.
+Only worker k writes row k of `counter`; all workers increment row 0 in transactions. The rows of
+`account` always sum to 0.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ ACCOUNTS = 40
 
 
 def work(urls: str, path: str, number: int, is_running: Callable[[], bool]) -> Counter[str]:
-    """Return how often it did what, and what it saw that must not be."""
+    """Return the counts of operations and of consistency violations."""
     seen: Counter[str] = Counter()
     autocommit = pyrqlite.connect(f"{urls}/?replica={path}", autocommit=True)
     manual = pyrqlite.connect(f"{urls}/?replica={path}")

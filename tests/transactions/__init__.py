@@ -1,1 +1,1 @@
-"""Transactions over real servers: what applications see, and what other clients may do meanwhile."""
+"""End-to-end transaction tests, with one client and with concurrent clients."""

@@ -1,4 +1,4 @@
-"""Clients of a server under test, what they send, and a switch that takes their assertions away."""
+"""Helpers to open connections, record their requests and disable commit validation."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ Connect = Callable[..., Connection]
 
 @dataclass
 class Counting:
-    """A transport that notes what it carries, and may do something before."""
+    """A transport that records each request and calls the `before` hook before sending it."""
 
     inner: Transport
     requests: list[Request] = field(default_factory=list)
@@ -43,12 +43,12 @@ class Counting:
 
     @property
     def paths(self) -> list[str]:
-        """The paths that were asked for, without those of discovery, which come when they are due."""
+        """The request paths, excluding node discovery, which depends on timing."""
         return [request.path for request in self.requests if request.path.startswith("/db/")]
 
 
 def counting(connection: Connection) -> Counting:
-    """From now on note what this connection sends."""
+    """Start recording the connection's requests."""
     made: list[Counting] = []
 
     def make(inner: Transport) -> Transport:
@@ -61,7 +61,7 @@ def counting(connection: Connection) -> Counting:
 
 @contextmanager
 def without_assertions() -> Iterator[None]:
-    """Commits that apply their writes and look at nothing again: what the assertions are worth."""
+    """Disable validation, so that a test can show which anomalies it prevents."""
     with (
         mock.patch.object(StatementLog, "asserted", return_value={}),
         mock.patch.object(ReadSet, "has_consistent_snapshot", True),
@@ -75,18 +75,21 @@ def without_assertions() -> Iterator[None]:
 
 
 def as_another_client(function: Callable[..., object], *arguments: Any) -> None:
-    """Call a function so that a running retry helper does not take its writes for its own."""
+    """Call `function` in a new context, hiding its writes from any active retry helper."""
     Context().run(function, *arguments)
 
 
 def query(connection: Connection, sql: str, *values: Any) -> list[Any]:
-    """All rows."""
+    """Execute a query and return all rows."""
     rows: list[Any] = connection.execute(sql, values).fetchall()
     return rows
 
 
 def connecting(url: str, opened: list[Connection], io_mode: IOMode = SYNC) -> Connect:
-    """Opens connections to `url`, manual ones unless told otherwise, and keeps them in `opened`."""
+    """Return a connection factory for `url` that appends each connection to `opened`.
+
+    Autocommit is off by default.
+    """
 
     def connect(**options: Any) -> Connection:
         connection = io_mode.connect(url, **{"autocommit": False, **options})

@@ -23,7 +23,7 @@ CREATE TABLE plain (x, y);
 
 @pytest.fixture
 def connect(server: RunningServer, io_mode: IOMode) -> Iterator[Connect]:
-    """Opens connections in manual mode, or as told; the tables are there, and empty."""
+    """Create the empty TABLES and yield a connection factory. Autocommit is off by default."""
     opened: list[Connection] = []
     open_connection = connecting(server.url, opened, io_mode)
     setup = open_connection(autocommit=True)
@@ -37,24 +37,27 @@ def connect(server: RunningServer, io_mode: IOMode) -> Iterator[Connect]:
 
 @pytest.fixture
 def clock(monkeypatch: pytest.MonkeyPatch, fake_clock: FakeClock) -> Clock:
-    """The time of those who wait for a lock. The real keeper rests."""
+    """A fake clock for lock waiters. Background lease renewal is disabled."""
     return Clock(monkeypatch)
 
 
 @pytest.fixture(params=["young", "old"])
 def each_age(request: pytest.FixtureRequest, fake_clock: FakeClock) -> None:
-    """Young transactions, whose commits compare only versions; then old ones, which compare results too."""
+    """Run the test with short ("young") and long ("old") transactions.
+
+    A short transaction's commit checks only versions. A long transaction also rechecks its results.
+    """
     if request.param == "old":
         fake_clock.be_slow()
 
 
 @pytest.fixture
 def one(connect: Connect) -> Connection:
-    """A connection in manual mode."""
+    """A connection with autocommit off."""
     return connect()
 
 
 @pytest.fixture
 def other(connect: Connect) -> Connection:
-    """Another client, each of whose statements is applied at once."""
+    """A second connection, in autocommit mode."""
     return connect(autocommit=True)

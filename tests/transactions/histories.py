@@ -1,7 +1,8 @@
-"""Histories of list appends, and a check that some serial order explains them.
+"""A serializability checker for list-append histories.
 
-After Kingsbury and Alvaro, Elle (2020): every element is appended once, so that what was read tells which version
-of a list it was, and the transactions' dependencies follow: a cycle among them is an anomaly.
+Based on Elle (Kingsbury and Alvaro, 2020). Each element is appended only once, so a read identifies
+the version of the list that it saw. This determines the dependency graph between transactions, in
+which any cycle is an anomaly.
 """
 
 from __future__ import annotations
@@ -20,8 +21,10 @@ class Anomaly(Exception):
 
 @dataclass
 class Transaction:
-    """What one did, in order; `start` and `end` are instants of one clock, before its first statement and
-    after its commit."""
+    """A transaction's reads and appends, in order.
+
+    `start` is taken before the first statement and `end` after the commit, from the same clock.
+    """
 
     number: int
     start: float
@@ -31,7 +34,7 @@ class Transaction:
     reads: list[tuple[int, Elements, Elements]] = field(default_factory=list)
 
     def read(self, key: int, seen: Elements) -> None:
-        """Note what was read, and what of that was its own."""
+        """Record a read, together with this transaction's earlier appends to the list."""
         own = tuple(element for other, element in self.appends if other == key)
         self.reads.append((key, seen, own))
 
@@ -39,9 +42,9 @@ class Transaction:
 def check(
     history: Sequence[Transaction], final: Mapping[int, Elements], *, late_reads: bool = False
 ) -> int:
-    """The number of dependencies between the committed transactions; raises Anomaly.
+    """Raise Anomaly unless the history is serializable. Return the number of dependencies.
 
-    With `late_reads`, a transaction that writes nothing may see an earlier state than that of its time.
+    With `late_reads`, a read-only transaction may see a stale state.
     """
     committed = [transaction for transaction in history if transaction.committed]
     writers = {

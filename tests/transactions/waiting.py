@@ -1,7 +1,7 @@
-"""Waits for locks that take no time.
+"""Simulated lock waits that take no real time.
 
-Connections with different `max_redirects` share nothing, like those of two processes. The tests run the beats of
-the keeper themselves, and the clock of the waiters moves only when they sleep.
+Connections with different `max_redirects` values share no state, so they can stand in for separate
+processes. Tests send heartbeats explicitly, and the clock advances only when a waiter sleeps.
 """
 
 from __future__ import annotations
@@ -21,10 +21,10 @@ PROCESSES = pytest.mark.parametrize("process", [-1, 8], ids=["same process", "ot
 
 
 class Clock:
-    """The time of waiters. `each_round` is called twice in each of its seconds."""
+    """A fake clock for lock waiters that calls `each_round` twice per simulated second."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
-        """Install it. Each connection then counts as one of another thread."""
+        """Install the clock, and treat every connection as belonging to a different thread."""
         self.now = 0.0
         self.each_round: Callable[[], object] = lambda: None
         monkeypatch.setattr(leases, "monotonic", lambda: self.now)
@@ -41,7 +41,7 @@ class Clock:
 
 
 def keep(connection: Connection) -> None:
-    """Run one round of the keeper of this connection's process."""
+    """Send one heartbeat for all tickets of the connection's process."""
     session = connection._session
     flow = _lease_renewal.send_heartbeat(session, {*session.database.locks.tickets()})
     run(flow, session.cluster.open_transport().send, send_all=_one_by_one)

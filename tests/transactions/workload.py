@@ -17,14 +17,14 @@ Operation = Callable[[Connection, Transaction, int, int], None]
 
 
 def create(connection: Connection) -> None:
-    """The empty lists, on an autocommit connection."""
+    """Create the empty lists. `connection` must be in autocommit mode."""
     connection.execute("DROP TABLE IF EXISTS lists")
     connection.execute(TABLE)
     connection.executemany("INSERT INTO lists VALUES (?, '')", [(key,) for key in range(KEYS)])
 
 
 def final(connection: Connection) -> dict[int, Elements]:
-    """All lists."""
+    """Return the stored lists by key."""
     return {key: _elements(text) for key, text in query(connection, "SELECT * FROM lists")}
 
 
@@ -50,7 +50,7 @@ def _append(connection: Connection, transaction: Transaction, key: int, element:
 
 
 def _overwrite(connection: Connection, transaction: Transaction, key: int, element: int) -> None:
-    """Read, modify, write: what loses updates."""
+    """Append by read-modify-write, the pattern that is prone to lost updates."""
     found = query(connection, "SELECT elements FROM lists WHERE key = ?", key)[0][0]
     transaction.read(key, _elements(found))
     text = f"{found}{element} "
@@ -139,7 +139,7 @@ class Client:
         self.steps = self._run(transactions)
 
     def _run(self, transactions: int) -> Iterator[None]:
-        """Each step is one operation, a commit, or a rollback."""
+        """Run the transactions, yielding after each operation and each successful commit."""
         for _ in range(transactions):
             transaction = Transaction(next(self._numbers), time.monotonic())
             self.history.append(transaction)
@@ -167,7 +167,7 @@ def clients(
     operations: Sequence[Operation],
     transactions: int,
 ) -> list[Client]:
-    """A client for each connection, the same ones for the same seed."""
+    """Create a client for each connection. `seed` determines their operations."""
     random, numbers = Random(seed), itertools.count(1)
     return [
         Client(connection, Random(random.random()), numbers, operations, transactions)
@@ -176,7 +176,7 @@ def clients(
 
 
 def interleave(running: Sequence[Client], seed: int) -> None:
-    """Run them to their ends, whose turn it is by chance."""
+    """Run the clients to completion in a random interleaving."""
     random, waiting = Random(seed), list(running)
     while waiting:
         client = random.choice(waiting)
@@ -185,5 +185,5 @@ def interleave(running: Sequence[Client], seed: int) -> None:
 
 
 def history_of(running: Sequence[Client]) -> list[Transaction]:
-    """What all of them did."""
+    """Return the transactions of all clients."""
     return [transaction for client in running for transaction in client.history]

@@ -1,1 +1,1 @@
-"""Bank transfers under gunicorn, while one fault follows the other."""
+"""Endurance test: bank transfers under gunicorn through a series of faults."""

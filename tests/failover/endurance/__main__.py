@@ -1,4 +1,4 @@
-"""Run bank transfers under gunicorn while one fault follows the other, and check the books after each."""
+"""Run bank transfers under gunicorn through a series of faults, checking the data after each."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ def largest(processes: Iterable[psutil.Process]) -> float:
 
 
 def cpu_seconds() -> float:
-    """Return the CPU time of all processes of the run, also of those that have ended."""
+    """Return the total CPU time of the run, including processes that have exited."""
     return sum(sum(process.cpu_times()[:4]) for process in psutil.process_iter())
 
 
@@ -95,7 +95,7 @@ def run(arguments: argparse.Namespace) -> int:
 
 
 def run_in_namespaces(logs: Path) -> int:
-    """Run this command again in namespaces of its own. Keep only the logs of the servers."""
+    """Rerun this command in new Linux namespaces, and copy the server logs to `logs`."""
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     with tempfile.TemporaryDirectory(prefix="endurance-") as folder:
         command = [sys.executable, "-u", "-m", __package__, *sys.argv[1:], "--folder", folder]

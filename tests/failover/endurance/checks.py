@@ -1,4 +1,4 @@
-"""What has to hold. Each check prints its figures, and yields a sentence for each problem."""
+"""Invariant checks. Each prints its statistics and yields one message per violation."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ _MAX_SECONDS = 10.0
 
 
 def check_pages(fault: Fault, pages: Sequence[Page]) -> Iterator[str]:
-    """Check the answers and their times during one fault."""
+    """Check the responses and their latency during one fault."""
     for site in SITES:
         own = [page for page in pages if page.site == site]
         times = [page.seconds for page in own]
@@ -43,7 +43,7 @@ def check_pages(fault: Fault, pages: Sequence[Page]) -> Iterator[str]:
 
 
 def check_books(deployment: Deployment, pages: Sequence[Page]) -> Iterator[str]:
-    """Compare the tables with all that the clients were told so far."""
+    """Compare the stored data with all outcomes reported to clients so far."""
     execute = deployment.connection.execute
     stored = Counter(token for (token,) in execute("SELECT token FROM bank_transfer"))
     acknowledged = {page.token for page in pages if page.is_committed}
@@ -63,7 +63,7 @@ def check_books(deployment: Deployment, pages: Sequence[Page]) -> Iterator[str]:
 
 
 def check_memory(megabytes: Sequence[float], warm_up: int) -> Iterator[str]:
-    """Check the size of the largest worker after each fault. During the first ones, caches fill."""
+    """Check that worker memory stops growing after the first `warm_up` faults fill the caches."""
     if len(megabytes) <= warm_up:
         print("Memory is not judged: that needs more than one round of faults.")
         return

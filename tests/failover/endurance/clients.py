@@ -1,4 +1,4 @@
-"""The visitors of the sites, and what they were told."""
+"""HTTP clients that generate load and record each response."""
 
 from __future__ import annotations
 
@@ -15,13 +15,13 @@ from http.client import HTTPConnection, HTTPException
 
 from tests.failover.endurance.deployment import SITES, Site
 
-# In this time, each client makes one transfer and reads one page.
+# Each client makes one transfer and reads one page per period.
 PERIOD_SECONDS = 1.0
 
 
 @dataclass(frozen=True)
 class Page:
-    """A request and its answer. It `is_wrong` if no fault excuses its error."""
+    """A request and its outcome. `is_wrong` marks an error that no fault can justify."""
 
     site: Site
     name: str
@@ -51,7 +51,7 @@ def visit(site: Site, name: str) -> Page:
 
 @contextmanager
 def visiting() -> Iterator[list[Page]]:
-    """Run all clients during the block. Give the list to which they add their pages."""
+    """Run all clients during the block, and yield the list that collects their results."""
     pages: list[Page] = []
     stopped = threading.Event()
 

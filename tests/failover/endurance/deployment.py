@@ -31,7 +31,7 @@ _PERMISSIONS = {
 
 
 class Site(NamedTuple):
-    """A machine with the application. It has a client for each worker, so no request waits for another one."""
+    """An application server. It gets one client per worker, so requests never queue."""
 
     name: str
     machine: str
@@ -48,7 +48,7 @@ MACHINES = (*NODES, *(site.machine for site in SITES))
 
 
 class Deployment:
-    """The processes, by their machines. They end with the namespace of this one."""
+    """The server processes, by machine. They exit with this process's PID namespace."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder

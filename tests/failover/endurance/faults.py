@@ -1,4 +1,4 @@
-"""What happens to the deployment. A function returns after so many seconds, and the caller heals the network."""
+"""Faults to inject. Each lasts `seconds`, after which the caller repairs the network."""
 
 from __future__ import annotations
 

@@ -13,7 +13,7 @@ UNSHARE = ("unshare", "--map-root-user", "--net", "--pid", "--mount-proc", "--ki
 
 
 def find_obstacle() -> str | None:
-    """Return why this machine cannot make such a network, or None if it can."""
+    """Return the reason why network namespaces are unavailable, or None if they work."""
     if missing := [name for name in ("ip", "ss", "iptables", "unshare") if not shutil.which(name)]:
         return f"these programs are not on the PATH: {', '.join(missing)}"
     script = "ip link add hub type bridge && iptables -A INPUT -j DROP"
@@ -22,7 +22,7 @@ def find_obstacle() -> str | None:
 
 
 def on(machine: str) -> list[str]:
-    """Return the start of a command that runs on a machine."""
+    """Return the prefix that runs a command on `machine`."""
     return [] if machine == HUB else ["ip", "netns", "exec", machine]
 
 
@@ -31,7 +31,7 @@ def _run(machine: str, command: str) -> str:
 
 
 def create(machines: Iterable[str]) -> None:
-    """Join the machines by a bridge. This process must have a network and mounts of its own."""
+    """Connect the machines with a bridge. Requires private network and mount namespaces."""
     _run(HUB, "mount -t tmpfs none /run")
     _run(HUB, "ip link set lo up")
     _run(HUB, "ip link add hub up type bridge")
@@ -47,7 +47,10 @@ def create(machines: Iterable[str]) -> None:
 
 
 def cut(machine: str, others: Iterable[str]) -> None:
-    """Drop all packets between a machine and others. The receivers do that, so the senders get no error."""
+    """Drop all packets between `machine` and `others`.
+
+    Packets are dropped on arrival, so senders get no error.
+    """
     for other in others:
         _run(machine, f"iptables -A INPUT -s {other} -j DROP")
         _run(other, f"iptables -A INPUT -s {machine} -j DROP")
@@ -62,7 +65,7 @@ def forget_connections(machine: str, port: int) -> None:
 
 
 def hide(machine: str, others: Iterable[str]) -> None:
-    """Keep a machine from hearing others for good: `heal` leaves this table alone."""
+    """Permanently drop packets from `others` to `machine`. `heal` does not undo this."""
     _run(machine, f"iptables -t mangle -A INPUT -s {','.join(others)} -j DROP")
 
 

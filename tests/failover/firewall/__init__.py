@@ -1,1 +1,1 @@
-"""Threads and tasks commit in groups, while firewalls cut the network of three nodes."""
+"""Group commits from threads and tasks while firewalls partition a three-node cluster."""

@@ -1,7 +1,7 @@
-"""Cause each fault until it has had its effect, and write what happened to history.json.
+"""Inject each fault until it takes effect, and write the history to history.json.
 
-Arguments: rqlited, a folder, and perhaps --fk or --broken. This must be the first process of the namespaces that
-`network.UNSHARE` makes, so all processes and firewalls end with it.
+Arguments: the rqlited binary, an output directory, and optionally --fk or --broken. Must run as PID
+1 under `network.UNSHARE`, so that all processes and firewall rules are removed on exit.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from tests.support.rqlited import NodeOptions, RqlitedCluster, RqlitedNode, wait
 NODES = ("10.0.0.1", "10.0.0.2", "10.0.0.3")
 BUSY, OTHER = "10.0.0.21", "10.0.0.22"  # the clients
 MACHINES = (*NODES, BUSY, OTHER)
-THREADS = 12  # of the busy client, which has as many tasks
+THREADS = 12  # the busy client runs this many threads and this many tasks
 DEADLINE_SECONDS = 180
 
 
@@ -51,7 +51,7 @@ class Node(RqlitedNode):
 
 
 class Client:
-    """A process of `client.py`, and what it has reported."""
+    """A `client.py` subprocess and the events it has reported."""
 
     def __init__(self, url: str, machine: str, workers: int, flags: Sequence[str]) -> None:
         self.events, self.calls = Counter[str](), list[object]()
@@ -69,7 +69,7 @@ class Client:
                 self.calls.append(call)
 
     def wait(self, more: int, *events: str) -> None:
-        """Wait until each event has happened so many more times."""
+        """Wait for `more` additional occurrences of each event."""
         goals = {event: self.events[event] + more for event in events}
 
         def is_reached() -> bool:
@@ -104,7 +104,7 @@ def cut(ones: Sequence[str], others: Sequence[str]) -> None:
 
 
 class Faults:
-    """Each fault gets the machines of the leader and of the followers."""
+    """Network faults. Each method takes the addresses of the leader and the followers."""
 
     def __init__(self, cluster: RqlitedCluster, busy: Client, other: Client) -> None:
         self.cluster, self.busy, self.other = cluster, busy, other
@@ -125,7 +125,7 @@ class Faults:
             self._heal()
 
     def resets(self, leader: list[str], followers: list[str]) -> None:
-        """Connections end while requests are under way, until enough groups have lost their answers."""
+        """Reset active connections until enough group commits have lost their responses."""
         events = self.busy.events
 
         def reset() -> bool:
@@ -136,7 +136,7 @@ class Faults:
         wait_until(reset, what="groups lose their answers", seconds=DEADLINE_SECONDS)
 
     def no_responses(self, leader: list[str], followers: list[str]) -> None:
-        """The requests of a client arrive, but it hears nothing, until the driver gives up."""
+        """Drop all responses to the busy client until the driver gives up."""
         drop(NODES, [BUSY])
         self.busy.wait(4 * THREADS, "gave up")  # twice for each thread and task, on average
 
@@ -146,7 +146,7 @@ class Faults:
         self.busy.wait_for_commits()
 
     def mute_leader(self, leader: list[str], followers: list[str]) -> None:
-        """The leader gets requests, but neither nodes nor clients hear it."""
+        """Drop the leader's outgoing packets, both to nodes and to clients."""
         drop(leader, [*followers, BUSY, OTHER])
         self._wait_for_leader(followers)
         self.busy.wait_for_commits()
@@ -162,7 +162,7 @@ class Faults:
         self.busy.wait_for_commits()
 
     def minority(self, leader: list[str], followers: list[str]) -> None:
-        """One client is alone with the old leader, while the other one commits."""
+        """Isolate the busy client with the old leader while the other client commits."""
         cut([*leader, BUSY], [*followers, OTHER])
         self._wait_for_leader(followers)
         self.other.wait_for_commits()

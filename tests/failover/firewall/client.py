@@ -1,4 +1,4 @@
-"""A process whose threads and tasks run the workload until its input ends. It prints each event as JSON."""
+"""Run the workload in threads and tasks until stdin closes, printing each event as JSON."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def report(event: str, call: Call | None = None) -> None:
 
 
 def report_groups(method: str, event: str) -> None:
-    """Report an event whenever this method of a group of several writes is called."""
+    """Patch `Group` to report `event` whenever `method` is called on a multi-write group."""
     original = getattr(Group, method)
 
     def reporting(group: Group, outcome: object) -> None:
@@ -43,7 +43,7 @@ def report_groups(method: str, event: str) -> None:
 
 
 def accept_used_keys() -> None:
-    """Break the driver: a write that it sends again is applied again. Without faults, nothing changes."""
+    """Disable the idempotency check, so that a retried write is applied twice."""
     keys = idempotency_keys
     original = keys.IdempotencyKey.use_in_group
 
@@ -64,7 +64,10 @@ class Workers:
 
     @contextmanager
     def _call(self) -> Iterator[tuple[Steps, bool]]:
-        """Give the steps of a random call, and whether they are a transaction. Report how the block ends."""
+        """Yield a random call's statements and whether they form a transaction.
+
+        Report the outcome on exit.
+        """
         [kind] = random.choices([*WEIGHTS], [*WEIGHTS.values()])
         call = Call(next(self._numbers), self._machine, kind.__name__, time.monotonic())
         try:
@@ -106,7 +109,7 @@ class Workers:
         await autocommit.close()
 
     async def run(self, count: int) -> None:
-        """Run so many threads, and as many tasks."""
+        """Run `count` threads and `count` tasks."""
         loop = asyncio.get_running_loop()
         with ThreadPoolExecutor(count) as pool:
             threads = [loop.run_in_executor(pool, self._thread) for _ in range(count)]

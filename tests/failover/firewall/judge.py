@@ -1,4 +1,4 @@
-"""Compare what the clients were told with what the database holds at the end."""
+"""Compare the outcomes reported to clients with the final database contents."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ Tables = Mapping[str, Sequence[Sequence[Any]]]
 
 
 def anomalies(calls: Sequence[Call], tables: Tables) -> Iterator[str]:
-    """Yield a line for each thing that must not be."""
+    """Yield a description of each anomaly."""
     lists: dict[int, Elements] = dict.fromkeys(range(KEYS), ())
     lists |= {key: tuple(map(int, text.split())) for key, text in tables["list"]}
     for _, key, place, element in sorted(tables["item"], key=lambda row: row[2]):
@@ -36,7 +36,7 @@ def anomalies(calls: Sequence[Call], tables: Tables) -> Iterator[str]:
 
 
 def _of_call(call: Call, copies: Sequence[int]) -> Iterator[str]:
-    """Judge a call by how often each of its writes is in the database."""
+    """Check one call. `copies` holds the number of times each of its writes was stored."""
     is_ok, is_refused = call.outcome == "ok", call.kind == "refused"
     found = {
         "applied twice": any(count > 1 for count in copies),
@@ -64,14 +64,15 @@ def _of_bank(calls: Sequence[Call], tables: Tables) -> Iterator[str]:
 
 
 def _of_order(applied: Sequence[Call], lists: Mapping[int, Elements]) -> Iterator[str]:
-    """Some serial order must explain all reads, and a process must see what it has written before."""
+    """Check serializability, and that each process reads its own writes."""
     writers = {each: call for call in applied if call.outcome == "ok" for _, each in call.appends}
     history = []
     for call in applied:
         reads = [(key, tuple(seen), tuple(own)) for key, seen, own in call.reads]
         appends = [(key, element) for key, element in call.appends]
         if reads or appends:
-            # No end, so no order in real time: a deposed leader may lack the writes of other processes.
+            # An infinite end time disables real-time ordering, because a deposed leader may lack
+            # other processes' writes.
             history.append(Transaction(call.number, call.start, inf, True, appends, reads))
         for key, seen, _ in reads:
             missed = (writers[each] for each in lists[key][len(seen) :] if each in writers)

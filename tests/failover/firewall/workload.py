@@ -1,4 +1,4 @@
-"""Appends to lists, transfers of a bank, and single statements. Each notes what it did in a `Call`."""
+"""List appends, bank transfers and single statements, each recorded in a `Call`."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from collections.abc import Callable, Generator
 from dataclasses import dataclass, field
 from typing import Any, Literal
 
-# A list with an even key is a row of `list`. One with an odd key has a row of `item` for each element.
+# Even keys store a list in one `list` row. Odd keys store one `item` row per element.
 KEYS = 48
 ACCOUNTS = 60
 BALANCE = 100
@@ -24,13 +24,13 @@ INSERT INTO account (id) VALUES {",".join(f"({key})" for key in range(ACCOUNTS))
 """
 _BOOK = "INSERT INTO ledger (call, payer, payee, amount) VALUES (?, ?, ?, ?)"
 
-# Yields SQL and values, and gets the cursor. So both threads and tasks can run it.
+# Yields (SQL, parameters) and receives the cursor, so both threads and tasks can drive it.
 Steps = Generator[tuple[str, tuple[object, ...]], Any, None]
 
 
 @dataclass
 class Call:
-    """A transaction or a statement in autocommit mode. Its moments are those of `monotonic`."""
+    """One transaction or autocommit statement. Times come from `time.monotonic()`."""
 
     number: int
     machine: str
@@ -40,7 +40,7 @@ class Call:
     outcome: Literal["ok", "failed", "unknown"] = "ok"
     error: str = ""
     appends: list[tuple[int, int]] = field(default_factory=list)
-    # The key, the elements, and those that this call had appended.
+    # (key, elements read, elements that this call had appended)
     reads: list[tuple[int, list[int], list[int]]] = field(default_factory=list)
     rowcounts: list[int] = field(default_factory=list)
     rowid: int | None = None

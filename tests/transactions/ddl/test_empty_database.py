@@ -1,4 +1,4 @@
-"""The first transaction of a program asks whether the database is empty, while the driver makes its tables."""
+"""Creating the driver's system tables does not conflict with a check for an empty database."""
 
 from __future__ import annotations
 

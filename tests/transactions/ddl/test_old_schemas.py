@@ -1,4 +1,4 @@
-"""DDL that has ended before a transaction is never a conflict, whatever the process has cached."""
+"""DDL that finished before a transaction began never conflicts, even with a stale schema cache."""
 
 from __future__ import annotations
 

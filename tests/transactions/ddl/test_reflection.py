@@ -1,4 +1,4 @@
-"""Many questions about the schema after DDL, as Alembic asks them, get the server's answers from one dry run."""
+"""One dry run serves a series of Alembic-style reflection queries after uncommitted DDL."""
 
 from __future__ import annotations
 

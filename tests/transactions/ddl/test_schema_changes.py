@@ -1,4 +1,4 @@
-"""DDL inside transactions, triggers, and a schema that others change."""
+"""Transactional DDL, triggers and concurrent schema changes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The anomalies of the textbooks, by name: none with the assertions of commits, each of them without."""
+"""Textbook anomalies occur only when commit validation is disabled."""
 
 from __future__ import annotations
 

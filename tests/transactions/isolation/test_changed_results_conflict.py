@@ -1,4 +1,4 @@
-"""Every kind of observation: another client changes just that between the statement and the commit."""
+"""A transaction conflicts if another client changes one of its results before the commit."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Transactions that use other rows do not disturb each other, whatever their keys are."""
+"""Transactions on disjoint rows do not conflict, whatever the type of primary key."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""An error and the answer of a PRAGMA are results too: the commit validates them."""
+"""The commit validates errors and PRAGMA results like any other result."""
 
 from __future__ import annotations
 

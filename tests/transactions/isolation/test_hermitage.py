@@ -1,4 +1,7 @@
-"""The table of anomalies in the documentation is true. Each schedule returns whether its anomaly has occurred."""
+"""Check the documented table of anomalies.
+
+Each schedule returns whether its anomaly occurred.
+"""
 
 from __future__ import annotations
 

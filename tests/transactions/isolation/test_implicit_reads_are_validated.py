@@ -1,4 +1,4 @@
-"""Results that depend on more than their statements name."""
+"""Validation covers data that a statement reads without naming it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Changes that the names of a write do not tell: open transactions have to notice them all the same."""
+"""Open transactions detect changes to tables that a write does not name."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Clients that add to one row do not conflict, but they notice if that row goes away."""
+"""Concurrent increments of a row do not conflict, but deleting the row is detected."""
 
 from __future__ import annotations
 

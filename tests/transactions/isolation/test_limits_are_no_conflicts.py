@@ -1,4 +1,4 @@
-"""A limit of the driver is never a conflict, and a client that is alone never has one."""
+"""Reaching a driver limit is not a conflict, and a lone client never gets a conflict."""
 
 from __future__ import annotations
 

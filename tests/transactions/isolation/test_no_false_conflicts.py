@@ -1,4 +1,4 @@
-"""Facts about values, names and shapes that change easily on their way: they must not conflict by themselves."""
+"""Unusual values, names and result shapes do not cause false conflicts."""
 
 from __future__ import annotations
 

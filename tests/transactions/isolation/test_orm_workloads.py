@@ -1,4 +1,4 @@
-"""Statement sequences as SQLAlchemy and Django send them: beside each other, on other rows, none conflicts."""
+"""Concurrent SQLAlchemy and Django statement sequences on disjoint rows do not conflict."""
 
 from __future__ import annotations
 

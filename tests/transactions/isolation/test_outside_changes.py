@@ -1,4 +1,4 @@
-"""Changes of the schema and restores by programs that know nothing of the driver."""
+"""Schema changes and restores by clients that do not use this driver."""
 
 from __future__ import annotations
 

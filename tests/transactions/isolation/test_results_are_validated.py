@@ -1,4 +1,4 @@
-"""What the program was told is compared: before the next result is shown, and at the commit."""
+"""Earlier results are validated before the next result is returned, and at commit."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Writes of other programs, which do not note what they write."""
+"""Table tracking detects writes by other drivers, which send no version bumps."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Keys follow time, and cost few entries in the Raft log."""
+"""Generated keys increase over time and cost few Raft entries."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""New rows get keys that nobody else uses."""
+"""Generated keys do not collide between clients."""
 
 from __future__ import annotations
 

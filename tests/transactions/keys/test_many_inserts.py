@@ -1,4 +1,4 @@
-"""Transactions of many INSERTs: what they see of their own rows is what the commit stores."""
+"""A transaction with many INSERTs commits exactly the rows that it saw."""
 
 from __future__ import annotations
 

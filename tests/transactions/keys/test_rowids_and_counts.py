@@ -1,4 +1,4 @@
-"""Rowids and counts are those of SQLite, or an error."""
+"""Rowids and change counts match SQLite, or the driver raises an error."""
 
 from __future__ import annotations
 

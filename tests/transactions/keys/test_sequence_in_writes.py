@@ -1,4 +1,4 @@
-"""sqlite_sequence counts reserved keys, so a write must not store what it finds there as the key of a row."""
+"""`sqlite_sequence` includes reserved keys, so a write must not use it to find a row's key."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What an application sees of its own transaction."""
+"""Transaction basics: atomicity, visibility, blocks, retries and pipelines."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""BEGIN, COMMIT, ROLLBACK and savepoints as SQL text, in every spelling; none of them reaches the server."""
+"""The driver handles every spelling of BEGIN, COMMIT, ROLLBACK and SAVEPOINT on the client."""
 
 from __future__ import annotations
 

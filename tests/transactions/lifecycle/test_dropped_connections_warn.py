@@ -1,4 +1,4 @@
-"""A connection that goes away with writes that were not committed warns, as close() does."""
+"""Discarding a connection with uncommitted writes emits a warning, as `close()` does."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A signal handler may raise any exception between two lines of the driver. No write may get lost in silence."""
+"""An exception from a signal handler never loses a write silently, wherever it is raised."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The transactions of `sqlite3`: they begin with the first write, and writers wait for each other."""
+"""`sqlite3`-style transactions begin at the first write, and writers wait for each other."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a transaction keeps of its statements, and its status."""
+"""The statement log and the transaction status."""
 
 from __future__ import annotations
 

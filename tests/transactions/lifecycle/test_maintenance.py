@@ -1,4 +1,4 @@
-"""VACUUM and its kin work where they do with `sqlite3`, also if transactions begin by themselves."""
+"""Maintenance statements such as VACUUM work as in `sqlite3`, even with implicit transactions."""
 
 from __future__ import annotations
 

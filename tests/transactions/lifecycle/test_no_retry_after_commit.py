@@ -1,4 +1,4 @@
-"""A retry helper repeats nothing once a write was committed."""
+"""Retry helpers do not rerun a function that has already committed a write."""
 
 from __future__ import annotations
 

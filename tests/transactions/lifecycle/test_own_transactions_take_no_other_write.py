@@ -1,4 +1,7 @@
-"""Threads and tasks share a connection in autocommit mode. A transaction that one statement needs is its own."""
+"""A statement's internal transaction never includes writes from other threads or tasks.
+
+The threads and tasks share one autocommit connection.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The driver repeats nothing without end, even if a value of the program looks like one of its own errors."""
+"""Retries are bounded, even if application data resembles an internal error marker."""
 
 from __future__ import annotations
 

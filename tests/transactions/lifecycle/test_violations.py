@@ -1,4 +1,4 @@
-"""Errors of writes have SQLite's class and effect, and a failed transaction stays failed."""
+"""Write errors have the same class and effect as in SQLite. A failed transaction stays failed."""
 
 from __future__ import annotations
 

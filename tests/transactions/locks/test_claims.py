@@ -1,4 +1,4 @@
-"""SKIP LOCKED, NOWAIT and `lock(wait=False)` take what is free, and a job is committed once."""
+"""SKIP LOCKED, NOWAIT and `lock(wait=False)` acquire only free locks; each job commits once."""
 
 from __future__ import annotations
 

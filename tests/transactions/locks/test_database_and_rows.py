@@ -1,4 +1,4 @@
-"""The locks of rows wait for the lock of the database, which never waits for them."""
+"""Row locks wait for the database lock, but the database lock never waits for row locks."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A transaction that has locked the database cannot lose to any writer of this driver."""
+"""The database lock protects its holder from conflicts with writers that use this driver."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What it costs to wait for a lock."""
+"""Wakeups and polling backoff while waiting for a lock."""
 
 from __future__ import annotations
 

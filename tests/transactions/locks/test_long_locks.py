@@ -1,4 +1,4 @@
-"""A living transaction keeps its lock, and a dead one loses it."""
+"""A lock lasts while its holder sends heartbeats, and expires when they stop."""
 
 from __future__ import annotations
 

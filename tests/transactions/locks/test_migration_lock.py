@@ -1,4 +1,4 @@
-"""Other writers wait as long as a migration lives, and no longer."""
+"""Writers wait for a migration until it finishes or its process dies."""
 
 from __future__ import annotations
 

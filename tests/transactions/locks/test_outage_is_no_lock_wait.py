@@ -1,4 +1,4 @@
-"""The time in which the cluster does not answer counts neither against `lock_timeout` nor against the holder."""
+"""A cluster outage does not count against `lock_timeout` or the holder's lease."""
 
 from __future__ import annotations
 

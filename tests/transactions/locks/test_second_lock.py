@@ -1,4 +1,4 @@
-"""After any lock, another one is taken, or there is an error."""
+"""A transaction that requests a second lock either acquires it or gets an error."""
 
 from __future__ import annotations
 

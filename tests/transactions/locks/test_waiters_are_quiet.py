@@ -1,4 +1,7 @@
-"""A waiter writes only to ask a silent ticket or to answer, and its polls follow the speed of the queue."""
+"""Lock waiters write only to request a heartbeat or to respond to such a request.
+
+Their poll interval adapts to the speed of the queue.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Programs that turn foreign keys off while they rebuild a table, on a server that enforces them."""
+"""Disabling foreign keys to rebuild a table, on a server that enforces them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""With PRAGMA recursive_triggers, writes do what they do in SQLite, and no node keeps that setting."""
+"""PRAGMA recursive_triggers has the same effect as in SQLite, and no node keeps the setting."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A PRAGMA that the server lacks is followed or refused, whoever has made the schema and whenever."""
+"""An emulated PRAGMA is honoured or rejected, regardless of who created the schema and when."""
 
 from __future__ import annotations
 

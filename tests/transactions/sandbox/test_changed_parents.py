@@ -1,4 +1,4 @@
-"""SQLite 3.53 refuses some changes of a parent's key that 3.55 accepts. The server decides."""
+"""The server decides on parent key updates that SQLite 3.53 rejects and 3.55 accepts."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A sandbox that cannot grow its temporary file reports that, not a conflict."""
+"""A full temporary directory is reported as a storage error, not as a conflict."""
 
 from __future__ import annotations
 

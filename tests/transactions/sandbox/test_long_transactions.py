@@ -1,4 +1,4 @@
-"""Transactions with DDL, automatic keys or large tables have SQLite's results, and do not repeat their writes."""
+"""Transactions with DDL, generated keys or large tables match SQLite without resending writes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The sandbox numbers a new table in its own way. That number may be the one of another table on the server."""
+"""A new table's number in the sandbox may collide with another table's number on the server."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A sandbox makes only the tables that statements need, and still gives SQLite's answers."""
+"""The sandbox creates tables on demand, and its results still match SQLite."""
 
 from __future__ import annotations
 

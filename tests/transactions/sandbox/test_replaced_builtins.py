@@ -1,4 +1,4 @@
-"""A server whose extension replaces built-in functions and NOCASE, as those for Unicode do."""
+"""Servers with an extension that overrides built-in functions and NOCASE, e.g. for Unicode."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A transaction is told what the server's SQLite does, also where the client's does something else."""
+"""Transactions return the server's result where the client's SQLite behaves differently."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Where a transaction spares the server a statement or a request, its results are the same."""
+"""Optimizations that skip a statement or a request do not change results."""
 
 from __future__ import annotations
 

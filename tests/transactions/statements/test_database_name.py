@@ -1,4 +1,4 @@
-"""Two names never share the one database of a cluster."""
+"""A cluster has a single database, which cannot be used under two different names."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""If a part of a statement is missing, the user gets the error of SQLite."""
+"""An incomplete statement raises the same error as in SQLite."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`executemany` gives what SQLite gives row by row, although it may send one statement for many rows."""
+"""`executemany` matches row-by-row execution, even when it packs rows into one statement."""
 
 from __future__ import annotations
 

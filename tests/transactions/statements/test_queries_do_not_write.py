@@ -1,4 +1,4 @@
-"""rqlite keeps no write of a query. So a query that writes is an error, and not a success."""
+"""A query that writes raises an error, because rqlite would discard the write."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A write that is split into a query and a write of constants does what SQLite does with the whole."""
+"""Splitting a write into a query and a constant write does not change its effect."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Streams give the rows of a plain read: in pages, or from a file."""
+"""Streams return the same rows as an ordinary query, whether paginated or spooled to a file."""
 
 from __future__ import annotations
 

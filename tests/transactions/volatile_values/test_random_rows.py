@@ -1,4 +1,4 @@
-"""Each row gets a random value of its own, and it is a constant in the Raft log."""
+"""Each row gets its own random value, which reaches the Raft log as a constant."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""If a row has the text 'now', date functions of writes get the client's time and not that of each node."""
+"""A write that passes a stored 'now' to a date function uses the client's clock on all nodes."""
 
 from __future__ import annotations
 

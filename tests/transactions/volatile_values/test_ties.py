@@ -1,4 +1,4 @@
-"""In each way to write, the statistics do not decide which of the rows that tie are taken."""
+"""Planner statistics never decide which of several tied rows a write affects."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Default options: only the address, the user and the certificate are set, by a URL."""
+"""Django settings with default driver options.
+
+The URL supplies the address, user and certificate.
+"""
 
 import os
 

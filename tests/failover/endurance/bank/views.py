@@ -1,4 +1,4 @@
-"""The pages. Each answers with the fields of a `clients.Page`."""
+"""Views that return the fields of a `clients.Page` as JSON."""
 
 import random
 from collections import deque
@@ -19,7 +19,7 @@ committed: deque[str] = deque(maxlen=3)
 
 
 class WrongResultError(Exception):
-    """A query has returned what cannot be true."""
+    """A query result violates an invariant."""
 
 
 @retry_on_conflict
