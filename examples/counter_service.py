@@ -1,4 +1,7 @@
-"""A counter over HTTP, each hit one atomic upsert: python counter_service.py URL PORT"""
+"""An HTTP hit counter that records each request with an atomic upsert.
+
+Usage: python counter_service.py URL PORT
+"""
 
 from __future__ import annotations
 
@@ -20,7 +23,7 @@ def make_server(url: str, port: int) -> ThreadingHTTPServer:
 
     class Handler(BaseHTTPRequestHandler):
         def do_GET(self) -> None:
-            # A connection for each request costs next to nothing: they share their sockets.
+            # Opening a connection per request is cheap, because connections share a socket pool.
             connection = pyrqlite.connect(url, autocommit=True)
             (count,) = connection.execute(HIT, (self.path,)).fetchone()
             connection.close()
@@ -31,7 +34,7 @@ def make_server(url: str, port: int) -> ThreadingHTTPServer:
             self.wfile.write(body)
 
         def log_message(self, format: str, *args: object) -> None:
-            """Say nothing."""
+            """Suppress the access log."""
 
     return ThreadingHTTPServer(("127.0.0.1", port), Handler)
 

@@ -1,7 +1,8 @@
-"""Notes over HTTP by Flask-SQLAlchemy.
+"""A notes service built with Flask-SQLAlchemy.
 
-pip install flask-sqlalchemy
-python examples/flask_notes.py rqlite://localhost:4001/
+Usage:
+    pip install flask-sqlalchemy
+    python examples/flask_notes.py rqlite://localhost:4001/
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from sqlalchemy.orm import DeclarativeBase, Mapped, mapped_column
 
 
 class Base(DeclarativeBase):
-    """All tables."""
+    """Declarative base for the models."""
 
 
 db = SQLAlchemy(model_class=Base)
@@ -29,7 +30,7 @@ class Note(Base):
 
 
 def make_app(url: str) -> Flask:
-    """The application, with its table."""
+    """Create the application and its table."""
     app = Flask(__name__)
     app.config["SQLALCHEMY_DATABASE_URI"] = url
     db.init_app(app)
@@ -45,7 +46,7 @@ def make_app(url: str) -> Flask:
 
     @app.get("/notes")
     def show() -> list[str]:
-        # Any node may answer, as long as it heard from the leader within a second.
+        # Read from any node that has heard from the leader within the last second.
         options = {"rqlite_level": "none", "rqlite_freshness": "1s"}
         notes = db.session.scalars(
             db.select(Note.text).order_by(Note.id), execution_options=options

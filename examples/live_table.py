@@ -1,7 +1,9 @@
-"""A page that shows a table live, by FastAPI and server-sent events: python live_table.py URL PORT
+"""A live view of a table, built with FastAPI and server-sent events.
 
-Open it in two browsers and add a line in one. The other one shows it within a second.
-Each browser follows the feed of changes, and gets the latest lines again after each change.
+Usage: python live_table.py URL PORT
+
+Open the page in two browsers and post a message: it appears in both within a second. For each
+browser, the application follows the change feed and resends the latest messages after a change.
 """
 
 from __future__ import annotations

@@ -22,7 +22,7 @@ def main(url: str, path: str, table: str) -> int:
         marks = ", ".join("?" for _ in names)
         count = 0
         for rows in slices(reader):
-            # One request for each slice, applied whole or not at all.
+            # Each batch is sent in one request and applied atomically.
             connection.executemany(f"INSERT INTO {quoted(table)} VALUES ({marks})", rows)
             count += len(rows)
     print(f"{count} rows loaded")

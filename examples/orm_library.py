@@ -1,6 +1,6 @@
-"""A library by SQLAlchemy's ORM: mapped classes with a relationship, and a loan that two readers want at once.
+"""A lending library built with the SQLAlchemy ORM, showing relationships and conflict retries.
 
-python examples/orm_library.py rqlite://localhost:4001/
+Usage: python examples/orm_library.py rqlite://localhost:4001/
 """
 
 from __future__ import annotations
@@ -22,11 +22,11 @@ from sqlalchemy_rqlite import run_transaction
 
 
 class Base(DeclarativeBase):
-    """All tables."""
+    """Declarative base for the models."""
 
 
 class Reader(Base):
-    """Borrows books."""
+    """A person who borrows books."""
 
     __tablename__ = "reader"
     id: Mapped[int] = mapped_column(primary_key=True)
@@ -35,7 +35,7 @@ class Reader(Base):
 
 
 class Book(Base):
-    """Is on the shelf, or with a reader."""
+    """A book. `reader` is None unless the book is on loan."""
 
     __tablename__ = "book"
     id: Mapped[int] = mapped_column(primary_key=True)
@@ -46,11 +46,11 @@ class Book(Base):
 
 
 class Lent(Exception):
-    """Somebody else has the book."""
+    """The book is already on loan."""
 
 
 def lend(session: Session, title: str, name: str) -> None:
-    """Give a book to a reader who is perhaps new; Lent where it is not on the shelf."""
+    """Lend a book, creating the reader if necessary. Raises `Lent` if the book is on loan."""
     book = session.scalars(select(Book).where(Book.title == title)).one()
     if book.reader is not None:
         raise Lent(f"{book.reader.name} has {title}")
@@ -59,7 +59,7 @@ def lend(session: Session, title: str, name: str) -> None:
 
 
 def main(url: str) -> None:
-    """Fill the library, and lend."""
+    """Add two books and attempt three loans."""
     engine = create_engine(url)
     Base.metadata.create_all(engine)
     sessions = sessionmaker(engine)
@@ -67,7 +67,7 @@ def main(url: str) -> None:
         session.add_all([Book(title="Walden"), Book(title="Ulysses")])
     for title, name in (("Walden", "ann"), ("Ulysses", "ann"), ("Walden", "bob")):
         try:
-            # The whole function runs again if somebody else lends the book meanwhile.
+            # The function is retried if another client lends the same book concurrently.
             run_transaction(sessions, lambda s, title=title, name=name: lend(s, title, name))
         except Lent as error:
             print(error)

@@ -1,7 +1,9 @@
-"""Keep a search index in step with the table `article`: python search_index.py URL FILE
+"""Keep a full-text index in sync with the `article` table.
 
-The index is a SQLite file with FTS5. Each change is saved in one transaction with its position. So you can kill
-this program at any time: it goes on where it was.
+Usage: python search_index.py URL FILE
+
+The index is an FTS5 table in a local SQLite file. Each change is committed together with its feed
+position, so the script can be killed at any time and resumes where it left off.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Tests against an embedded server: the fixtures come with the extra `embedded`."""
+"""An example test that uses the `rqlite_server` fixture. Requires the `embedded` extra."""
 
 from __future__ import annotations
 

@@ -1,4 +1,6 @@
-"""Things to do, over HTTP, by Starlette: python todo_service.py URL PORT
+"""A to-do list service built with Starlette.
+
+Usage: python todo_service.py URL PORT
 
 GET /todos, POST /todos {"texts": [...]}, POST /todos/1/done, POST /swap {"one": 1, "other": 2}
 """
@@ -23,7 +25,7 @@ CREATE TABLE IF NOT EXISTS todo (
     id INTEGER PRIMARY KEY, place INTEGER NOT NULL, text TEXT NOT NULL, done INTEGER NOT NULL DEFAULT 0
 )
 """
-# By the key: then every node can check at the commit that this is still the last one.
+# Ordering by the primary key lets every node verify at commit that this row is still the last.
 LAST = "SELECT id FROM todo ORDER BY id DESC LIMIT 1"
 NEW = "INSERT INTO todo (id, place, text) VALUES (?, ?, ?)"
 
@@ -31,7 +33,7 @@ NEW = "INSERT INTO todo (id, place, text) VALUES (?, ?, ?)"
 def make_app(url: str) -> Starlette:
     @asynccontextmanager
     async def lifespan(app: Starlette) -> AsyncIterator[None]:
-        # While this connection is open, those of the requests find their sockets open too.
+        # This connection keeps the shared socket pool open for the per-request connections.
         async with aio.connect(url, autocommit=True) as connection:
             await connection.execute(TABLE)
             yield
@@ -53,7 +55,7 @@ def make_app(url: str) -> Starlette:
             last = await cursor.fetchone()
             first = last[0] + 1 if last else 1
             rows = [(number, number, text) for number, text in enumerate(texts, first)]
-            async with connection.pipeline():  # nobody looks at the results: one request less
+            async with connection.pipeline():  # saves a request, as the results are not needed
                 await connection.executemany(NEW, rows)
             return len(rows)
 

@@ -1,4 +1,7 @@
-"""Move money between two accounts, safely against everybody else: python transfer.py URL FROM TO AMOUNT"""
+"""Transfer money between two accounts in a serializable transaction.
+
+Usage: python transfer.py URL FROM TO AMOUNT
+"""
 
 from __future__ import annotations
 
@@ -10,14 +13,14 @@ from pyrqlite import Connection
 
 
 class TooLittle(Exception):
-    """There is not so much on the account."""
+    """The account has insufficient funds."""
 
 
 def transfer(connection: Connection, giver: str, taker: str, amount: int) -> int:
-    """Move `amount` (more than 0), and return what the giver has left. All or nothing happens."""
+    """Transfer a positive `amount` atomically and return the giver's new balance."""
 
     def move(connection: Connection) -> int:
-        # This may run several times: it works on the connection, and on nothing else.
+        # This function may be retried, so it must have no side effects outside the database.
         left = balance(connection, giver) - amount
         if left < 0:
             raise TooLittle(f"{giver} has only {left + amount}")
@@ -41,7 +44,7 @@ def set_balance(connection: Connection, name: str, amount: int) -> None:
 
 
 def main(url: str, giver: str, taker: str, amount: str) -> None:
-    # A lost answer does no harm: the commit is repeated, and applied once.
+    # If a response is lost, the driver resends the commit, which is still applied only once.
     with closing(pyrqlite.connect(url)) as connection:
         left = transfer(connection, giver, taker, int(amount))
     print(f"{giver} has {left} left")

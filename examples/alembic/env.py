@@ -1,4 +1,4 @@
-"""How Alembic reaches the database."""
+"""Alembic environment that runs all pending migrations atomically, under a lock."""
 
 from alembic import context
 from models import Base
@@ -7,15 +7,15 @@ from sqlalchemy import create_engine
 url = context.config.get_main_option("sqlalchemy.url")
 engine = create_engine(url)
 with engine.connect() as holder, engine.connect() as connection:
-    # One machine migrates at a time. The lock has its own connection, so that it outlasts each commit.
+    # The lock prevents concurrent migrations. A separate connection holds it across commits.
     holder.exec_driver_sql("PRAGMA busy_timeout = 2000000000")  # milliseconds: 23 days
     holder.connection.driver_connection.lock("alembic")
     context.configure(
         connection=connection,
         target_metadata=Base.metadata,
-        # ALTER TABLE of SQLite can do little: changes are made by copying the table.
+        # SQLite's ALTER TABLE is limited, so batch mode rebuilds the table instead.
         render_as_batch=True,
-        # All migrations are one transaction, DDL too: either the cluster is upgraded, or it is as it was.
+        # Run all migrations, including DDL, in one transaction: a failed upgrade changes nothing.
         transactional_ddl=True,
     )
     with context.begin_transaction():

@@ -1,15 +1,15 @@
-"""The tables as the newest migration leaves them."""
+"""Models that match the latest migration."""
 
 from sqlalchemy import CheckConstraint
 from sqlalchemy.orm import DeclarativeBase, Mapped, mapped_column
 
 
 class Base(DeclarativeBase):
-    """All tables."""
+    """Declarative base for the models."""
 
 
 class Account(Base):
-    """Holds money."""
+    """A bank account that cannot be overdrawn."""
 
     __tablename__ = "account"
     id: Mapped[int] = mapped_column(primary_key=True)

@@ -1,1 +1,1 @@
-"""A log system on rqlite: syslog in, full-text search and a live view out."""
+"""A syslog collector on rqlite, with full-text search and a live view."""

@@ -1,4 +1,4 @@
-"""python -m logs run: collect and show lines. python -m logs search QUERY: search them in a terminal."""
+"""Collect syslog messages in rqlite, and search them from a browser or a terminal."""
 
 from __future__ import annotations
 
@@ -36,20 +36,20 @@ _HOUR = 3_600.0
 
 
 def address(text: str) -> tuple[str, int]:
-    """Return host and port of `HOST:PORT`."""
+    """Parse `HOST:PORT`. An empty host means 127.0.0.1."""
     host, _, port = text.rpartition(":")
     return host.strip("[]") or "127.0.0.1", int(port)
 
 
 def positive(text: str) -> int:
-    """Return a whole number that is 1 or more."""
+    """Parse a positive integer."""
     if int(text) < 1:
         raise ValueError(text)
     return int(text)
 
 
 def arguments() -> argparse.ArgumentParser:
-    """Return the parser of the command line."""
+    """Build the command-line parser."""
     parser = argparse.ArgumentParser(prog="logs", description=__doc__)
     commands = parser.add_subparsers(dest="command", required=True)
     for name, help in (("run", "collect and show lines"), ("search", "search lines")):
@@ -60,7 +60,7 @@ def arguments() -> argparse.ArgumentParser:
             epilog=HELP,
             formatter_class=argparse.RawDescriptionHelpFormatter,
         )
-        # Without -h, which is how -host:web begins.
+        # There is no -h option, because it would capture query terms such as -host:web.
         command.add_argument("--help", action="help", help="show this text")
         command.add_argument(
             "--url",
@@ -94,7 +94,7 @@ def arguments() -> argparse.ArgumentParser:
 
 
 async def run(options: argparse.Namespace) -> None:
-    """Collect and show lines until SIGINT or SIGTERM."""
+    """Run the collector and the web interface until SIGINT or SIGTERM."""
     login = os.environ.get("LOGS_LOGIN")
     if not login and not is_loopback(options.page[0]):
         raise SystemExit("others can reach this page: set LOGS_LOGIN=user:password")
@@ -108,7 +108,7 @@ async def run(options: argparse.Namespace) -> None:
 
             kafka = Kafka(options.kafka, options.topic)
         spool = Spool(options.spool, store, options.spool_mb << 20, kafka)
-        # The ports come first: if another collector has them, its spool must be left alone.
+        # Bind the ports first, so that a second collector fails before it processes the spool.
         receiver = await listeners.enter_async_context(Receiver(spool))
         port = await receiver.listen_tcp(*options.syslog)
         udp_port = await receiver.listen_udp(*options.syslog)
@@ -138,9 +138,10 @@ async def run(options: argparse.Namespace) -> None:
 
 
 def tls_context(certificate: str) -> ssl.SSLContext:
-    """Return the settings of a TLS server. `certificate` is a PEM file that also has the key."""
+    """Build a server TLS context from a PEM file containing the certificate and private key."""
     tls = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
-    # If a sender closes with a ticket unread, its system resets the connection and drops what is on its way.
+    # Disable session tickets. If a sender closes its socket with a ticket unread, its kernel resets
+    # the connection and discards data in flight.
     tls.num_tickets = 0
     try:
         tls.load_cert_chain(certificate)
@@ -150,7 +151,7 @@ def tls_context(certificate: str) -> ssl.SSLContext:
 
 
 class Page(uvicorn.Server):
-    """A web server beside other tasks, which leaves signals to them."""
+    """A uvicorn server that leaves signal handling to the collector."""
 
     @contextlib.contextmanager
     def capture_signals(self) -> Iterator[None]:
@@ -158,7 +159,7 @@ class Page(uvicorn.Server):
 
 
 async def maintain(store: Store, keep: int) -> None:
-    """Make tables and drop old days, every hour."""
+    """Every hour, create today's tables and drop expired tables."""
     while True:
         try:
             await store.maintain(keep)
@@ -169,7 +170,7 @@ async def maintain(store: Store, keep: int) -> None:
 
 
 async def search(options: argparse.Namespace) -> None:
-    """Print lines that match, the newest last."""
+    """Print the matching lines, oldest first."""
     text = " ".join(options.query)
     async with Store(options.url) as store:
         query = parse(text, time.time())
@@ -194,7 +195,7 @@ async def search(options: argparse.Namespace) -> None:
 
 
 def as_text(line: dict[str, Any], colours: bool) -> str:
-    """Return a line for a terminal. What could control it is escaped."""
+    """Format a log line for a terminal, escaping control characters."""
     time = datetime.fromisoformat(line["arrival"]).astimezone()
     program = f"{line['app']}[{line['pid']}]" if line["pid"] else line["app"]
     text = f"{time:%b %d %H:%M:%S} {line['host']} {program or '-'}: {line['message']}"
@@ -207,7 +208,7 @@ def main() -> None:
     """Run the command line."""
     logging.basicConfig(format="%(levelname)s %(message)s")
     parser = arguments()
-    options, words = parser.parse_known_args()  # the words of a query may begin with a minus
+    options, words = parser.parse_known_args()  # query terms may begin with a minus sign
     options.query = [word for word in words if word != "--"]
     for word in options.query:
         if options.command == "run" or word.startswith("--"):
@@ -224,12 +225,12 @@ def main() -> None:
         raise SystemExit(f"the store does not answer: {error}") from None
     except KeyboardInterrupt:
         pass
-    except BrokenPipeError:  # as after `| head`; Python would try to write again at its end
+    except BrokenPipeError:  # e.g. `| head`; keep the flush at exit from failing too
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
     except OSError as error:
         raise SystemExit(f"cannot start: {error}") from None
 
 
 if __name__ == "__main__":
-    gc.set_threshold(50_000)  # else Python looks for cycles many times in each batch
+    gc.set_threshold(50_000)  # the default triggers many collections per batch
     main()

@@ -1,4 +1,4 @@
-"""Plausible lines, to try things out."""
+"""Generate sample log lines for the demo."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 
 _HOSTS = ["web-1", "web-2", "db-1", "mail", "fisher"]
 _USERS = ["ann", "bob", "cy", "dora", "emil"]
-_LINES = [  # how often, severity, program, text
+_LINES = [  # weight, severity, application, message template
     (40, 6, "nginx", '{ip} "GET /products/{n} HTTP/1.1" 200 {m}'),
     (8, 6, "nginx", '{ip} "POST /login HTTP/1.1" 302 0'),
     (3, 4, "nginx", '{ip} "GET /products/{n} HTTP/1.1" 404 162'),
@@ -34,7 +34,7 @@ _LINES = [  # how often, severity, program, text
 
 
 def line() -> bytes:
-    """Return a message as RFC 5424 has it, with its length."""
+    """Return a random RFC 5424 message with a length prefix."""
     _, severity, app, text = random.choices(_LINES, [line[0] for line in _LINES])[0]
     ip = f"203.0.113.{random.randrange(256)}"
     numbers = {"n": random.randrange(100), "m": random.randrange(1_000, 60_000)}
@@ -48,7 +48,7 @@ def line() -> bytes:
 
 
 async def generate(host: str, port: int, lines_a_second: float, counters: dict[str, int]) -> None:
-    """Send lines to the collector, until it has lines of others."""
+    """Send sample lines to the collector until it receives a line from another sender."""
     _, writer = await asyncio.open_connection(host, port)
     try:
         sent = 0

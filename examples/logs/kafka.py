@@ -1,4 +1,4 @@
-"""Stored lines to Apache Kafka: at least once, and in order for each host."""
+"""Forward stored lines to Apache Kafka, with at-least-once delivery and per-host ordering."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ log = logging.getLogger("logs")
 
 
 class Kafka:
-    """Sends lines to a topic. `brokers` is `host:port`, or several with commas between them."""
+    """A producer for one topic. `brokers` is a comma-separated list of `host:port` addresses."""
 
     def __init__(self, brokers: str, topic: str) -> None:
         self._topic = topic
@@ -36,10 +36,10 @@ class Kafka:
             for host, value in _events(rows):
                 self._producer.produce(self._topic, value, key=host, on_delivery=note)
             while await asyncio.to_thread(self._producer.flush, 0.5):
-                pass  # short waits, so that a stop does not take minutes
+                pass  # flush in short intervals to keep shutdown fast
         except KafkaException as error:
             failures.append(error.args[0])
-            self._producer = Producer(self._options)  # after some errors it refuses all lines
+            self._producer = Producer(self._options)  # a fatal error leaves the producer unusable
         if failures:
             log.warning("Kafka does not take lines now: %s", failures[0])
         return not failures

@@ -24,7 +24,7 @@ _TERM = re.compile(
 
 
 class QueryError(ValueError):
-    """A query that makes no sense. `start` and `end` say where."""
+    """An invalid query. `start` and `end` are the character offsets of the invalid part."""
 
     def __init__(self, message: str, start: int, end: int) -> None:
         super().__init__(message)
@@ -32,7 +32,7 @@ class QueryError(ValueError):
 
 
 class Query(NamedTuple):
-    """What to search for. `match` is an expression of FTS5, or None if the query has no words."""
+    """A parsed query. `match` is an FTS5 expression, or None if there are no search terms."""
 
     match: str | None = None
     severities: frozenset[int] = _ALL
@@ -41,7 +41,7 @@ class Query(NamedTuple):
 
     @property
     def full_match(self) -> str | None:
-        """The expression of FTS5 that respects the severities too; None if every line matches."""
+        """The FTS5 expression including the severity filter, or None if every line matches."""
         if self.severities == _ALL:
             return self.match
         words = " OR ".join(SEVERITIES[severity] for severity in sorted(self.severities))
@@ -50,7 +50,7 @@ class Query(NamedTuple):
 
 
 def parse(text: str, now: float) -> Query:
-    """Return the query that a text means. Raises QueryError."""
+    """Parse a query string. Raises `QueryError` if it is invalid."""
     wanted: list[str] = []
     unwanted: list[str] = []
     severities, since, until = _ALL, 0, FOREVER
@@ -60,7 +60,7 @@ def parse(text: str, now: float) -> Query:
             position += 1
             continue
         term = _TERM.match(text, position)
-        assert term is not None  # each of its parts may be empty
+        assert term is not None  # the pattern also matches the empty string
         start, position = position, term.end()
         minus, field, operator, value = term.groups()
         if not value:

@@ -15,13 +15,13 @@ from .spool import Spool
 from .syslog import MAX_MESSAGE, Framer
 
 _READ_BYTES = 1 << 14
-_UDP_BUFFER = 8 << 20  # of the kernel, which may give less
-_SO_MEMINFO = 55  # of Linux: nine numbers, the last is that of dropped datagrams
+_UDP_BUFFER = 8 << 20  # requested socket buffer size; the kernel may grant less
+_SO_MEMINFO = 55  # Linux only: returns nine integers, ending with the dropped datagram count
 _CLOSE_SECONDS = 3.0
 
 
 class Receiver:
-    """Puts what senders send into the spool. `async with` closes it at its end."""
+    """Receives syslog messages and adds them to the spool. Use it with `async with`."""
 
     def __init__(self, spool: Spool) -> None:
         self._spool = spool
@@ -35,13 +35,14 @@ class Receiver:
         return self
 
     async def listen_udp(self, host: str, port: int) -> int:
-        """Receive datagrams, one message in each, and return the port."""
+        """Listen for UDP datagrams, one message per datagram, and return the bound port."""
         udp = socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET, socket.SOCK_DGRAM)
         self._datagrams.append(udp)
         udp.setblocking(False)
         udp.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, _UDP_BUFFER)
         udp.bind((host, port))
-        # asyncio's own transport reads one datagram in each turn of the loop: too few beside a busy TCP sender.
+        # asyncio's datagram transport reads one datagram per loop iteration, which cannot keep up
+        # while a TCP sender is busy.
         asyncio.get_running_loop().add_reader(udp, self._read_datagrams, udp, 1_000)
         return int(udp.getsockname()[1])
 
@@ -49,12 +50,12 @@ class Receiver:
         with contextlib.suppress(BlockingIOError):
             for _ in range(limit):
                 octets, address = udp.recvfrom(MAX_MESSAGE)
-                if self._spool.is_full:  # UDP senders do not wait
+                if self._spool.is_full:  # UDP has no backpressure
                     self._spool.counters["dropped"] += 1
                 else:
                     self._spool.add(octets, address[0])
         if sys.platform == "linux":
-            with contextlib.suppress(OSError):  # some sandboxes do not tell
+            with contextlib.suppress(OSError):  # unsupported in some sandboxes
                 *_, drops = struct.unpack("9I", udp.getsockopt(socket.SOL_SOCKET, _SO_MEMINFO, 36))
                 self._spool.counters["dropped"] += drops - self._kernel_drops[udp]
                 self._kernel_drops[udp] = drops
@@ -69,10 +70,10 @@ class Receiver:
         task = asyncio.current_task()
         assert task is not None
         self._streams[task] = writer
-        sender, *_ = writer.get_extra_info("peername") or [""]  # None if it has left already
+        sender, *_ = writer.get_extra_info("peername") or [""]  # None if already disconnected
         framer = Framer()
         try:
-            with contextlib.suppress(OSError):  # a sender may vanish
+            with contextlib.suppress(OSError):  # the sender may disconnect abruptly
                 while octets := await reader.read(_READ_BYTES):
                     while self._spool.is_full and not self._is_closed:
                         await asyncio.sleep(0.02)
@@ -85,7 +86,7 @@ class Receiver:
             writer.close()
 
     async def __aexit__(self, *error: object) -> None:
-        """Stop listening. Senders are told that the connection ends, and what they have sent is still read."""
+        """Stop listening, half-close the connections and read the remaining data."""
         self._spool.lift_limit()
         for udp in self._datagrams:
             asyncio.get_running_loop().remove_reader(udp)
@@ -94,8 +95,8 @@ class Receiver:
         for server in self._servers:
             server.close()
         for writer in self._streams.values():
-            if writer.can_write_eof():  # TLS cannot close one direction only
-                with contextlib.suppress(OSError):  # the sender has just vanished
+            if writer.can_write_eof():  # the TLS transport does not support half-close
+                with contextlib.suppress(OSError):  # the sender has just disconnected
                     writer.write_eof()
         if self._streams:
             await asyncio.wait(self._streams, timeout=_CLOSE_SECONDS)

@@ -1,4 +1,4 @@
-"""Lines on their way to the store. Each batch is a file until it is stored."""
+"""A disk queue that keeps each batch of log lines in a file until it has been stored."""
 
 from __future__ import annotations
 
@@ -30,28 +30,29 @@ BATCH_SIZE = 1 << 20  # in characters; as JSON, each can need 24 bytes of memory
 STOP_SECONDS = 5.0
 _DAY = 86_400_000_000
 _LEVELS = [f"all {severity}" for severity in SEVERITIES]
-_NEW, _STORED = ".new", ".stored"  # what a file's name ends with
+_NEW, _STORED = ".new", ".stored"  # file name suffixes
 
 
 class Spool:
-    """Collects lines, writes them to files in `folder`, and sends these to the store, the oldest first.
+    """Batches log lines into files in `folder` and sends the files to the store, oldest first.
 
-    With `kafka`, a file goes there once it is stored. The files have `max_bytes` at most, or a little more.
+    If `kafka` is given, each stored batch is then forwarded to Kafka. `max_bytes` is a soft limit
+    on the total size of the files.
     """
 
     def __init__(
         self, folder: Path, store: Store, max_bytes: int = 1 << 30, kafka: Kafka | None = None
     ) -> None:
         self._folder, self._store, self._max_bytes, self._kafka = folder, store, max_bytes, kafka
-        self._batches: list[list[Row]] = []  # that are complete, and not in a file yet
-        self._rows: list[Row] = []  # of the next batch
-        self._size = 0  # of these rows
+        self._batches: list[list[Row]] = []  # complete batches not yet written to disk
+        self._rows: list[Row] = []  # the current batch
+        self._size = 0  # characters in the current batch
         self._last_time = self._midnight = 0  # in microseconds since 1970
         self._batch_is_full = asyncio.Event()
         self._is_stopping = False
         self._new_files: asyncio.Queue[Path] = asyncio.Queue()
-        self._stored_files: asyncio.Queue[Path] = asyncio.Queue()  # which wait for Kafka
-        self.bytes = 0  # of all files
+        self._stored_files: asyncio.Queue[Path] = asyncio.Queue()  # waiting for Kafka
+        self.bytes = 0  # total size of the spool files
         self.counters = {"received": 0, "unparsed": 0, "dropped": 0, "stored": 0}
         folder.mkdir(parents=True, exist_ok=True)
         for suffix, files in ((_NEW, self._new_files), (_STORED, self._stored_files)):
@@ -60,11 +61,11 @@ class Spool:
                 files.put_nowait(path)
 
     def add(self, octets: bytes, sender: str) -> None:
-        """Take a syslog message that came from the address `sender`."""
+        """Parse a syslog message from the address `sender` and add it to the current batch."""
         now = time.time_ns() // 1_000
         message = parse(octets, sender, now / 1_000_000)
         now = self._last_time = now if now > self._last_time else self._last_time + 1
-        if now >= self._midnight:  # a batch has lines of one day
+        if now >= self._midnight:  # a batch never spans two days
             self._end_batch()
             self._midnight = (now // _DAY + 1) * _DAY
         level = _LEVELS[message.severity]
@@ -90,7 +91,7 @@ class Spool:
         return len(self._batches) >= 4
 
     async def run(self) -> None:
-        """Write and send files until `stop` is called. Files that cannot be sent stay for the next start."""
+        """Write and send files until `stop` is called. Unsent files are kept for the next run."""
         async with asyncio.TaskGroup() as tasks:
             senders = [tasks.create_task(self._send_files(self._new_files, self._store_file))]
             if self._kafka is not None:
@@ -106,11 +107,11 @@ class Spool:
                 sender.cancel()
 
     def lift_limit(self) -> None:
-        """Let the files grow beyond `max_bytes`: before a stop, lines can wait nowhere else."""
+        """Remove the size limit, so that all buffered lines can be saved during shutdown."""
         self._max_bytes = sys.maxsize
 
     def stop(self) -> None:
-        """Let `run` end as soon as no line is in memory."""
+        """Make `run` finish once all buffered lines have been written to disk."""
         self._is_stopping = True
         self._end_batch()
         self._batch_is_full.set()
@@ -129,7 +130,7 @@ class Spool:
                     if self.bytes >= self._max_bytes:
                         raise OSError(f"it has {self.bytes} bytes already")
                     await asyncio.to_thread(_write, path, batch)
-                except OSError as error:  # the lines stay in memory, and soon the senders wait
+                except OSError as error:  # the batch stays in memory, causing backpressure
                     log.error("cannot write to the spool %s: %s", self._folder, error)
                     if self._is_stopping:
                         log.error("%d lines are lost", sum(map(len, self._batches)))
@@ -143,7 +144,7 @@ class Spool:
     async def _send_files(
         self, files: asyncio.Queue[Path], send: Callable[[Path], Awaitable[bool]]
     ) -> None:
-        """Send each file until it has arrived. A file that never will must not hold up the others."""
+        """Send each file, retrying transient errors. Set aside files that fail permanently."""
         while True:
             path = await files.get()
             try:
@@ -164,7 +165,8 @@ class Spool:
             log.warning("the store does not take lines now: %s", error)
             return False
         except pyrqlite.IntegrityError:
-            # Another collector has used one of these keys. New ones are free, because nobody has sent them yet.
+            # Another collector has used one of these keys. Retry with keys based on the current
+            # time.
             log.warning("%s: %d lines get new keys", path, len(rows))
             now = time.time_ns() // 1_000
             _write(path, [((now + n) * 8 + row[0] % 8, *row[1:]) for n, row in enumerate(rows)])
@@ -190,7 +192,7 @@ class Spool:
 
 
 def _write(path: Path, rows: list[Row]) -> None:
-    """Write a file that is complete if it exists, even after a power failure."""
+    """Write a file atomically, so that even a power failure cannot leave a partial file."""
     new = path.with_suffix(".tmp")
     with new.open("wb") as file:
         file.write(orjson.dumps(rows))

@@ -1,4 +1,4 @@
-"""Lines in the cluster: a table and a full-text index for each day, and a count for each minute."""
+"""Log storage in rqlite: one table and full-text index per day, plus per-minute line counts."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ from pyrqlite import aio
 from .query import FOREVER, Query
 from .syslog import SEVERITIES, iso, structured_data
 
-# A line as it is stored, in the order of the table's columns. Its key is the time of its arrival, in microseconds,
-# times 8, plus its severity. So keys always grow, and a time is a range of keys.
+# A stored line, in column order. The key is `arrival time in microseconds * 8 + severity`, so keys
+# increase over time and a time range maps to a key range.
 Row = Sequence[Any]
 SCHEMA = """
 CREATE TABLE IF NOT EXISTS tally (
@@ -42,7 +42,7 @@ MATCHES = """
 SELECT line.* FROM word_{day}(?) AS word CROSS JOIN line_{day} AS line ON line.id = word.rowid
 WHERE word.rowid BETWEEN ? AND ? ORDER BY word.rowid {order} LIMIT ?
 """
-# The first lines of one of these two, until they have a number of characters: see `size_of`.
+# Truncates the result of LINES or MATCHES once it reaches a character limit (see `size_of`).
 FIRST = """
 SELECT id, level, sent, facility, host, app, pid, msgid, data, message FROM (
     SELECT *, total(length(host || app || pid || msgid || data || message))
@@ -50,7 +50,7 @@ SELECT id, level, sent, facility, host, app, pid, msgid, data, message FROM (
     FROM ({lines})
 ) WHERE size < ? ORDER BY id {order}
 """
-MAX_FOUND = 500_000  # characters in the result of a search
+MAX_FOUND = 500_000  # maximum characters per search result
 # Both return rows of (minute, severity, number of lines).
 TALLY = "SELECT minute, severity, n FROM tally WHERE minute BETWEEN ? AND ?"
 MATCH_TALLY = """
@@ -58,32 +58,32 @@ SELECT rowid / ?, rowid % 8, count(*)
 FROM (SELECT rowid FROM word_{day}(?) WHERE rowid BETWEEN ? AND ? ORDER BY rowid DESC LIMIT ?) GROUP BY 1, 2
 """
 MAX_COUNTED = 250_000  # matches in a histogram: about 0.25 s
-MINUTE = 60_000_000 * 8  # in keys
+MINUTE = 60_000_000 * 8  # the width of one minute's key range
 _BARS = 60
 _WIDTHS = [1, 2, 5, 10, 15, 30, 60, 120, 180, 360, 720, 1440]  # in minutes
 SEARCH_SECONDS = 20
 
 
 def day_of(key: int) -> str:
-    """Return the day, in UTC, whose tables have the line with this key."""
+    """Return the UTC date of a key as YYYYMMDD, the suffix of that day's table names."""
     return f"{datetime.fromtimestamp(key // 8 // 1_000_000, UTC):%Y%m%d}"
 
 
 def size_of(row: Row) -> int:
-    """Return how many characters of a line come from its sender."""
+    """Return the total length of a line's sender-supplied text fields, in characters."""
     return sum(map(len, row[4:]))
 
 
 class Store:
-    """The lines that are stored. Open it with `async with`."""
+    """Stores and searches log lines. Use it with `async with`."""
 
     def __init__(self, url: str) -> None:
         self._url = url
-        self._days: set[str] = set()  # whose tables exist, as far as this process knows
+        self._days: set[str] = set()  # days whose tables are known to exist
 
     async def __aenter__(self) -> Self:
         self._writer = await aio.connect(self._url, autocommit=True)
-        # Any node may answer a search, so that searches work while the cluster elects a leader.
+        # Searches can run on any node, so they keep working during a leader election.
         self._reader = await aio.connect(
             self._url, autocommit=True, level="none", timeout=SEARCH_SECONDS
         )
@@ -94,9 +94,9 @@ class Store:
         await self._writer.close()
 
     async def add(self, rows: Sequence[Row]) -> None:
-        """Store lines of one day, all or none. If they are stored already, do nothing.
+        """Atomically store a batch of lines from a single day. Resending a batch has no effect.
 
-        Raises IntegrityError if other lines have their keys.
+        Raises `IntegrityError` if different lines already use the same keys.
         """
         first, last = rows[0][0], rows[-1][0]
         day = day_of(first)
@@ -111,7 +111,8 @@ class Store:
                 await self._writer.execute(INDEX.format(day=day), (first, last))
                 await self._writer.executemany(COUNT, [(*key, n) for key, n in counts.items()])
         except pyrqlite.IntegrityError:
-            # The answer to an earlier attempt was lost, or another collector has used the same keys.
+            # Either an earlier attempt succeeded and its response was lost, or another collector
+            # has used the same keys.
             found = await self._writer.execute(
                 f"SELECT * FROM line_{day} WHERE id = ?", (first,), level="strong"
             )
@@ -124,10 +125,11 @@ class Store:
     async def search(
         self, query: Query, limit: int = 100, before: int = FOREVER * 8, after: int = 0
     ) -> list[dict[str, Any]]:
-        """Return the newest lines that match, newest first. `before` and `after` are keys of lines.
+        """Return up to `limit` matching lines, newest first.
 
-        With `after`, they are the ones that follow this line, oldest first.
-        If the lines are long, there are fewer than `limit`, although more match.
+        `before` and `after` are exclusive key bounds. If `after` is given, return the lines that
+        follow that key, oldest first. The result is cut off at about `MAX_FOUND` characters, so a
+        short result does not mean that there are no more matches.
         """
         first, last = max(query.since * 8, after + 1), min(query.until * 8, before) - 1
         order = "ASC" if after else "DESC"
@@ -149,9 +151,10 @@ class Store:
         return [as_dict(row) for row in rows]
 
     async def histogram(self, query: Query) -> dict[str, Any]:
-        """Return how many lines match in each span of time: errors, warnings and others.
+        """Count matching lines per time bucket, split into errors, warnings and other lines.
 
-        Of very many matches only the newest are counted. The histogram then begins with the oldest of these.
+        A full-text search counts only the newest `MAX_COUNTED` matches. If it reaches that limit,
+        the histogram starts at the oldest counted match.
         """
         first = query.since * 8
         last = min(query.until, time.time_ns() // 1_000 + 60_000_000) * 8 - 1
@@ -186,7 +189,7 @@ class Store:
         }
 
     async def days(self, first: int = 0, last: int = FOREVER * 8) -> list[str]:
-        """Return the days that have lines with keys in this range, oldest first."""
+        """Return the stored days that overlap a key range, oldest first."""
         found = await self._reader.execute(
             "SELECT substr(name, 6) FROM sqlite_schema WHERE type = 'table' AND name GLOB 'line_[0-9]*' ORDER BY 1"
         )
@@ -194,10 +197,10 @@ class Store:
         return [day for day in days if day_of(first) <= day <= day_of(last)]
 
     async def maintain(self, keep: int) -> None:
-        """Make the tables of today, and drop all days but the last `keep`, today included."""
+        """Create today's tables and drop all but the last `keep` days, counting today."""
         today = datetime.now(UTC).replace(hour=0, minute=0, second=0, microsecond=0)
         oldest = today - timedelta(days=keep - 1)
-        # Lines may be written at the same time, and a transaction needs a connection for itself.
+        # Use a separate connection, because the writer may be in a transaction.
         async with aio.connect(self._url, autocommit=True) as connection:
             await connection.executescript(SCHEMA.format(day=f"{today:%Y%m%d}"))
             for day in await self.days():
@@ -209,7 +212,7 @@ class Store:
 
 
 def as_dict(row: Row) -> dict[str, Any]:
-    """Return a line as its JSON form. The key is a text, because JavaScript's numbers are too small."""
+    """Convert a row for JSON. The key becomes a string, because JavaScript would round it."""
     id, level, sent, facility, host, app, pid, msgid, data, message = row
     return {
         "id": str(id),

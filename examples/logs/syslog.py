@@ -1,4 +1,4 @@
-"""Syslog messages: where one ends in a stream (RFC 6587), and what its parts are (RFC 5424 and RFC 3164)."""
+"""Syslog framing (RFC 6587) and message parsing (RFC 5424 and RFC 3164)."""
 
 from __future__ import annotations
 
@@ -8,15 +8,15 @@ from functools import lru_cache
 from typing import NamedTuple
 
 SEVERITIES = ("emerg", "alert", "crit", "err", "warning", "notice", "info", "debug")
-# In octets. A longer message arrives as several.
+# In bytes. Longer messages are split.
 MAX_MESSAGE = 65_536
 
-_USER, _NOTICE = 1, 5  # what RFC 3164 says of a message without a priority
+_USER, _NOTICE = 1, 5  # RFC 3164 defaults for a message without a priority
 _HALF_A_YEAR = 182 * 86_400
 _EPOCH, _MICROSECOND = datetime.fromtimestamp(0, UTC), timedelta(microseconds=1)
 _COUNT = re.compile(rb"([1-9]\d{0,8}) (?=<)")
 _PRIORITIES = {f"<{n:0{width}}": divmod(n, 8) for n in range(192) for width in (1, 2, 3)}
-# With `++` and `*+` a pattern keeps no way back, which makes it faster.
+# The possessive quantifiers `++` and `*+` avoid backtracking.
 _PARAMETER = r' [^ =\]"]++="[^"\\]*+(?:\\.[^"\\]*+)*"'
 _FIELD = r"(?:- |([^ ]++) )"
 _RFC5424 = re.compile(
@@ -33,24 +33,24 @@ _MONTHS = ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct",
 
 
 class Message(NamedTuple):
-    """The parts of a message. What it leaves out is an empty text."""
+    """A parsed syslog message. Missing text fields are empty strings."""
 
     severity: int
-    is_parsed: bool  # False: `message` is all that came
+    is_parsed: bool  # if False, `message` holds the entire input
     sent: int | None  # the sender's time, in microseconds since 1970
     facility: int
     host: str
     app: str
     pid: str
     msgid: str
-    data: str  # structured data as it came: see `structured_data`
+    data: str  # raw structured data; see `structured_data`
     message: str
 
 
 def parse(octets: bytes, sender: str, arrival: float) -> Message:
-    """Return the parts of a message that came from the address `sender` at the time `arrival`.
+    """Parse a message received from the address `sender` at the Unix time `arrival`.
 
-    Text in no known form is kept as it is, and has the sender's address as its host.
+    Input in an unknown format is kept unparsed, with the sender's address as its host.
     """
     text = octets.decode("utf-8", "backslashreplace").rstrip("\r\n\0").replace("\0", "\\0")
     priority, bracket, rest = text.partition(">")
@@ -74,13 +74,13 @@ def parse(octets: bytes, sender: str, arrival: float) -> Message:
 def _rfc3339(text: str) -> int | None:
     try:
         return (datetime.fromisoformat(text).astimezone(UTC) - _EPOCH) // _MICROSECOND
-    except (ValueError, OverflowError):  # the second: in UTC, the year is 0 or 10000
+    except (ValueError, OverflowError):  # overflow: the UTC year would be 0 or 10000
         return None
 
 
-@lru_cache  # many lines have the same second
+@lru_cache  # many lines share a timestamp
 def _without_year(text: str, arrival: float) -> int | None:
-    """Return the time of RFC 3164, which has neither year nor zone: the year nearest to the arrival, local time."""
+    """Parse an RFC 3164 timestamp, assuming local time and the year closest to `arrival`."""
     month, day, clock = text[:3], text[4:6], text[7:]
     year = datetime.fromtimestamp(arrival).year
     for candidate in (year, year - 1, year + 1):
@@ -95,7 +95,7 @@ def _without_year(text: str, arrival: float) -> int | None:
 
 
 def structured_data(data: str) -> dict[str, dict[str, str | list[str]]]:
-    """Return structured data as `{element: {parameter: value}}`. A parameter that is repeated has a list."""
+    """Parse structured data into `{element: {name: value}}`. Repeated names map to lists."""
     elements: dict[str, dict[str, str | list[str]]] = {}
     for element in re.finditer(rf'\[([^ =\]"]+)((?:{_PARAMETER})*)\]', data, re.DOTALL):
         parameters = elements.setdefault(element[1], {})
@@ -114,20 +114,20 @@ def structured_data(data: str) -> dict[str, dict[str, str | list[str]]]:
 
 
 def iso(microseconds: int) -> str:
-    """Return a time as text, in UTC."""
+    """Format microseconds since 1970 as an ISO 8601 timestamp in UTC."""
     time = _EPOCH + microseconds * _MICROSECOND
     return time.isoformat(timespec="microseconds").replace("+00:00", "Z")
 
 
 class Framer:
-    """Cuts a stream into messages. Each begins with its length, or ends with a newline: see RFC 6587."""
+    """Splits a byte stream into length-prefixed or newline-terminated messages (RFC 6587)."""
 
     def __init__(self) -> None:
         self._rest = b""
-        self._due = 0  # octets that are still to come of a message with a length
+        self._due = 0  # bytes remaining in the current length-prefixed message
 
     def feed(self, octets: bytes) -> list[bytes]:
-        """Return the messages that are complete now."""
+        """Add received bytes and return any complete messages."""
         buffer, start, messages = self._rest + octets, 0, []
         while start < len(buffer):
             if not self._due and (count := _COUNT.match(buffer, start)):
@@ -151,6 +151,6 @@ class Framer:
         return messages
 
     def end(self) -> list[bytes]:
-        """Return what came of a message that was cut off."""
+        """Return the incomplete message left at the end of the stream, if any."""
         rest, self._rest = self._rest, b""
         return [rest] if rest else []

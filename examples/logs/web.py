@@ -1,4 +1,4 @@
-"""The web page, and the same as JSON."""
+"""The web interface and its JSON API."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ from .spool import Spool
 from .store import Store
 
 _MAX_LINES = 1_000
-# Log lines are written by strangers. Even if one got into the page as HTML, nothing of it would run.
+# Log lines are untrusted. These headers block scripts even if a line were rendered as HTML.
 _HEADERS = {
     "Content-Security-Policy": "default-src 'self'; frame-ancestors 'none'",
     "Referrer-Policy": "no-referrer",
@@ -43,10 +43,10 @@ def is_loopback(host: str) -> bool:
 
 
 def make_app(store: Store, spool: Spool, login: str | None = None) -> Starlette:
-    """Return the web application. `login` is `user:password`, or None if everybody may read."""
+    """Create the web application. `login` is `user:password`, or None for no authentication."""
 
     async def search(request: Request) -> Response:
-        """Lines that match `q`: the newest, or with `before` or `after` those next to the line with this id."""
+        """Return lines that match `q`. To paginate, pass a line ID as `before` or `after`."""
         options = {}
         for name in {"limit", "before", "after"} & set(request.query_params):
             if not re.fullmatch(r"\d{1,18}", request.query_params[name]):
@@ -75,7 +75,7 @@ def make_app(store: Store, spool: Spool, login: str | None = None) -> Starlette:
         host = re.sub(r":\d+$", "", request.headers.get("host", "")).strip("[]")
         response: Response
         if login is None and not is_loopback(host):
-            # A website could reach this page by a name that it points to this machine.
+            # Protect against DNS rebinding.
             response = PlainTextResponse("this host name needs LOGS_LOGIN\n", 400)
         elif login is None or secrets.compare_digest(given, expected):
             response = await respond(request)

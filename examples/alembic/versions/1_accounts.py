@@ -1,4 +1,4 @@
-"""Accounts."""
+"""Create the account table."""
 
 import sqlalchemy as sa
 from alembic import op
@@ -8,7 +8,6 @@ down_revision = None
 
 
 def upgrade() -> None:
-    """Make the table."""
     op.create_table(
         "account",
         sa.Column("id", sa.Integer, primary_key=True),
@@ -18,5 +17,4 @@ def upgrade() -> None:
 
 
 def downgrade() -> None:
-    """Drop it."""
     op.drop_table("account")

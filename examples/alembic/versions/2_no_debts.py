@@ -1,4 +1,4 @@
-"""Balances are numbers, and not negative; the name is the owner's."""
+"""Forbid NULL and negative balances, and rename `name` to `owner`."""
 
 import sqlalchemy as sa
 from alembic import op
@@ -8,7 +8,7 @@ down_revision = "1"
 
 
 def upgrade() -> None:
-    """Change rows and table in one go."""
+    """Reset invalid balances to zero and alter the table, in one transaction."""
     op.execute("UPDATE account SET balance = 0 WHERE balance IS NULL OR balance < 0")
     with op.batch_alter_table("account") as batch:
         batch.alter_column("name", new_column_name="owner")
@@ -17,7 +17,7 @@ def upgrade() -> None:
 
 
 def downgrade() -> None:
-    """Back to the first table; the rows stay."""
+    """Restore the previous table definition, keeping the rows."""
     with op.batch_alter_table("account") as batch:
         batch.drop_constraint("not_negative", type_="check")
         batch.alter_column("balance", existing_type=sa.Integer, nullable=True, server_default=None)

@@ -1,1 +1,1 @@
-"""A bank: accounts, transfers, the admin."""
+"""An example banking app with accounts, transfers and an admin site."""

@@ -1,4 +1,4 @@
-"""The bank in the admin."""
+"""Admin configuration for accounts and transfers."""
 
 from django.contrib import admin
 
@@ -7,16 +7,12 @@ from bank.models import Account, Transfer
 
 @admin.register(Account)
 class AccountAdmin(admin.ModelAdmin):
-    """Accounts, to be looked for by their owners."""
-
     list_display = ("owner", "balance")
     search_fields = ("owner",)
 
 
 @admin.register(Transfer)
 class TransferAdmin(admin.ModelAdmin):
-    """Transfers, by day."""
-
     list_display = ("giver", "taker", "amount", "at")
     list_filter = ("giver",)
     date_hierarchy = "at"

@@ -1,4 +1,4 @@
-"""Accounts, and what was moved between them."""
+"""Models for accounts and transfers."""
 
 import uuid
 
@@ -6,7 +6,7 @@ from django.db import models
 
 
 class Account(models.Model):
-    """Somebody's money."""
+    """A bank account that cannot be overdrawn."""
 
     owner = models.CharField(max_length=100, unique=True)
     balance = models.IntegerField(default=0)
@@ -19,7 +19,7 @@ class Account(models.Model):
 
 
 class Transfer(models.Model):
-    """Money that was moved. Its key is random, so that two transfers at the same time have no key in common."""
+    """A completed transfer. The UUID key keeps concurrent inserts from conflicting."""
 
     id = models.UUIDField(primary_key=True, default=uuid.uuid4, editable=False)
     giver = models.ForeignKey(Account, models.PROTECT, related_name="given")

@@ -1,4 +1,4 @@
-"""Settings of the bank; the database is a cluster if RQLITE_HOSTS names one."""
+"""Project settings. Set RQLITE_HOSTS to use a cluster instead of the embedded server."""
 
 import os
 

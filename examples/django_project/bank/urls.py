@@ -1,4 +1,4 @@
-"""The addresses of the bank."""
+"""URL configuration."""
 
 from django.contrib import admin
 from django.urls import path

@@ -1,4 +1,4 @@
-"""The bank over HTTP."""
+"""JSON views for listing balances and transferring money."""
 
 from django.http import HttpRequest, HttpResponse, JsonResponse
 from django.views.decorators.csrf import csrf_exempt
@@ -9,7 +9,7 @@ from django_rqlite import retry_on_conflict
 
 
 def balances(request: HttpRequest) -> HttpResponse:
-    """All accounts."""
+    """Return a JSON object that maps each owner to a balance."""
     return JsonResponse(dict(Account.objects.values_list("owner", "balance")))
 
 
@@ -17,7 +17,7 @@ def balances(request: HttpRequest) -> HttpResponse:
 @require_POST
 @retry_on_conflict
 def transfer(request: HttpRequest, giver: str, taker: str, amount: int) -> HttpResponse:
-    """Move money. Two requests that read the same balance cannot both be committed: one runs again."""
+    """Transfer money. The view is retried if a concurrent request changes either balance."""
     source = Account.objects.get(owner=giver)
     target = Account.objects.get(owner=taker)
     if source.balance < amount:

@@ -18,7 +18,7 @@ function when(time) {
   return date.toLocaleDateString([], {month: "short", day: "numeric"}) + " " + date.toLocaleTimeString("sv");
 }
 
-// Everything that comes from a line goes through textContent: it cannot become HTML.
+// Log content is always set through textContent, so it is never interpreted as HTML.
 function show(line, withContext = true) {
   const item = document.querySelector("#line").content.cloneNode(true).firstElementChild;
   const text = (selector, value) => { item.querySelector(selector).textContent = value; };
@@ -68,7 +68,7 @@ function draw({start, minutes, bars, complete}) {
     button.setAttribute("aria-label", button.title);
     for (const n of bar) {
       const part = document.createElement("i");
-      part.style.height = n ? `max(2px, ${100 * n / highest}%)` : "0";  // a single error can be seen
+      part.style.height = n ? `max(2px, ${100 * n / highest}%)` : "0";  // keep a single error visible
       button.append(part);
     }
     button.addEventListener("click", () => {
@@ -96,7 +96,7 @@ async function showOlder() {
   await offerOlder();
 }
 
-// The number of lines does not tell if there are more: long ones come a few at a time.
+// Responses are limited by size, so a short page does not mean that there are no more lines.
 async function offerOlder() {
   const oldest = list.lastElementChild;
   const older = oldest ? await get("search", {q: shown, before: oldest.dataset.id, limit: 1}) : [];

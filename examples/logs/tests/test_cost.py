@@ -1,4 +1,4 @@
-"""What lines cost: entries in the Raft log, and memory."""
+"""Raft entries and memory used to store log lines."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Lines in Kafka, with the mock brokers of its client."""
+"""Kafka forwarding, tested against the client library's mock brokers."""
 
 from __future__ import annotations
 

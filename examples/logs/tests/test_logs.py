@@ -1,4 +1,4 @@
-"""The whole: from a sender to the page, and what happens when parts of it fail."""
+"""End-to-end tests from sender to web interface, including component failures."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def logs(*arguments: str) -> list[str]:
 
 @contextmanager
 def running(folder: Path, url: str = "") -> Iterator[tuple[int, int, str]]:
-    """Run the program until a SIGTERM. Gives its ports for UDP and TCP and the page's URL."""
+    """Run the collector, yield its UDP port, TCP port and page URL, then send it SIGTERM."""
     url, spool = url or f"file:{folder / 'logs.db'}", str(folder / "spool")
     anywhere = ["--syslog", "127.0.0.1:0", "--page", "127.0.0.1:0"]
     command = logs("run", "--url", url, "--spool", spool, *anywhere)
@@ -118,7 +118,7 @@ def test_from_a_sender_to_the_page(tmp_path: Path) -> None:
 
 
 class WeakStore(Store):
-    """A store that fails in the ways that `failures` names, one for each batch that it gets."""
+    """A store that injects the next fault from `failures` for each batch."""
 
     failures: list[str]
 
@@ -182,9 +182,7 @@ def test_the_leader_dies(tmp_path: Path, rqlite_cluster: LocalCluster) -> None:
                     await asyncio.to_thread(leader.start)
             spool.stop()
             await running
-            while list(
-                tmp_path.iterdir()
-            ):  # what was not stored in time is sent after the next start
+            while list(tmp_path.iterdir()):  # lines left in the spool are sent after a restart
                 spool = Spool(tmp_path, store)
                 spool.stop()
                 await spool.run()
@@ -390,7 +388,7 @@ def test_long_headers_fill_the_spool_too(tmp_path: Path) -> None:
 
 
 async def turns() -> None:
-    """Let the event loop handle what its sockets have now."""
+    """Let the event loop process pending socket events."""
     for _ in range(20):
         await asyncio.sleep(0)
 

@@ -1,4 +1,4 @@
-"""Messages, judged by the examples of the RFCs and by what common senders send."""
+"""Syslog parsing, tested with the RFC examples and messages from common senders."""
 
 from __future__ import annotations
 
@@ -147,6 +147,6 @@ def test_a_time_that_cannot_be_shown_is_left_out(time: bytes) -> None:
 
 
 def test_brackets_are_read_once() -> None:
-    """A pattern that starts again at each bracket needs an hour for this."""
+    """A regular expression that rescans from every bracket would take an hour on this input."""
     text = "a" + "[" * 1_000_000
     assert parse(f"<13>Oct 11 22:14:15 {text}".encode(), "10.0.0.1", ARRIVAL).message == text
