@@ -1,4 +1,4 @@
-"""Time the driver side by side with others. See benchmarks/README.md."""
+"""Compare the driver's performance with other clients and databases. See benchmarks/README.md."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ BENCHMARKS = {
 
 
 def main() -> None:
-    """Run the benchmark that the command line names, or else `scale`, `everyday` and `peers`."""
+    """Run the requested benchmark, or `scale`, `everyday` and `peers` by default."""
     parser = argparse.ArgumentParser(prog="python -m benchmarks", description=__doc__)
     commands = parser.add_subparsers(required=True)
     for name, module in BENCHMARKS.items():

@@ -1,4 +1,4 @@
-"""The table of cases: what each subject does against the clock."""
+"""The workloads timed by the `peers` benchmark."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ THREADS = 16
 
 
 class Session:
-    """A subject's clients: one for the main thread, and one for each thread of the pool."""
+    """A client for the main thread, and a thread pool with one client per thread."""
 
     def __init__(self, connect: Callable[[], Client]) -> None:
         self.client = connect()
@@ -27,7 +27,7 @@ class Session:
     def spread(
         self, work: Callable[[Client, Sequence[Any]], list[Any]], parts: Sequence[Any]
     ) -> list[Any]:
-        """Share `parts` out like cards, and put together what the threads give, one after another."""
+        """Distribute `parts` round-robin and concatenate the results in thread order."""
         results = self._pool.map(
             lambda share: work(self._local.client, share),
             [parts[number::THREADS] for number in range(THREADS)],
@@ -37,10 +37,13 @@ class Session:
 
 @dataclass(frozen=True)
 class Case:
-    """Something to time.
+    """A workload to time.
 
-    `operations`: how many make one timing. `turns`: how often it is timed in a round. `given`: what `run`
-    gets, made before the clock starts. `expected`: the rows that must then be read, or stand in `sale`.
+    Attributes:
+        operations: The number of operations per timing.
+        turns: The number of timings per round.
+        given: Builds the input for `run`, before timing starts.
+        expected: Returns the rows that `run` should read, or write to the `sale` table.
     """
 
     name: str

@@ -1,4 +1,4 @@
-"""What the change log costs a write: the same table in turn tracked and untracked."""
+"""Measure the change log's write overhead by alternately tracking and untracking a table."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ WRITES: dict[str, Callable[[pyrqlite.Connection], object]] = {
 
 
 def cpu_seconds(pid: int) -> float:
-    """Return the CPU time of a process. Only Linux tells it exactly enough; elsewhere this is 0."""
+    """Return a process's CPU time in seconds, or 0 on systems other than Linux."""
     threads = Path(f"/proc/{pid}/task").glob("*/schedstat")
     return sum(int(each.read_text().split()[0]) for each in threads) / 1e9
 
@@ -40,11 +40,11 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def run(options: argparse.Namespace) -> None:
-    """Measure and print."""
+    """Run the benchmark and print the results."""
     binary = find_rqlited()
     if binary is None:
         sys.exit("this needs rqlited: put it on PATH, or set RQLITED_PATH")
-    # By the write and by whether it is logged: the seconds that it took, and those of the server's CPU.
+    # Maps (write name, is logged) to samples of (elapsed seconds, server CPU seconds).
     samples: dict[tuple[str, bool], list[tuple[float, float]]] = {}
     with (
         tempfile.TemporaryDirectory() as folder,
@@ -53,7 +53,8 @@ def run(options: argparse.Namespace) -> None:
     ):
         connection.execute("CREATE TABLE item (id INTEGER PRIMARY KEY, name TEXT UNIQUE, stock)")
         for number in range(options.rounds):
-            # A second table would not do: while any is tracked, each write has two more statements.
+            # An untracked second table would be an unfair baseline: once any table is tracked,
+            # every write carries two extra statements.
             for is_logged in (False, True) if number % 2 else (True, False):
                 (connection.admin.track if is_logged else connection.admin.untrack)()
                 connection.execute("DELETE FROM item")

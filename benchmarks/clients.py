@@ -1,4 +1,7 @@
-"""One small interface over every client that is measured. Each import happens in that client's own process."""
+"""A common interface for the benchmarked clients.
+
+Client libraries are imported lazily, because each is installed in a separate virtual environment.
+"""
 
 from __future__ import annotations
 
@@ -16,17 +19,17 @@ class Client(Protocol):
     """A connection, to be used by one thread."""
 
     def query(self, sql: str, parameters: Sequence[Value] = ()) -> list[Any]:
-        """All rows."""
+        """Run a query and return all rows."""
 
     def execute(self, sql: str, parameters: Sequence[Value] = ()) -> object:
-        """Run one statement that gives no rows."""
+        """Run a statement that returns no rows."""
 
     def executemany(self, sql: str, rows: Sequence[Row]) -> object:
-        """Run a statement for each row, the best way this client has."""
+        """Run a statement for each row, using the client's fastest bulk method."""
 
 
 class BareHTTP:
-    """The least that talks to rqlite: http.client and json, one statement a row."""
+    """A minimal baseline client that uses only `http.client` and `json`."""
 
     def __init__(self, target: str) -> None:
         self._connection = http.client.HTTPConnection(urlsplit(target).netloc)
@@ -52,7 +55,7 @@ class BareHTTP:
 
 
 class Cursors:
-    """Any client with cursors, a new one for each statement."""
+    """An adapter for DB-API connections that opens a new cursor for each statement."""
 
     def __init__(self, connection: Any) -> None:
         self._connection = connection
@@ -71,21 +74,21 @@ class Cursors:
 
 
 class RqdbCursors(Cursors):
-    """rqdb has no executemany of DB-API: it takes a statement with each row."""
+    """An adapter for rqdb, whose bulk API takes (statement, parameters) pairs."""
 
     def executemany(self, sql: str, rows: Sequence[Row]) -> object:
         return self._connection.cursor().executemany3([(sql, row) for row in rows])
 
 
 def driver(target: str) -> Client:
-    """The driver of this repository."""
+    """Connect with the driver in this repository."""
     import pyrqlite
 
     return Cursors(pyrqlite.connect(target, autocommit=True))
 
 
 def pyrqlite_2(target: str) -> Client:
-    """The driver's last release of the 2.x series, which has the same package name."""
+    """Connect with pyrqlite 2.x, which has the same package name as this driver."""
     import pyrqlite.dbapi2
 
     return Cursors(pyrqlite.dbapi2.connect(**_address(target)))
@@ -98,7 +101,7 @@ def rqdb(target: str) -> Client:
 
 
 def tangled(target: str) -> Client:
-    """With the read level of all others, and a lock, without which it warns at every connection."""
+    """Connect with tangled-pyrqlite at level `weak`. The library warns unless given a lock."""
     import rqlite  # type: ignore[import-not-found]
 
     lock = threading.Lock()

@@ -1,4 +1,4 @@
-"""What is stored, read and written: small made-up tables that come out the same in every process."""
+"""Deterministic sample data and SQL statements for the benchmarks."""
 
 from __future__ import annotations
 
@@ -19,12 +19,12 @@ READ_ALL = "SELECT id, name, price, note, stock FROM item"
 WRITE = "INSERT INTO sale (id, name, price) VALUES (?, ?, ?)"
 WRITTEN = "SELECT id, name, price FROM sale ORDER BY rowid"
 EMPTY = "DELETE FROM sale"
-_STRIDE = 7919  # a prime, so that the keys jump about and none comes twice in a round of the table
+_STRIDE = 7919  # a prime, so that stepping by it visits every key once, in scattered order
 
 
 @cache
 def stored_rows() -> list[Row]:
-    """The rows of `item`. One price in a hundred is whole: such a REAL is easily taken for an integer."""
+    """Return the `item` rows. 1% of prices are whole numbers, to catch REALs decoded as `int`."""
     return [
         (key, f"item {key}", key * 37 / 100, f"it's no. {key}, größer", key * _STRIDE % 1000)
         for key in range(1, STORED + 1)
@@ -42,5 +42,5 @@ def new_rows(count: int) -> list[Row]:
 
 
 def rows_of(wanted: Sequence[int]) -> list[Row]:
-    """What reading one row after another gives."""
+    """Return the expected `READ_ONE` result for each key in `wanted`."""
     return [stored_rows()[key - 1][:3] for key in wanted]

@@ -1,4 +1,4 @@
-"""Virtual environments for the subjects, made when they are missing and kept in a cache."""
+"""Create and cache a virtual environment for each benchmarked client."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ CACHE = Path(__file__).resolve().parent / ".cache"
 
 
 def python_for(subject: Subject) -> Path:
-    """Return the Python that has what the subject needs."""
+    """Return the interpreter to run `subject` with, creating its environment if necessary."""
     name, install = subject.name, subject.install
     if not install:
         return Path(sys.executable)
@@ -22,7 +22,7 @@ def python_for(subject: Subject) -> Path:
     stamp = folder / "installed"
     wanted = "\n".join((sys.version, *install))
     if subject.kind is Kind.DRIVER:
-        wanted += (ROOT / "setup.cfg").read_text()  # new requirements, perhaps
+        wanted += (ROOT / "setup.cfg").read_text()  # rebuild if the requirements may have changed
     if not stamp.exists() or stamp.read_text() != wanted:
         print(f"installing {name}", file=sys.stderr)
         shutil.rmtree(folder, ignore_errors=True)

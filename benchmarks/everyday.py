@@ -1,4 +1,4 @@
-"""Client CPU time and memory for lists, batches, Django tests and a large result, beside sqlite3."""
+"""Compare CPU time and memory with sqlite3 on IN lists, batches, Django tests and fetchall."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def run(options: argparse.Namespace) -> None:
-    """Measure and print. Exits with 1 if a result differs from sqlite3's."""
+    """Run the benchmark. Exit with status 1 if a result differs from sqlite3's."""
     with tempfile.TemporaryDirectory() as folder, best_server(Path(folder, "server")) as server:
         print(f"{server.name}: the driver against sqlite3\n")
         print(f"  {'':16}{'CPU ratio':26}{'CPU ms':22}peak MB")

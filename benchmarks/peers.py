@@ -1,4 +1,4 @@
-"""The driver against other clients of rqlite, on one server."""
+"""Compare the driver with other rqlite clients on a single node."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from benchmarks.subjects import SUBJECTS, Kind
 
 
 def run(options: argparse.Namespace) -> None:
-    """Measure, print and write the results. Exits with 1 if the driver gives a wrong result."""
+    """Run the benchmark and save the results. Exit with status 1 if the driver's rows are wrong."""
     options.output.mkdir(parents=True, exist_ok=True)
     cases = [CASES[name] for name in options.cases]
     with ExitStack() as stack:
@@ -38,7 +38,7 @@ def run(options: argparse.Namespace) -> None:
 
 
 def start(stack: ExitStack, server: Server, directory: Path) -> list[Worker]:
-    """A worker for each subject, and the tables where they read."""
+    """Start a worker for each client and load the sample data."""
     workers = []
     for subject in SUBJECTS.values():
         target = f"file:{directory}/{subject.name}.db" if subject.in_process else server.url

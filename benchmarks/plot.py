@@ -1,4 +1,4 @@
-"""The ratios as a picture, where matplotlib is installed."""
+"""Plot the speed ratios, if matplotlib is installed."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ _COLOURS = {Kind.BARE: "#999999", Kind.PEER: "#d08c4a", Kind.DRIVER: "#3b76af"}
 
 
 def draw(table: Mapping[str, Mapping[str, Ratio]], title: str, file: Path) -> bool:
-    """Panels of bars that begin at 1, on a logarithmic scale: right is faster. False without matplotlib."""
+    """Save a log-scale bar chart with one panel per case. Return False if matplotlib is missing."""
     try:
         from matplotlib.figure import Figure  # type: ignore[import-not-found, unused-ignore]
     except ImportError:

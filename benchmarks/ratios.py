@@ -1,4 +1,4 @@
-"""Ratios of timings that were taken side by side."""
+"""Speed ratios from paired timings."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True)
 class Ratio:
-    """How many times faster; `low` and `high` bound the median with 95 % confidence."""
+    """A median speed ratio with its 95% confidence interval, from `low` to `high`."""
 
     median: float
     low: float
@@ -21,14 +21,14 @@ class Ratio:
 
 
 def times_faster(samples: Sequence[float], reference: Sequence[float]) -> Ratio:
-    """How many times as long the reference took, in the median of all pairs of neighbours."""
+    """Return the median of `reference[i] / samples[i]`, with a confidence interval."""
     quotients = sorted(theirs / ours for ours, theirs in zip(samples, reference, strict=True))
-    # Order statistics: how many of n samples lie below the median is binomial.
+    # The number of samples below the true median follows a binomial distribution.
     reach = 0.98 * math.sqrt(len(quotients))
     low = max(0, math.floor((len(quotients) - 1) / 2 - reach))
     return Ratio(statistics.median(quotients), quotients[low], quotients[-1 - low])
 
 
 def fastest(samples: Mapping[str, Sequence[float]], among: Iterable[str]) -> str:
-    """The name with the least median."""
+    """Return the name in `among` with the lowest median time."""
     return min(among, key=lambda name: statistics.median(samples[name]))

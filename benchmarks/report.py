@@ -1,4 +1,4 @@
-"""What the timings say: tables of ratios, and everything as JSON."""
+"""Format benchmark results as text tables and JSON."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ PEERS = [subject.name for subject in SUBJECTS.values() if subject.kind is Kind.P
 
 @dataclass(frozen=True)
 class Results:
-    """One run. `notes`: what subjects got wrong; `versions`: by subject."""
+    """The results of one run. `notes` lists wrong results; `versions` is keyed by client name."""
 
     server: str
     rounds: int
@@ -77,7 +77,7 @@ class Results:
 
 
 def ratios(samples: Samples, references: Mapping[str, str]) -> dict[str, dict[str, Ratio]]:
-    """For each case, how many times as fast as its reference each subject is."""
+    """Return each client's speedup over the reference client, keyed by case and client name."""
     return {
         case: {name: times_faster(times, timed[references[case]]) for name, times in timed.items()}
         for case, timed in samples.items()
@@ -85,14 +85,14 @@ def ratios(samples: Samples, references: Mapping[str, str]) -> dict[str, dict[st
 
 
 def grid(table: Mapping[str, Mapping[str, Ratio]]) -> Iterator[str]:
-    """Subjects down, cases across."""
+    """Yield a text table with one row per client and one column per case."""
     yield " " * 20 + "".join(f"{case:>14}" for case in table)
     for name in next(iter(table.values())):
         yield f"{name:<20}" + "".join(f"{row[name].median:>14.2f}" for row in table.values())
 
 
 def remarks(samples: Samples) -> Iterator[str]:
-    """What a reader must know of subjects that are not measured as the others are."""
+    """Yield a footnote for each client that was measured under different conditions."""
     measured = next(iter(samples.values()))
     for subject in (SUBJECTS[name] for name in measured):
         if subject.in_process:
@@ -104,10 +104,10 @@ def remarks(samples: Samples) -> Iterator[str]:
 
 
 def plain(table: Mapping[str, Mapping[str, Ratio]]) -> dict[str, dict[str, dict[str, float]]]:
-    """Ratios for JSON."""
+    """Convert the ratios to JSON-serializable dictionaries."""
     return {case: {name: vars(ratio) for name, ratio in row.items()} for case, row in table.items()}
 
 
 def micro(seconds: Iterable[float]) -> list[float]:
-    """Seconds as microseconds."""
+    """Convert seconds to microseconds."""
     return [round(value * 1e6, 3) for value in seconds]

@@ -1,4 +1,4 @@
-"""Subjects in their processes, timed in turn: each round meets the same state of machine and server."""
+"""Time the clients in interleaved rounds, so that machine and server load affect them equally."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from benchmarks.cases import Case
 from benchmarks.environments import python_for
 from benchmarks.subjects import ROOT, SUBJECTS, Subject
 
-# The repository comes last on the path: it has a package of the same name as one of the peers.
+# Put the repository last on sys.path, so that it does not shadow pyrqlite 2.x.
 _BOOT = (
     "import sys; sys.path.append(sys.argv[1]); "
     "from benchmarks.worker import main; main(*sys.argv[2:])"
@@ -21,15 +21,15 @@ _BOOT = (
 _STOP_SECONDS = 10
 
 Samples = dict[str, dict[str, list[float]]]
-"""Seconds for one operation, by case and by worker, a number for each timing; the n-th of all are neighbours."""
+"""Seconds per operation, by case and worker. Samples at the same index come from the same turn."""
 
 
 class WorkerError(Exception):
-    """A worker ended before its time; what it said stands on stderr."""
+    """A worker process exited unexpectedly. See its output on stderr."""
 
 
 class Worker:
-    """A subject's process. `target` is a URL or `file:`."""
+    """A child process that runs one client. `target` is a server URL or a `file:` URI."""
 
     def __init__(self, subject: str, target: str) -> None:
         self.subject: Subject = SUBJECTS[subject]
@@ -41,13 +41,13 @@ class Worker:
         self.version = str(self._answer())
 
     def ask(self, *command: object) -> Any:
-        """The answer to one command."""
+        """Send a command to the worker and return its response."""
         assert self._process.stdin is not None
         print(*command, file=self._process.stdin, flush=True)
         return self._answer()
 
     def operations(self, case: Case) -> int:
-        """How many operations make one timing."""
+        """Return the number of operations per timing for `case`."""
         return self.subject.fewer.get(case.name, case.operations)
 
     def _answer(self) -> Any:
@@ -74,7 +74,7 @@ class Worker:
 
 
 def check(workers: Sequence[Worker], cases: Iterable[Case]) -> Iterator[tuple[Worker, str]]:
-    """What each subject gets wrong, in words; it also warms everything up."""
+    """Run each case once and yield (worker, description) for wrong results. Also a warm-up."""
     for case in cases:
         for worker in workers:
             for note in worker.ask("check", case.name, worker.operations(case)):
@@ -97,12 +97,12 @@ def measure(workers: Sequence[Worker], cases: Sequence[Case], rounds: int) -> Sa
 
 
 def order(workers: Sequence[Worker], turn: int) -> list[Worker]:
-    """Each worker comes first, second, ... equally often, and runs before as often as after each other."""
+    """Return the worker order for a turn, rotating and reversing it to cancel ordering effects."""
     start = turn // 2 % len(workers)
     rotated = [*workers[start:], *workers[:start]]
     return rotated if turn % 2 == 0 else rotated[::-1]
 
 
 def versions(workers: Iterable[Worker]) -> Mapping[str, str]:
-    """The version of each worker's subject."""
+    """Return the client library versions, keyed by worker name."""
     return {worker.name: worker.version for worker in workers}

@@ -1,4 +1,4 @@
-"""Work that must stay cheap as it grows: aggregates of a large table, and long loops in a transaction."""
+"""Compare the driver with bare HTTP on large-table aggregates and long transactions."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ AGGREGATES = (
     "SELECT at FROM newest",
     "SELECT count(*) FROM event",
 )
-TURNS = 10  # of each aggregate in a round
+TURNS = 10  # timings per aggregate per round
 PEOPLE = [(f"person{number}@example.com",) for number in range(3000)]
 WRITES = {
     "INSERT": "INSERT INTO person (mail, visits) VALUES (?, 0)",
@@ -49,7 +49,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def run(options: argparse.Namespace) -> None:
-    """Measure and print. Exits with 1 if the driver gives a wrong result."""
+    """Run the benchmark. Exit with status 1 if the driver returns a wrong result."""
     with (
         tempfile.TemporaryDirectory() as folder,
         best_server(Path(folder, "server")) as server,
@@ -77,7 +77,7 @@ def compare_aggregates(driver: Cursors, bare: BareHTTP, rounds: int) -> None:
 
 
 def compare_loops(connection: pyrqlite.Connection, bare: BareHTTP, rounds: int) -> None:
-    """Print how long a loop of writes takes. Bare HTTP has no transactions, so it sends all in one request."""
+    """Compare a loop of writes in a transaction with the same writes in one bare HTTP request."""
 
     def loop(sql: str) -> None:
         with connection.transaction():

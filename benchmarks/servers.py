@@ -1,4 +1,4 @@
-"""The servers that are asked."""
+"""Start rqlited or the embedded server for a benchmark."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.support.rqlited import NodeOptions, running_cluster
 
 @dataclass(frozen=True)
 class Server:
-    """`name` tells what it is, `real` whether it is rqlited."""
+    """A running server. `name` is its label in reports, and `real` is True for rqlited."""
 
     name: str
     url: str
@@ -25,7 +25,7 @@ class Server:
 def rqlited(
     binary: Path, directory: Path, nodes: int = 1, *, foreign_keys: bool = False
 ) -> Iterator[Server]:
-    """The leader of so many nodes, with rqlited's own Raft time-outs."""
+    """Start a cluster of `nodes` nodes with one-second Raft timeouts, and yield the leader."""
     options = NodeOptions(foreign_keys, raft_timeout="1s")
     with running_cluster(binary, directory, nodes, options) as cluster:
         url = cluster.leader().url
@@ -35,7 +35,7 @@ def rqlited(
 
 @contextmanager
 def embedded(path: Path | str) -> Iterator[Server]:
-    """The embedded server in a thread of this process, which has nothing else to do meanwhile."""
+    """Run the embedded server in a background thread."""
     from rqlite_embedded import EmbeddedServer
 
     with EmbeddedServer(path) as server:
@@ -44,7 +44,7 @@ def embedded(path: Path | str) -> Iterator[Server]:
 
 @contextmanager
 def best_server(directory: Path, want_embedded: bool = False) -> Iterator[Server]:
-    """rqlited where it is found, else the embedded server."""
+    """Start rqlited, or the embedded server if rqlited is missing or `want_embedded` is set."""
     binary = None if want_embedded else find_rqlited()
     with rqlited(binary, directory) if binary else embedded(directory) as server:
         yield server

@@ -1,4 +1,4 @@
-"""The table of subjects: what is measured."""
+"""The client libraries ("subjects") compared by the `peers` benchmark."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ KNOWN_VERSIONS = ("--constraint", str(ROOT / "constraints.txt"))
 
 
 class Kind(enum.Enum):
-    """What a subject is to the comparison."""
+    """A client's role in the comparison."""
 
     BARE = "bare"
     PEER = "peer"
@@ -24,10 +24,13 @@ class Kind(enum.Enum):
 
 @dataclass(frozen=True)
 class Subject:
-    """A client in a process and a virtual environment of its own.
+    """A client library to benchmark.
 
-    `distribution`: whose version is reported. `install`: arguments of pip. `in_process`: it brings its own
-    server, and its target is a `file:`. `fewer`: operations by case, where the usual number takes too long.
+    Attributes:
+        distribution: The package whose version is reported.
+        install: Arguments for `pip install` in the client's virtual environment.
+        in_process: Whether the client uses the embedded server through a `file:` URI.
+        fewer: Reduced operation counts, by case name, for cases that would take too long.
     """
 
     name: str

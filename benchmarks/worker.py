@@ -1,4 +1,4 @@
-"""A subject's own process: it reads commands from stdin, and answers each with a line of JSON."""
+"""The worker process for one client. Reads commands from stdin and writes JSON lines to stdout."""
 
 from __future__ import annotations
 
@@ -17,9 +17,9 @@ from benchmarks.subjects import SUBJECTS
 
 
 def main(subject_name: str, target: str) -> None:
-    """Serve until stdin ends. The first answer is the version of what is measured."""
+    """Report the client library's version, then run commands until stdin is closed."""
     answers = sys.stdout
-    sys.stdout = sys.stderr  # what a library prints is no answer
+    sys.stdout = sys.stderr  # keep library output out of the responses
     subject = SUBJECTS[subject_name]
     session = Session(lambda: subject.connect(target))
 
@@ -44,7 +44,7 @@ def _version(distribution: str) -> str:
 
 
 def load(session: Session) -> int:
-    """Make the tables and fill them; the number of rows."""
+    """Create and populate the tables, and return the row count."""
     for table in data.TABLES:
         session.client.execute(table)
     session.client.executemany(data.FILL, data.stored_rows())
@@ -52,7 +52,7 @@ def load(session: Session) -> int:
 
 
 def run(session: Session, case: Case, count: int) -> float:
-    """Seconds for `count` operations."""
+    """Run `count` operations and return the elapsed seconds."""
     given = case.given(count)
     if case.writes:
         session.client.execute(data.EMPTY)
@@ -63,7 +63,7 @@ def run(session: Session, case: Case, count: int) -> float:
 
 
 def check(session: Session, case: Case, count: int) -> Iterator[str]:
-    """What is wrong with the results of a case, in words."""
+    """Run a case and yield a description of each error in its results."""
     given = case.given(count)
     if case.writes:
         session.client.execute(data.EMPTY)
@@ -73,7 +73,7 @@ def check(session: Session, case: Case, count: int) -> Iterator[str]:
 
 
 def differences(expected: Sequence[data.Row], rows: Sequence[Sequence[Any]]) -> Iterator[str]:
-    """How rows differ from those expected: their number, and for each column values and types."""
+    """Describe how `rows` differs from `expected` in row count, values and types."""
     if len(rows) != len(expected):
         yield f"{len(rows)} rows in place of {len(expected)}"
         return

@@ -1,4 +1,4 @@
-"""Servers for all tests: the embedded one, and a real rqlited where there is one."""
+"""Shared fixtures: test isolation, the embedded server, and rqlited if it is installed."""
 
 from __future__ import annotations
 
@@ -48,8 +48,9 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """End at once where RQLITED_PATH is wrong, rather than skip what it should have tested."""
-    # A run in the background of a shell ignores Ctrl-C, and so would the programs that tests end with it.
+    """Register the test selection plugin. An invalid RQLITED_PATH aborts the run."""
+    # Background shell jobs ignore SIGINT, and child processes inherit that setting. Restore the
+    # handler, because some tests stop their children with SIGINT.
     signal.signal(signal.SIGINT, signal.default_int_handler)
     try:
         config.pluginmanager.register(Selection(find_rqlited()))
@@ -59,7 +60,7 @@ def pytest_configure(config: pytest.Config) -> None:
 
 @pytest.hookimpl(wrapper=True)
 def pytest_collection() -> Generator[None, object, object]:
-    """Keep the garbage collector from visiting all modules and tests again and again."""
+    """Disable garbage collection while pytest collects tests, to speed up startup."""
     gc.disable()
     try:
         return (yield)
@@ -79,7 +80,10 @@ def clean_environment() -> Iterator[None]:
 
 @pytest.fixture(autouse=True)
 def clean_process(request: pytest.FixtureRequest) -> Iterator[FakeClock | None]:
-    """Isolate each test, and stop the driver's clock unless it has to discover the nodes of a cluster."""
+    """Isolate each test and freeze the driver's clock.
+
+    Cluster tests keep the real clock for node discovery, unless they request `fake_clock`.
+    """
     is_real = "fake_clock" not in request.fixturenames and request.node.get_closest_marker(
         "cluster"
     )
@@ -89,14 +93,14 @@ def clean_process(request: pytest.FixtureRequest) -> Iterator[FakeClock | None]:
 
 @pytest.fixture
 def fake_clock(clean_process: FakeClock) -> FakeClock:
-    """The driver's clock, for tests that move it or count requests. No lock is renewed in the background."""
+    """The driver's frozen clock. Lease renewal is paused, so that request counts are stable."""
     clean_process.pause_lease_renewal()
     return clean_process
 
 
 @pytest.fixture(scope="session")
 def rqlited_binary() -> Path:
-    """The rqlited program."""
+    """The path to rqlited. Skips the test if rqlited is not installed."""
     binary = find_rqlited()
     if binary is None:
         pytest.skip(NOT_FOUND)
@@ -107,14 +111,14 @@ def rqlited_binary() -> Path:
 def rqlited_node(
     rqlited_binary: Path, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[RqlitedNode]:
-    """A single node that all tests of a worker share: leave it running, and use `fresh`."""
+    """A node shared by all tests in this process. Reset it with `fresh`, and never stop it."""
     with running_node(rqlited_binary, tmp_path_factory.mktemp("rqlited")) as node:
         yield node
 
 
 @pytest.fixture
 def rqlited_factory(rqlited_binary: Path, tmp_path: Path) -> Iterator[NodeFactory]:
-    """Starts single nodes that this test alone uses, and may hurt."""
+    """A factory for private nodes, which the test may kill or suspend."""
     with ExitStack() as stack:
         started = 0
 
@@ -131,14 +135,14 @@ def rqlited_factory(rqlited_binary: Path, tmp_path: Path) -> Iterator[NodeFactor
 def rqlited_cluster(
     rqlited_binary: Path, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[RqlitedCluster]:
-    """Three nodes that all tests of a worker share: hurt none of them."""
+    """A three-node cluster shared by all tests in this process. Do not inject faults into it."""
     with running_cluster(rqlited_binary, tmp_path_factory.mktemp("cluster")) as cluster:
         yield cluster
 
 
 @pytest.fixture
 def cluster_factory(rqlited_binary: Path, tmp_path: Path) -> Iterator[ClusterFactory]:
-    """Starts clusters that this test alone uses, and may hurt."""
+    """A factory for private clusters, whose nodes the test may kill or suspend."""
     with ExitStack() as stack:
         started = 0
 
@@ -159,7 +163,7 @@ def cluster_factory(rqlited_binary: Path, tmp_path: Path) -> Iterator[ClusterFac
 
 @pytest.fixture(scope="session")
 def embedded_server() -> Iterator[Server]:
-    """An embedded server that all tests of a worker share: use `fresh`."""
+    """An embedded server shared by all tests in this process. Reset it with `fresh`."""
     from rqlite_embedded import EmbeddedServer
 
     with EmbeddedServer(None) as server:
@@ -168,14 +172,14 @@ def embedded_server() -> Iterator[Server]:
 
 @pytest.fixture(params=[SYNC, ASYNCIO], ids=lambda io_mode: io_mode.name)
 def io_mode(request: pytest.FixtureRequest) -> IOMode:
-    """The blocking driver, then the one of asyncio."""
+    """Run the test with both the sync and the asyncio API."""
     chosen: IOMode = request.param
     return chosen
 
 
 @pytest.fixture(params=["embedded", pytest.param("rqlited", marks=pytest.mark.rqlited)])
 def server(request: pytest.FixtureRequest) -> RunningServer:
-    """Each kind of server in turn, with an empty database."""
+    """A shared server with an empty database, parametrized over embedded and rqlited."""
     fixture = {"embedded": "embedded_server", "rqlited": "rqlited_node"}[request.param]
     running: Server = request.getfixturevalue(fixture)
     fresh(running.url)
@@ -184,7 +188,7 @@ def server(request: pytest.FixtureRequest) -> RunningServer:
 
 @pytest.fixture(params=["embedded", pytest.param("rqlited", marks=pytest.mark.rqlited)])
 def fk_server(request: pytest.FixtureRequest) -> Iterator[str]:
-    """The URL of a new server with -fk, of each kind in turn."""
+    """The URL of a new server that enforces foreign keys, parametrized like `server`."""
     from rqlite_embedded import EmbeddedServer, Options
 
     if request.param == "rqlited":
@@ -196,5 +200,5 @@ def fk_server(request: pytest.FixtureRequest) -> Iterator[str]:
 
 @pytest.fixture
 def without_sandbox(monkeypatch: pytest.MonkeyPatch) -> None:
-    """For tests of dry runs: the server has to run every statement, however simple it is."""
+    """Disable the local sandbox, so that even simple statements need a dry run on the server."""
     monkeypatch.setattr("pyrqlite._plan.plan.Plan.sandbox", property(lambda _: "a test says so"))

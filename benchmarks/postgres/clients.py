@@ -1,4 +1,4 @@
-"""The clients of both systems, for threads and for tasks."""
+"""Blocking and asyncio clients for rqlite and PostgreSQL."""
 
 from __future__ import annotations
 
@@ -24,10 +24,10 @@ _CONFLICTS = (
 
 
 class Transactions(Cursors):
-    """A client that can commit."""
+    """A blocking client that runs transactions or single statements."""
 
     def commit(self, workload: Workload, number: int) -> int:
-        """Run one transaction until it is committed, and return the number of its conflicts."""
+        """Retry a transaction until it commits, and return the number of conflicts."""
         seed, conflicts = random(), 0
         while True:
             try:
@@ -53,7 +53,7 @@ class Transactions(Cursors):
 
 
 class Psycopg(Transactions):
-    """It takes the SQL that was written for SQLite."""
+    """A psycopg client that translates the workloads' SQLite syntax for PostgreSQL."""
 
     def query(self, sql: str, parameters: Sequence[Value] = ()) -> list[Any]:
         return super().query(_translate(sql), parameters)
@@ -74,7 +74,7 @@ def _translate(sql: str) -> str:
 
 
 def connect(url: str, *, autocommit: bool) -> Transactions:
-    """Return a client of the system at this URL. Its transactions are SERIALIZABLE."""
+    """Connect to rqlite or PostgreSQL, depending on the URL. Transactions are SERIALIZABLE."""
     if url.startswith("postgresql:"):
         connection = psycopg.connect(url, autocommit=autocommit)
         connection.isolation_level = psycopg.IsolationLevel.SERIALIZABLE
@@ -85,7 +85,7 @@ def connect(url: str, *, autocommit: bool) -> Transactions:
 
 
 class AsyncClient:
-    """The connection of one task, in autocommit mode."""
+    """An asyncio connection in autocommit mode, used by a single task."""
 
     def __init__(self, connection: Any) -> None:
         self._connection = connection
@@ -93,7 +93,7 @@ class AsyncClient:
 
     @classmethod
     async def connect(cls, url: str) -> AsyncClient:
-        """Return a client of the system at this URL."""
+        """Connect to rqlite or PostgreSQL, depending on the URL."""
         if url.startswith("postgresql:"):
             return cls(await psycopg.AsyncConnection.connect(url, autocommit=True))
         return cls(await aio.connect(url, autocommit=True))

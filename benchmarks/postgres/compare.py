@@ -1,4 +1,4 @@
-"""Three rqlited nodes against PostgreSQL with two standbys, or against an older driver."""
+"""Compare a three-node rqlite cluster with replicated PostgreSQL, or with an older driver."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def run(options: argparse.Namespace) -> None:
-    """Measure and print. Exits with 1 if a system gives a wrong result."""
+    """Run the benchmark. Exit with status 1 if either system produces a wrong result."""
     if options.before and not (options.before / "pyrqlite").is_dir():
         sys.exit(f"{options.before} is not a checkout of pyrqlite")
     with ExitStack() as stack:
@@ -71,7 +71,7 @@ def _start_rqlite(stack: ExitStack) -> Server:
 
 
 def _start_postgres(stack: ExitStack) -> tuple[str, str]:
-    """Return its name with the version, and its URL."""
+    """Start PostgreSQL and return a label such as "PostgreSQL 15.18" and the primary's URL."""
     if (programs := find_programs()) is None:
         sys.exit("this needs PostgreSQL: put `postgres` on PATH")
     url = stack.enter_context(postgres(programs))
@@ -81,7 +81,10 @@ def _start_postgres(stack: ExitStack) -> tuple[str, str]:
 
 
 def _compare(systems: Mapping[str, System], name: str, options: argparse.Namespace) -> str:
-    """Print a row of the table, in Markdown. Return its bounds and conflicts."""
+    """Measure a workload and print its Markdown table row.
+
+    Return a line of text with the confidence interval and conflict rates.
+    """
     samples: dict[str, list[Sample]] = {each: [] for each in systems}
     for system in systems.values():
         system.begin(name, options.seconds)
@@ -95,7 +98,7 @@ def _compare(systems: Mapping[str, System], name: str, options: argparse.Namespa
     if ratio.median < 1:
         ratio, winner = times_faster(*seconds[::-1]), loser
     row, (ours, theirs) = ROWS[name], map(_median, samples.values())
-    # Each of several clients waits for the others too.
+    # Latency is the time per operation multiplied by the batch size or the number of clients.
     count = row.case.operations if row.case else row.clients
     rates = [
         f"{_rounded(1000 * count * each.seconds)} ms ({_rounded(1 / each.seconds)} {row.unit}/s)"
@@ -126,7 +129,7 @@ def _median(samples: Sequence[Sample]) -> Sample:
 
 
 def _rounded(number: float) -> str:
-    """Return a number with two digits: the third is noise."""
+    """Format a number with two significant digits. Further digits would be noise."""
     return f"{float(f'{number:.2g}'):,.10g}"
 
 

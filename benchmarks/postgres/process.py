@@ -1,6 +1,7 @@
-"""Run a `System` in a process of its own, with the driver of any checkout.
+"""Run a `System` in a child process, using the driver from a given checkout.
 
-That process imports this module before it knows the checkout. So no import at the top may load the driver.
+The child imports this module before it knows which checkout to use, so module-level imports must
+not load pyrqlite.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from typing import Any
 
 
 def import_driver(tree: Path) -> None:
-    """Import the driver of a checkout into a new process."""
+    """Import pyrqlite from the checkout at `tree`. Call this first in a new process."""
     sys.path.insert(0, str(tree))
     import pyrqlite
 
@@ -31,7 +32,7 @@ def _make_system(url: str, tree: Path) -> object:
 
 
 class _Manager(BaseManager):
-    """The process."""
+    """Hosts a `System` in a child process."""
 
 
 _Manager.register("System", _make_system)

@@ -1,4 +1,7 @@
-"""A queue of jobs, and workers that are processes: threads of one process would share their requests."""
+"""A job queue workload.
+
+Workers are processes, because the driver would merge requests from threads in the same process.
+"""
 
 from __future__ import annotations
 
@@ -16,22 +19,22 @@ import pyrqlite
 from benchmarks.clients import Client
 from benchmarks.postgres.process import import_driver
 
-# Takes one job with a connection in autocommit mode. Returns whether there was one.
+# Claims one job on an autocommit connection. Returns False if no job is available.
 Claim = Callable[[Any], bool]
 
-BACKLOG = 5000  # jobs that wait at the start of a round
+BACKLOG = 5000  # pending jobs at the start of each round
 _NEXT = "SELECT id FROM job WHERE claims = 0 ORDER BY id LIMIT 1"
 _TAKE = "UPDATE job SET claims = claims + 1 WHERE id ="
 
 
 def returning(connection: Any) -> bool:
-    """Claim a job in one statement. Without the lock, PostgreSQL would give it to several workers."""
+    """Claim a job in one statement. PostgreSQL needs a row lock to prevent duplicate claims."""
     lock = " FOR UPDATE SKIP LOCKED" if isinstance(connection, psycopg.Connection) else ""
     return bool(connection.execute(f"{_TAKE} ({_NEXT}{lock}) RETURNING id, body").fetchall())
 
 
 def skip_locked(connection: Any, seconds: float = 0) -> bool:
-    """Lock a job, hold it for so many seconds, and mark it as done, in one transaction."""
+    """Lock a job, sleep for `seconds` and mark the job as done, in one transaction."""
     placeholder = "%s" if isinstance(connection, psycopg.Connection) else "?"
     with connection.transaction():
         keys = connection.execute(f"{_NEXT} FOR UPDATE SKIP LOCKED").fetchall()
@@ -42,7 +45,7 @@ def skip_locked(connection: Any, seconds: float = 0) -> bool:
 
 
 class Queue:
-    """The table of jobs, and its workers. `serial` is the type of a key that the server makes."""
+    """The job table and its workers. `serial` is the SQL type for an auto-generated key."""
 
     def __init__(self, url: str, client: Client, serial: str) -> None:
         self._url, self._client = url, client
@@ -52,12 +55,12 @@ class Queue:
         client.execute("CREATE INDEX waiting ON job (claims, id)")
 
     def add_worker(self) -> None:
-        """Start a process with the same driver as this one."""
+        """Add a worker process that uses the same driver checkout as this process."""
         tree = Path(pyrqlite.__file__).parents[1]
         self._workers.append(ProcessPoolExecutor(1, get_context("spawn"), import_driver, (tree,)))
 
     def stop_workers(self) -> None:
-        """Close the connections of the workers, and end their processes."""
+        """Disconnect the workers and stop their processes."""
         while self._workers:
             with self._workers.pop() as worker:
                 worker.submit(_disconnect, self._url).result()
@@ -68,24 +71,24 @@ class Queue:
         self._client.executemany("INSERT INTO job (claims, body) VALUES (?, ?)", jobs)
         self._added += len(jobs)
         if self._url.startswith("postgresql:"):
-            self._client.execute("VACUUM ANALYZE job")  # autovacuum comes only once a minute
+            self._client.execute("VACUUM ANALYZE job")  # autovacuum runs only once a minute
 
     def work(self, claim: Claim, seconds: float) -> list[tuple[int, int]]:
-        """Let all workers claim jobs for so long. Return the numbers of jobs and of conflicts of each."""
+        """Run all workers for `seconds` and return (jobs claimed, conflicts) for each worker."""
         futures = [each.submit(_work, self._url, claim, seconds) for each in self._workers]
         shares = [future.result() for future in futures]
         self._claimed += sum(jobs for jobs, _ in shares)
         return shares
 
     def is_consistent(self) -> bool:
-        """Return whether each claim has got a job of its own."""
+        """Return whether every claim was recorded and no job was claimed twice."""
         sql = "SELECT count(*), coalesce(sum(claims), 0) FROM job WHERE claims > 0"
         return self._client.query(sql) == [(self._claimed, self._claimed)]
 
 
 @cache
 def _connection(url: str) -> Any:
-    """Each system has its default isolation level: at SERIALIZABLE, the claims of PostgreSQL conflict."""
+    """Connect at the default isolation level. At SERIALIZABLE, PostgreSQL's claims conflict."""
     if url.startswith("postgresql:"):
         return psycopg.connect(url, autocommit=True)
     return pyrqlite.connect(url, autocommit=True)

@@ -1,4 +1,4 @@
-"""The rows of the table: what the clients do, and how many there are."""
+"""The workload and client count for each row in the PostgreSQL comparison table."""
 
 from __future__ import annotations
 
@@ -11,16 +11,16 @@ from benchmarks.postgres.workloads import Single, Workload, insert, order_entry,
 
 
 class TableRow(NamedTuple):
-    """One of its last four fields is set. Each client has its own connection."""
+    """A workload to compare. Exactly one of `transaction`, `single`, `case` and `claim` is set."""
 
     title: str
-    unit: str  # what is counted
+    unit: str  # throughput unit, such as "commits"
     clients: int = 1
     has_tasks: bool = False  # the clients are tasks of one event loop, not threads
     transaction: Workload | None = None
     single: Single | None = None  # a statement in autocommit mode
-    case: Case | None = None  # one call for many rows
-    claim: Claim | None = None  # of a job; only these clients are processes
+    case: Case | None = None  # a bulk read or write
+    claim: Claim | None = None  # a job queue workload, run in separate processes
 
 
 ROWS = {

@@ -1,4 +1,4 @@
-"""PostgreSQL on this machine: a primary, and two standbys of which one must confirm a commit."""
+"""Run a local PostgreSQL primary with two standbys, one of which must acknowledge each commit."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ _HAS_QUORUM = f"SELECT count(*) = {_STANDBYS} FROM pg_stat_replication WHERE syn
 
 
 def find_programs() -> Path | None:
-    """Return the folder of PostgreSQL's programs. Debian does not put them on the PATH."""
+    """Find the directory with PostgreSQL's executables, which Debian does not put on the PATH."""
     if found := shutil.which("postgres"):
         return Path(found).resolve().parent
     return max(

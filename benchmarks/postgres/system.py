@@ -19,15 +19,19 @@ from tests.support.plain_http import send_once
 
 
 class Sample(NamedTuple):
-    """What one transaction, statement or row has cost."""
+    """The average cost per operation (transaction, statement or row) in one round."""
 
     seconds: float
     conflicts: float
-    entries: float  # of the Raft log
+    entries: float  # Raft log entries
 
 
 class System:
-    """It has a process of its own. Only the clients of one row are connected: PostgreSQL allows 100."""
+    """A database under test and its clients. Each instance runs in a separate process.
+
+    Only the current workload's clients are connected, to stay within PostgreSQL's default limit of
+    100 connections.
+    """
 
     def __init__(self, url: str) -> None:
         self._url, self._is_postgres = url, url.startswith("postgresql:")
@@ -42,7 +46,7 @@ class System:
         self._queue = Queue(url, self._session.client, serial)
 
     def begin(self, name: str, seconds: float) -> None:
-        """Connect the clients of a row, and warm them up. Raises AssertionError if they get wrong rows."""
+        """Connect and warm up a workload's clients. Raises AssertionError on wrong results."""
         row = ROWS[name]
         if row.case:
             if wrong := [*worker.check(self._session, row.case, row.case.operations)]:
@@ -58,7 +62,7 @@ class System:
         self.measure(name, seconds)
 
     def end(self) -> None:
-        """Close the connections of the row."""
+        """Close the current workload's connections."""
         self._queue.stop_workers()
         while self._clients:
             self._clients.pop().close()
@@ -66,7 +70,7 @@ class System:
             self._loop.run(self._async_clients.pop().close())
 
     def measure(self, name: str, seconds: float) -> Sample:
-        """Run one round of a row. Each client ends with the first operation after so many seconds."""
+        """Run a workload for one round. Clients stop starting new operations after `seconds`."""
         row = ROWS[name]
         if row.case:
             count = row.case.operations
@@ -88,7 +92,7 @@ class System:
         return Sample(took / count, conflicts / count, (self._last_entry() - first_entry) / count)
 
     def _run_thread(self, row: TableRow, end: float, number: int) -> tuple[int, int]:
-        """Return the numbers of operations and of conflicts."""
+        """Run one client until the time `end` and return (operations, conflicts)."""
         client, dice, count, conflicts = self._clients[number], Random(), 0, 0
         while not count or perf_counter() < end:
             if row.transaction:

@@ -8,9 +8,9 @@ from random import Random
 from benchmarks.clients import Client
 from benchmarks.data import Row
 
-# Runs the statements of one transaction, for the client with this number.
+# Runs one transaction's statements. The last argument is the client number.
 Workload = Callable[[Client, Random, int], None]
-# Returns a statement and its values, for the client with this number.
+# Returns a statement and its parameters. The last argument is the client number.
 Single = Callable[[Random, int], tuple[str, Row]]
 
 BRANCHES, ACCOUNTS, SHOPS, PRODUCTS, LINES = 8, 20_000, 8, 500, 10
@@ -39,7 +39,7 @@ _EQUAL = [
 
 
 def load(client: Client, serial: str) -> None:
-    """Make the tables and fill them. `serial` is the type of a key that the server makes."""
+    """Create and populate the tables. `serial` is the SQL type for an auto-generated key."""
     for table in _TABLES.format(serial=serial).strip().splitlines():
         client.execute(f"CREATE TABLE {table}")
     for table, count, cells in [
@@ -57,14 +57,14 @@ def load(client: Client, serial: str) -> None:
 
 
 def is_consistent(client: Client, inserts: int) -> bool:
-    """Return whether the sums agree, and each `insert` is there once. After a lost update they do not."""
+    """Check the totals for lost updates, and the `event` table for exactly `inserts` rows."""
     return client.query("SELECT count(*) FROM event") == [(inserts,)] and all(
         len({client.query(f"SELECT {each}")[0][0] or 0 for each in group}) == 1 for group in _EQUAL
     )
 
 
 def insert(dice: Random, number: int) -> tuple[str, Row]:
-    """Return an INSERT of one row, whose key the server makes."""
+    """Return a single-row INSERT with an auto-generated key."""
     return "INSERT INTO event (client, body) VALUES (?, ?)", (number, "something has happened")
 
 
@@ -74,7 +74,7 @@ def point_read(dice: Random, number: int) -> tuple[str, Row]:
 
 
 def tpcb(client: Client, dice: Random, number: int) -> None:
-    """The five steps of TPC-B. Clients meet at the branches."""
+    """Run the five TPC-B statements. Concurrent clients contend for the `branch` rows."""
     account, teller, branch = map(dice.randrange, (ACCOUNTS, BRANCHES * 10, BRANCHES))
     delta = dice.randint(-5000, 5000)
     client.execute("UPDATE account SET balance = balance + ? WHERE id = ?", (delta, account))
@@ -88,7 +88,7 @@ def tpcb(client: Client, dice: Random, number: int) -> None:
 
 
 def order_entry(client: Client, dice: Random, shop: int) -> None:
-    """43 statements on composite keys. Each client has its own shop, so no two write the same row."""
+    """Enter an order in 43 statements. Each client has its own shop, so writes never overlap."""
     till = dice.randrange(10)
     [(bill,)] = client.query("SELECT next_bill FROM till WHERE shop = ? AND id = ?", (shop, till))
     client.execute(

@@ -1,1 +1,1 @@
-"""What a replica saves, and what its log costs."""
+"""Benchmarks for the local replica and the change log it requires."""

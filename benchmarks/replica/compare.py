@@ -1,4 +1,4 @@
-"""A Django page near and far, transactions, reads and writes, with a replica and without."""
+"""Compare Django requests, transactions and reads with and without a local replica."""
 
 from __future__ import annotations
 
@@ -38,14 +38,14 @@ Work = Callable[[], object]
 
 
 def round_trips(work: Work) -> int:
-    """Return for how many requests the work waits: its own, and those of polls that it has asked for."""
+    """Run `work` and count the requests it waits for, including replica polls that it triggers."""
     calls: list[Call] = []
     awaited: dict[object, Future[bool]] = {}
     polls = 0
     ask = ReplicaFreshness.ask
 
     def record_wait(replica: ReplicaFreshness, *arguments: Any) -> Future[bool]:
-        with replica._lock:  # the follower begins its round after this
+        with replica._lock:  # record the future before the poll can start
             awaited[replica] = ask(replica, *arguments)
             return awaited[replica]
 
@@ -69,14 +69,14 @@ def round_trips(work: Work) -> int:
 
 
 def seconds_of(work: Work) -> float:
-    """Return how long the work takes."""
+    """Run `work` and return the elapsed seconds."""
     began = time.perf_counter()
     work()
     return time.perf_counter() - began
 
 
 def in_turn(rounds: int, ours: Work, theirs: Work) -> Ratio:
-    """Return how many times as fast `ours` is. Both take turns."""
+    """Time the two functions alternately and return the speedup of `ours` over `theirs`."""
     seconds: dict[Work, list[float]] = {ours: [], theirs: []}
     for number in range(rounds + 1):
         for work in (ours, theirs) if number % 2 else (theirs, ours):
@@ -85,7 +85,7 @@ def in_turn(rounds: int, ours: Work, theirs: Work) -> Ratio:
 
 
 def wait_for_replica(read: Work) -> None:
-    """Return when the replica answers."""
+    """Wait until the replica serves `read` without a round trip."""
     for _ in range(300):
         if not round_trips(read):
             return
@@ -94,7 +94,7 @@ def wait_for_replica(read: Work) -> None:
 
 
 def as_request(view: Callable[[str], object], alias: str) -> object:
-    """Call a view between the signals of a request, so that it is a unit of work."""
+    """Call a view between Django's request signals, so that it runs in a consistency scope."""
     request_started.send(None)
     try:
         return view(alias)
@@ -105,11 +105,14 @@ def as_request(view: Callable[[str], object], alias: str) -> object:
 def django_pages(
     urls: Mapping[str, str], folder: Path, rounds: int
 ) -> dict[tuple[str, str], tuple[float, int]]:
-    """Print the times and round trips of the shop, and return those of its page."""
+    """Print timings for the shop's views.
+
+    Return the page view's (seconds, round trips), keyed by (leader location, replica mode).
+    """
     databases: dict[tuple[str, str], dict[str, Any]] = {}
     for place, url in urls.items():
         for way in (NO_REPLICA, REPLICA, FRESHNESS):
-            # Discovery would find the way around the proxy.
+            # Node discovery would bypass the proxy.
             options: dict[str, Any] = {"discovery": False}
             if way != NO_REPLICA:
                 options["replica"] = str(folder / f"shop-{len(databases)}.db")
@@ -144,7 +147,7 @@ def django_pages(
 
 
 def fill(connection: Any, table: str) -> None:
-    """Make a table with a row for each key."""
+    """Create a table with one row for each key in `KEYS`."""
     connection.execute(f"CREATE TABLE {table} (id INTEGER PRIMARY KEY, name TEXT, price REAL)")
     rows = ", ".join(f"({key}, 'item {key}', {key / 4})" for key in KEYS)
     connection.execute(f"INSERT INTO {table} VALUES {rows}")
@@ -158,7 +161,7 @@ def read_all(connection: Any, placeholder: str) -> None:
 
 
 def point_reads(url: str, file: Path, rounds: int) -> None:
-    """Print how fast the replica reads a row, against psycopg on PostgreSQL."""
+    """Compare point reads from the replica with psycopg on PostgreSQL."""
     import psycopg
 
     from benchmarks.postgres.server import find_programs, postgres
@@ -180,9 +183,9 @@ def point_reads(url: str, file: Path, rounds: int) -> None:
 
 
 def order_entry(url: str, plain_url: str, file: Path, rounds: int) -> None:
-    """Print the round trips of a transaction of 43 statements, and how fast it is with a replica.
+    """Compare order entry's speed and round trips with and without a replica.
 
-    The node at `plain_url` has no log.
+    `plain_url` is the baseline node, which has no change log.
     """
     from benchmarks.postgres.clients import connect
 
@@ -211,13 +214,13 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def run(options: argparse.Namespace) -> None:
-    """Measure and print."""
+    """Run the benchmark and print the results."""
     binary = find_rqlited()
     if binary is None:
         sys.exit("this needs rqlited: put it on PATH, or set RQLITED_PATH")
     change_log.run(argparse.Namespace(rounds=4 * options.rounds))
     with ExitStack() as stack:
-        # The thread of a replica outlives its connections, and may make its lock file anew meanwhile.
+        # A replica's thread outlives its connections and may recreate its lock file during cleanup.
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(ignore_cleanup_errors=True)))
         url = stack.enter_context(rqlited(binary, folder / "node", foreign_keys=True)).url
         point_reads(url, folder / "items.db", 10 * options.rounds)

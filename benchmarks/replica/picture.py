@@ -1,4 +1,4 @@
-"""The picture of the README: the time of a page, as bars."""
+"""Draw the bar chart of Django page times in docs/replica.svg."""
 
 from __future__ import annotations
 
@@ -6,13 +6,13 @@ from collections.abc import Mapping
 from pathlib import Path
 
 NO_REPLICA, REPLICA, FRESHNESS = "no replica", "replica", "replica with freshness"
-# They can be read on white and on black.
+# These colors are legible on both light and dark backgrounds.
 _GRAY, _BLUE = "#808080", "#2f81f7"
 _LEFT, _MAX_WIDTH, _ROW = 290, 270, 28
 
 
 def draw(pages: Mapping[tuple[str, str], tuple[float, int]], file: Path) -> None:
-    """Write an SVG file. `pages` has the seconds and round trips, by the place and the way to read."""
+    """Write an SVG file. `pages` maps (leader location, replica mode) to (seconds, round trips)."""
     maximum = max(seconds for seconds, _ in pages.values())
     parts = ['<text x="0" y="16" font-weight="bold">A Django page of 20 queries</text>']
     y = 8

@@ -1,4 +1,4 @@
-"""A server that is far away: a proxy that delays all bytes."""
+"""A TCP proxy that simulates network latency."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from urllib.parse import urlsplit
 
 @contextmanager
 def far_away(url: str, seconds: float) -> Iterator[str]:
-    """Yield another URL of a server, by which a round trip takes so many seconds more."""
+    """Yield the URL of a proxy to `url` that adds `seconds` to each round trip."""
     address = urlsplit(url)
 
     def accept(listener: socket.socket) -> None:

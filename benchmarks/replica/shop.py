@@ -1,4 +1,7 @@
-"""A small shop in Django. Import it after `django.setup()`. Each function takes the alias of a database."""
+"""A small Django shop.
+
+Import this module after `django.setup()`. Each function takes a database alias.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +35,7 @@ Line = _model(
 
 
 def create(alias: str) -> None:
-    """Make the tables, and fill them."""
+    """Create and populate the tables."""
     with connections[alias].schema_editor() as editor:
         for model in (User, Product, Order, Line):
             editor.create_model(model)
@@ -44,7 +47,7 @@ def create(alias: str) -> None:
 
 
 def page(alias: str) -> list[Any]:
-    """Return the results of 20 queries: by keys, with joins, a search, sums and counts."""
+    """Run a page's 20 queries (key lookups, joins, a search, aggregates) and return the results."""
     users, products, orders, lines = (
         model.objects.using(alias) for model in (User, Product, Order, Line)
     )
@@ -65,7 +68,7 @@ def page(alias: str) -> list[Any]:
 
 
 def checkout(alias: str) -> None:
-    """Store an order of three lines in one transaction."""
+    """Create an order with three line items in one transaction."""
     products = Product.objects.using(alias)
     with transaction.atomic(using=alias):
         user, product = User.objects.using(alias).get(pk=1), products.get(pk=3)

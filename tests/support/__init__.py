@@ -1,1 +1,1 @@
-"""Helpers that the tests of several folders share: servers, clocks and clients."""
+"""Shared test helpers: servers, clocks and clients."""

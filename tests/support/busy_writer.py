@@ -1,4 +1,4 @@
-"""Another client that inserts a row before each request of the test."""
+"""A competing client that inserts a row before each request that the test sends."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ _ENDS = {lock_tickets.release([0])[0], lock_tickets.forget(())[0]}
 
 @dataclass
 class Traffic:
-    """The number of the writer's rows, and the statements that the test has sent."""
+    """The competing writer's insert count, and the test's database locks and sent statements."""
 
     inserts: int = 0
     locks: int = 0
@@ -39,11 +39,15 @@ class Traffic:
 def busy_writer(
     monkeypatch: pytest.MonkeyPatch, url: str, insert: str, autocommit: bool
 ) -> Iterator[Traffic]:
-    """Run `insert`, with a new text as its parameter, before each request of this thread, unless it has to wait."""
+    """Run `insert` from another client before each request that the current thread sends.
+
+    `insert` takes one parameter, a unique string. It is skipped while the test holds the database
+    lock.
+    """
     traffic, own = Traffic(), threading.current_thread()
 
     def write() -> None:
-        # Under another name of the host it shares no schema with the test, like another process.
+        # A different host name gives the writer its own schema cache, as in a separate process.
         other = url.replace("127.0.0.1", "localhost")
         with closing(pyrqlite.connect(other, autocommit=autocommit)) as connection:
             for is_last in (False, True):
@@ -51,7 +55,7 @@ def busy_writer(
                     connection.execute(insert, [f"row {traffic.inserts}"])
                     connection.commit()
                     break
-                except pyrqlite.SerializationError:  # its schema was old
+                except pyrqlite.SerializationError:  # the cached schema was stale
                     assert not is_last
         traffic.inserts += 1
 
@@ -65,7 +69,8 @@ def busy_writer(
             if _TAKE in texts and '["*"]' in wire_statements[texts.index(_TAKE)]:
                 traffic.locks, traffic.is_locked = traffic.locks + (not traffic.is_locked), True
             traffic.is_locked |= _REQUEUE in texts
-            # With foreign keys off, a statement is a part of a longer text.
+            # Match substrings: with foreign keys off, statements are embedded in longer SQL
+            # strings.
             ends = any(end in text for end in _ENDS for text in texts)
             traffic.is_locked &= _REQUEUE in texts or _TAKE in texts or not ends
         return send_request(cluster, request)

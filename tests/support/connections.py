@@ -1,4 +1,4 @@
-"""The driver's own transport and a user's session in turn, and connections that are closed at the end."""
+"""Fixtures for connections, HTTP transports and TLS certificates."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ class Connect(Protocol):
 
 @pytest.fixture
 def connect() -> Iterator[Connect]:
-    """Opens connections that apply each statement at once."""
+    """A factory for connections that default to autocommit and are closed after the test."""
     with ExitStack() as stack:
 
         def open_one(
@@ -42,7 +42,7 @@ def connect() -> Iterator[Connect]:
 
 @pytest.fixture(params=["urllib3", "requests"])
 def transport(request: pytest.FixtureRequest) -> Iterator[dict[str, Any]]:
-    """The options that choose it."""
+    """Connection options for the built-in transport, then for a `requests.Session`."""
     if request.param == "urllib3":
         yield {}
     else:
@@ -52,7 +52,7 @@ def transport(request: pytest.FixtureRequest) -> Iterator[dict[str, Any]]:
 
 @dataclass(frozen=True)
 class Files:
-    """PEM files."""
+    """Paths to PEM files for TLS tests. `untrusted` is a certificate signed by `other_ca`."""
 
     ca: str
     other_ca: str

@@ -1,4 +1,4 @@
-"""Compile extensions of SQLite for a server under test."""
+"""Compile SQLite extensions for a test server."""
 
 from __future__ import annotations
 
@@ -10,7 +10,10 @@ import pytest
 
 
 def build_extension(code: str, folder: Path) -> Path:
-    """Compile C code into an empty folder, and return that. Without the tools, skip the test."""
+    """Compile `code` into the empty directory `folder`, and return `folder`.
+
+    Skips the test if there is no C compiler or the SQLite headers are missing.
+    """
     source = folder.with_suffix(".c")
     source.write_text(code)
     compiler = shutil.which("cc")

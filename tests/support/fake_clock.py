@@ -1,4 +1,4 @@
-"""A clock for the driver that the load of the machine cannot move."""
+"""A manually advanced driver clock that makes tests independent of machine load."""
 
 from __future__ import annotations
 
@@ -16,30 +16,31 @@ from pyrqlite._transaction.validation import commit
 
 _real_wait = _monotonic.wait
 _MAX_UNCHECKED_SECONDS = commit._MAX_UNCHECKED_SECONDS
-# All clocks begin here, so what a fixture of a wider scope has cached is never old when a test begins.
+# Every clock starts at the same time, so that data cached by wider-scoped fixtures has not expired
+# when a test begins.
 _START = time.monotonic()
 
 
 class FakeClock:
-    """It stands still, so each transaction is young, and no cache expires."""
+    """A frozen clock. Transactions do not age and caches do not expire until it is advanced."""
 
     def __init__(self, patch: pytest.MonkeyPatch) -> None:
         self._time, self._patch = _START, patch
 
     def advance(self, seconds: float) -> None:
-        """Let time pass."""
+        """Move the clock forward."""
         self._time += seconds
 
     def be_slow(self) -> None:
-        """Make each transaction old at its commit, as if the program thought between any two statements."""
+        """Treat every transaction as old enough to need revalidation at commit."""
         self._patch.setattr(commit, "_MAX_UNCHECKED_SECONDS", -math.inf)
 
     def be_fast(self) -> None:
-        """Let a transaction be young again until the clock is advanced."""
+        """Undo `be_slow`."""
         self._patch.setattr(commit, "_MAX_UNCHECKED_SECONDS", _MAX_UNCHECKED_SECONDS)
 
     def pause_lease_renewal(self) -> None:
-        """Keep the thread that renews locks from sending requests while this clock is installed."""
+        """Stop the lease renewal thread from sending requests while this clock is installed."""
         self._patch.setattr(_monotonic, "wait", self._wait)
 
     def now(self) -> float:
@@ -53,10 +54,11 @@ class FakeClock:
 
 @contextmanager
 def installed_clock() -> Iterator[FakeClock]:
-    """Give the driver a FakeClock."""
+    """Replace the driver's clock with a `FakeClock` for the duration of the block."""
     with pytest.MonkeyPatch.context() as patch:
         clock = FakeClock(patch)
         patch.setattr(_monotonic, "now", clock.now)
-        # This age is that of a request, whose times also put it in order with others.
+        # Request timestamps use the real clock, because they also order requests. Disable the age
+        # limit that depends on them.
         patch.setattr(read_your_writes, "_RESTART_SECONDS", math.inf)
         yield clock

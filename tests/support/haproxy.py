@@ -1,4 +1,4 @@
-"""A real HAProxy with the configuration of the guide on load balancers."""
+"""Run HAProxy with the configuration from the load balancer guide."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ needs_haproxy = pytest.mark.skipif(HAPROXY is None, reason="haproxy is not insta
 
 
 def configuration(address: str, nodes: Sequence[str], ca: Path | None = None) -> str:
-    """Return the guide's file for other addresses (host:port); with its changes for TLS if there is a `ca`."""
+    """Adapt the guide's configuration to these `host:port` addresses, with TLS if `ca` is given."""
     [text] = [step.text for step in steps(GUIDE) if step.language == "cfg"]
     for number, own in zip((10, 1, 2, 3), (address, *nodes), strict=True):
         text = text.replace(f"10.0.0.{number}:4001", own)
@@ -34,7 +34,7 @@ def configuration(address: str, nodes: Sequence[str], ca: Path | None = None) ->
 def running_haproxy(
     nodes: Sequence[RqlitedNode], directory: Path, port: int | None = None
 ) -> Iterator[str]:
-    """Give the URL of a load balancer for three nodes."""
+    """Start HAProxy in front of three nodes and yield its URL."""
     port, tls, file = port or free_port(), nodes[0].options.tls, directory / "haproxy.cfg"
     addresses = [node.http_address for node in nodes]
     file.write_text(configuration(f"127.0.0.1:{port}", addresses, tls.ca if tls else None))

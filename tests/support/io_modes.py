@@ -1,4 +1,4 @@
-"""The two worlds, behind one face: tests written for the blocking driver run over the one of asyncio too."""
+"""Blocking wrappers for the asyncio API, so that the same tests can run in both I/O modes."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ Sending = Callable[[Node, Request], Coroutine[Any, Any, Response]]
 
 
 def loop() -> asyncio.AbstractEventLoop:
-    """A loop that runs in a thread of its own, for all tests of a process."""
+    """Return the shared event loop, which runs in a background thread."""
     with _starting:
         return _started()
 
@@ -54,13 +54,13 @@ def _started() -> asyncio.AbstractEventLoop:
 
 
 def wait_for(awaited: Coroutine[Any, Any, T]) -> T:
-    """The result of a coroutine, which is run in the loop's thread."""
+    """Run a coroutine on the shared event loop and return its result."""
     assert threading.current_thread().name != "asyncio test loop", "the loop would wait for itself"
     return asyncio.run_coroutine_threadsafe(awaited, loop()).result(SECONDS)
 
 
 class BlockingProxy:
-    """An object of asyncio that blocks: what it would have awaited is run in the loop's thread."""
+    """Wraps an asyncio driver object, so that its coroutine methods become blocking calls."""
 
     def __init__(
         self,
@@ -109,7 +109,7 @@ _facades: weakref.WeakKeyDictionary[Any, BlockingProxy] = weakref.WeakKeyDiction
 
 
 def _blocking(value: Any) -> Any:
-    """The value in its blocking form, where it has another."""
+    """Wrap asyncio driver objects and functions for blocking use. Other values pass through."""
     if isinstance(value, (aio.AsyncConnection, aio.AsyncCursor, AsyncAdmin)):
         return _facades.setdefault(value, BlockingProxy(value))
     if isinstance(value, (aio.AsyncStream, aio.AsyncFeed, AsyncReplicaStatus)):
@@ -132,7 +132,7 @@ def _called(function: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
 
 @contextmanager
 def _block(inner: AbstractAsyncContextManager[None]) -> Iterator[None]:
-    """An asynchronous `with`, from without."""
+    """Adapt an asynchronous context manager for a plain `with` statement."""
     wait_for(inner.__aenter__())
     try:
         yield
@@ -144,7 +144,7 @@ def _block(inner: AbstractAsyncContextManager[None]) -> Iterator[None]:
 
 
 def connect(*args: Any, **options: Any) -> Connection:
-    """An asynchronous connection that blocks."""
+    """Open an asyncio connection and wrap it in a `BlockingProxy`."""
     return cast(Connection, _blocking(wait_for(_connect(*args, **options))))
 
 
@@ -155,7 +155,7 @@ async def _connect(*args: Any, **options: Any) -> aio.AsyncConnection:
 def run_transaction(
     connection: Connection, function: Callable[[Connection], T], **options: Any
 ) -> T:
-    """The asynchronous run_transaction, with a function that blocks, and so runs in a thread."""
+    """Call `aio.run_transaction`, running the blocking `function` in a worker thread."""
 
     async def run(inner: aio.AsyncConnection) -> T:
         return await asyncio.to_thread(function, _blocking(inner))
@@ -170,7 +170,7 @@ def _inner(connection: Connection) -> aio.AsyncConnection:
 
 
 class BlockingTransportAdapter:
-    """An event loop's transport, as a blocking one."""
+    """Exposes an asyncio transport through the blocking transport interface."""
 
     def __init__(self, transport: AsyncTransport, send: Sending | None = None) -> None:
         self._transport = transport
@@ -184,9 +184,9 @@ class BlockingTransportAdapter:
 
 
 def replace_transport(connection: Connection, transport: Callable[[Transport], Transport]) -> None:
-    """Have another transport carry what this connection's cluster is sent, made of the present one.
+    """Replace the connection's shared transport with `transport(current_transport)`.
 
-    For a loop it runs in a thread, and may use connections.
+    In asyncio mode the replacement runs in a worker thread, so it can make blocking database calls.
     """
     if isinstance(connection, BlockingProxy):
         inner: Any = _inner(connection)._transport
@@ -199,7 +199,7 @@ def replace_transport(connection: Connection, transport: Callable[[Transport], T
         inner.send = send
     else:
         cluster = connection._session.cluster
-        # The cluster outlives the test if another one has left a connection open.
+        # The cluster object outlives this test if another test has left a connection open.
         _undo.callback(setattr, cluster, "transport", cluster.transport)
         cluster.transport = transport(cluster.transport)
 
@@ -213,7 +213,7 @@ def restore_transports() -> None:
 
 
 class Module:
-    """`pyrqlite`, with the other world's `connect`, and the class of cursors that factories get there."""
+    """A stand-in for the `pyrqlite` module whose `connect` and `Cursor` use asyncio."""
 
     connect = staticmethod(connect)
     Cursor = aio.AsyncCursor
@@ -224,7 +224,7 @@ class Module:
 
 @dataclass(frozen=True)
 class IOMode:
-    """How to connect in one of the worlds, and how to run transactions there."""
+    """The `connect` and `run_transaction` functions for one I/O mode, sync or asyncio."""
 
     name: str
     connect: Callable[..., Connection]
@@ -237,7 +237,7 @@ ASYNCIO = IOMode("asyncio", connect, run_transaction)
 
 @pytest.fixture(name="io_mode")
 def sync_only() -> IOMode:
-    """For modules whose tests need not run twice: `io_mode = sync_only`."""
+    """Set `io_mode = sync_only` in a test module to omit its asyncio variants."""
     return SYNC
 
 
@@ -247,6 +247,9 @@ def sync_only() -> IOMode:
     ids=lambda io_mode: io_mode.name,
 )
 def asyncio_is_slow(request: pytest.FixtureRequest) -> IOMode:
-    """For modules that test only flows, which both worlds share: `io_mode = asyncio_is_slow`."""
+    """Set `io_mode = asyncio_is_slow` in a test module to mark its asyncio variants as slow.
+
+    Use this for modules that test only the sans-I/O code shared by both modes.
+    """
     chosen: IOMode = request.param
     return chosen

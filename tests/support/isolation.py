@@ -1,4 +1,4 @@
-"""Keep what one test leaves in the process from the next: connections, threads, caches, listeners and garbage."""
+"""Keep connections, threads, caches, listeners and garbage from leaking between tests."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from pyrqlite._database.state import read_your_writes
 from pyrqlite._database.state.database import _databases, forget_clusters
 from tests.support.io_modes import SECONDS, restore_transports
 
-# These run until their database is closed. Each other thread of the driver ends with its one request.
+# These threads run until their database is closed. Other driver threads exit after one request.
 _BACKGROUND_THREADS = {"pyrqlite locks", "pyrqlite file"}
 
 # The user's proxy settings. Tests run without them, except to download packages.
@@ -24,8 +24,9 @@ PROXY_VARIABLES = {name: os.environ[name] for name in os.environ if name.lower()
 
 @contextmanager
 def isolated() -> Iterator[None]:
-    """Run a test as in a new process, but for the connections of fixtures with a wider scope."""
-    # A dropped connection warns and releases its locks when it is collected, which must not happen in this test.
+    """Reset the driver's global state around a test, keeping wider-scoped fixtures' connections."""
+    # Collect earlier tests' abandoned connections now, so that they do not emit warnings or release
+    # locks during this test.
     gc.collect()
     gc.freeze()  # so the next collection visits only the objects of one test
     forget_clusters()
@@ -48,7 +49,7 @@ def isolated() -> Iterator[None]:
             if connection._session.database not in of_fixtures:
                 sys.modules["django.db"].connections.close_all()
                 in_memory.drop_from_memory(target)
-    # `with connect()` does not close, and ports are used again for new servers.
+    # `with connect()` leaves the connection open, and a later server may reuse the same port.
     for key, (database, _) in [*_databases._used.items()]:
         if database not in of_fixtures:
             _databases._used.pop(key, None)

@@ -1,4 +1,8 @@
-"""Test the grammar on the SQL of other suites. The driver runs unknown syntax too, so they would not notice."""
+"""Check that the driver's parser understands the SQL in third-party test suites.
+
+The driver also executes statements it cannot parse, so the suites alone would not reveal grammar
+gaps.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +29,7 @@ def has_syntax_error(sql: str) -> bool:
 
 
 def require_known_syntax() -> None:
-    """From now on, raise AssertionError for each valid statement that the grammar does not know."""
+    """Patch `Statement` to raise AssertionError for valid SQL that the driver cannot parse."""
     initialize = Statement.__init__
 
     def checked(self: Statement, *args: Any, **kwargs: Any) -> None:

@@ -13,7 +13,8 @@ from typing import Literal, NamedTuple
 
 DRIVER = Path(__file__).parents[2] / "pyrqlite"
 
-# Each layer with its files and folders, lowest first. A module may import its own layer and those before it.
+# The modules and packages in each layer, lowest layer first. A module may import only from its own
+# layer and lower layers.
 CORE = {
     "basics": "_cache _fork_safety _monotonic _logging errors types row node selectors events options",
     "_sql": "_sql",
@@ -47,7 +48,7 @@ When = Literal["at import", "in a function", "for types"]
 
 
 class Import(NamedTuple):
-    """An import between two modules. Their names are paths below the package, without `.py`."""
+    """An import between two modules, named by package-relative paths without `.py`."""
 
     source: str
     target: str
@@ -55,19 +56,19 @@ class Import(NamedTuple):
 
 
 def layer_of(module: str) -> str:
-    """Return the layer of a module of the driver. Raises KeyError if no layer has it."""
+    """Return a driver module's layer. Raises KeyError if the module is not assigned to a layer."""
     return _LAYER_OF.get(module) or _LAYER_OF[module.partition("/")[0]]
 
 
 def modules_of(package: Path) -> dict[str, Path]:
-    """Return the files of a package by their names."""
+    """Map a package's module names to their files."""
     files = sorted(package.rglob("*.py"))
     return {file.relative_to(package).with_suffix("").as_posix(): file for file in files}
 
 
 @cache
 def imports_of(package: Path) -> list[Import]:
-    """Return all imports from one module of a package to another."""
+    """Return all imports between modules in `package`."""
     modules, found = modules_of(package), []
     for source, file in modules.items():
         for dotted, when in _imported_names(ast.parse(file.read_text(encoding="utf-8"))):

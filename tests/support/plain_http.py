@@ -1,4 +1,4 @@
-"""A plain HTTP client over the standard library alone: what a test sends is what goes out."""
+"""A minimal standard-library HTTP client that sends requests exactly as a test specifies them."""
 
 from __future__ import annotations
 
@@ -16,14 +16,14 @@ from urllib.parse import urlsplit
 
 @dataclass(frozen=True)
 class PlainResponse:
-    """One answer: status, headers as they came, whole body."""
+    """An HTTP response with its status, raw headers and complete body."""
 
     status: int
     headers: tuple[tuple[str, str], ...]
     body: bytes
 
     def header(self, name: str) -> str | None:
-        """The first header of that name, whatever its case."""
+        """Return the first value of a header, or None. `name` is case-insensitive."""
         return next((value for key, value in self.headers if key.lower() == name.lower()), None)
 
     @property
@@ -73,10 +73,10 @@ class PlainClient:
         body: bytes | None = None,
         headers: Mapping[str, str] | None = None,
     ) -> PlainResponse:
-        """Send one request and read its whole answer; nothing is ever sent twice.
+        """Send a request and read the complete response. Never retries.
 
         Raises:
-            OSError, http.client.HTTPException: there was no whole answer.
+            OSError, http.client.HTTPException: No complete response was received.
         """
         if self._connection is not None and _closed_while_idle(self._connection):
             self.close()
@@ -125,7 +125,7 @@ class PlainClient:
 
 
 def _closed_while_idle(connection: http.client.HTTPConnection) -> bool:
-    # Bytes that nobody asked for are the end of the stream.
+    # An idle socket becomes readable when the server closes it.
     return bool(select.select([connection.sock], [], [], 0)[0])
 
 
@@ -139,6 +139,6 @@ def send_once(
     timeout: float = 30.0,
     context: ssl.SSLContext | None = None,
 ) -> PlainResponse:
-    """One request over a connection of its own (see `PlainClient.send`)."""
+    """Send one request on a new connection. See `PlainClient.send`."""
     with PlainClient(url, timeout, context) as client:
         return client.send(method, target, body, headers)

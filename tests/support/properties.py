@@ -1,6 +1,7 @@
-"""How many examples tests try, where there are more than an ordinary run has time for.
+"""Control how many examples property-based tests run.
 
-Ordinary runs try few, and always the same. `PYRQLITE_EXAMPLES=10` tries ten times as many, and new ones each time.
+By default, tests run a small, deterministic set. `PYRQLITE_EXAMPLES=10` runs ten times as many
+examples, with a new random seed each time.
 """
 
 from __future__ import annotations
@@ -11,10 +12,10 @@ from hypothesis import settings
 
 SCALE = float(os.environ.get("PYRQLITE_EXAMPLES", "1"))
 
-# Of a list of all cases, ordinary runs try each fifth.
+# By default, exhaustive tests run only every fifth case.
 STEP = 5 if SCALE == 1 else 1
 
 
 def examples(count: int) -> settings:
-    """Try so many examples in ordinary runs."""
+    """Return Hypothesis settings for `count` examples, scaled by `PYRQLITE_EXAMPLES`."""
     return settings(max_examples=max(1, round(count * SCALE)))

@@ -1,4 +1,4 @@
-"""Record the queries that the suites of others run, each with the definitions of its tables."""
+"""Record the queries that third-party test suites run, along with the DDL for their tables."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ VARIABLE = "PYRQLITE_RECORDED_QUERIES"
 
 
 class RecordedQuery(NamedTuple):
-    """A query as the program wrote it, and the CREATE statements that it needs."""
+    """A query as the application wrote it, and the CREATE statements needed to run it."""
 
     schema: tuple[str, ...]
     sql: str
@@ -25,7 +25,10 @@ class RecordedQuery(NamedTuple):
 
 
 def record_queries() -> None:
-    """If `VARIABLE` names a folder, store each new query of tables there from now on. It sends no request."""
+    """Start saving each distinct table query to the `PYRQLITE_RECORDED_QUERIES` directory.
+
+    Does nothing if that environment variable is unset. Recording sends no extra requests.
+    """
     if not (folder := os.environ.get(VARIABLE)):
         return
     execute, seen = Cursor.execute, set[str]()
@@ -49,7 +52,10 @@ def recorded_queries(folder: Path) -> list[RecordedQuery]:
 
 
 def _definitions(cursor: Cursor[Any], sql: str) -> tuple[str, ...]:
-    """Return the tables and indexes of a query; none for another statement, or if the cached schema lacks one."""
+    """Return the CREATE statements for a query's tables and indexes.
+
+    The result is empty if `sql` is not a query or uses a table missing from the schema cache.
+    """
     session = cursor.connection._session_or_none
     assert session is not None
     statement, schema = parse(sql), session.database.schema_cache.schema

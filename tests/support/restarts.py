@@ -14,7 +14,10 @@ NO_RETRY = tenacity.Retrying(stop=tenacity.stop_after_attempt(1))
 
 
 class RestartingServer:
-    """After `stop()`, it starts again during the second backoff of `policy`. `waits` counts the backoffs."""
+    """A server that, after `stop()`, restarts during the second backoff of the retry `policy`.
+
+    `waits` counts the backoffs since the last `stop()`.
+    """
 
     def __init__(self, directory: Path) -> None:
         self._server = EmbeddedServer(directory / "node", Options(port=free_port())).start()

@@ -27,25 +27,25 @@ T = TypeVar("T")
 
 READY_SECONDS = 30.0
 START_ATTEMPTS = 5
-# Below the range from which the kernel gives ports to outgoing connections.
+# Stay below the kernel's ephemeral port range.
 PORTS = range(15000, 32000)
 
 
 class RqlitedError(Exception):
-    """A node or a cluster did not do what a test needs of it."""
+    """A test node or cluster failed to reach the expected state."""
 
 
 class PortTaken(RqlitedError):
-    """Somebody else took the port between the choice and the start."""
+    """Another process took the chosen port before rqlited could bind it."""
 
 
 def wait_until(
     condition: Callable[[], T | None], *, what: str, seconds: float = READY_SECONDS
 ) -> T:
-    """Poll until the condition gives something true, and return that.
+    """Poll `condition` until it returns a truthy value, and return that value.
 
     Raises:
-        RqlitedError: the deadline passed.
+        RqlitedError: The condition was not met within `seconds`.
     """
     deadline = time.monotonic() + seconds
     pause = 0.005
@@ -60,7 +60,7 @@ def wait_until(
 
 
 def free_port() -> int:
-    """A port of 127.0.0.1 that nobody listens on just now."""
+    """Return a currently unused port on 127.0.0.1."""
     for port in random.SystemRandom().sample(PORTS, 200):
         with socket.socket() as probe, contextlib.suppress(OSError):
             probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
@@ -84,7 +84,7 @@ class User:
 
 
 def basic_authorization(username: str, password: str) -> str:
-    """The value of an Authorization header of HTTP Basic."""
+    """Return the Authorization header value for HTTP Basic authentication."""
     return "Basic " + base64.b64encode(f"{username}:{password}".encode()).decode("ascii")
 
 
@@ -96,7 +96,7 @@ def version_of(binary: Path) -> tuple[int, ...]:
 
 
 def write_users(users: Sequence[User], directory: Path) -> Path:
-    """Write the authentication file of these users into a directory."""
+    """Write an rqlited authentication file to `directory` and return its path."""
     directory.mkdir(parents=True, exist_ok=True)
     file = directory / "auth.json"
     file.write_text(json.dumps([vars(user) for user in users]), encoding="utf-8")
@@ -105,7 +105,7 @@ def write_users(users: Sequence[User], directory: Path) -> Path:
 
 @dataclass(frozen=True)
 class TLSFiles:
-    """PEM files of the HTTPS listener, and of the authority that signed them."""
+    """The certificate, private key and CA certificate for a node's HTTPS listener, as PEM files."""
 
     cert: Path
     key: Path
@@ -121,12 +121,12 @@ class TLSFiles:
 
 @dataclass(frozen=True)
 class NodeOptions:
-    """How a node is started.
+    """Startup options for a test node.
 
     Args:
-        users: switches authentication on; one of them needs the permission "all".
-        raft_timeout: heartbeat, election and leader lease; small so that a node is soon ready.
-        extra: more command-line flags.
+        users: Enables authentication. At least one user must have the "all" permission.
+        raft_timeout: The heartbeat, election and leader lease timeout. Short for fast startup.
+        extra: Additional command-line flags.
     """
 
     foreign_keys: bool = False
@@ -136,7 +136,7 @@ class NodeOptions:
     extra: tuple[str, ...] = ()
 
     def flags(self, binary: Path, directory: Path) -> list[str]:
-        """The command-line flags; the authentication file is written into the directory."""
+        """Return the command-line flags, writing an authentication file if one is needed."""
         flags = ["-auto-optimize-int=0"]
         heartbeat = "-raft-heartbeat-timeout" if version_of(binary) >= (10,) else "-raft-timeout"
         for flag in (heartbeat, "-raft-election-timeout", "-raft-leader-lease-timeout"):
@@ -153,7 +153,7 @@ class NodeOptions:
 
     @property
     def admin(self) -> User | None:
-        """The user as whom the helper itself asks."""
+        """The user that the test helpers authenticate as, or None without authentication."""
         for user in self.users:
             if "all" in user.perms and user.username != "*":
                 return user
@@ -163,7 +163,7 @@ class NodeOptions:
 
 
 class RqlitedNode:
-    """One rqlited process with a directory of its own (data, log, authentication file)."""
+    """An rqlited process, with a directory for its data, log and authentication file."""
 
     def __init__(
         self,
@@ -182,7 +182,7 @@ class RqlitedNode:
         self.http_port = 0
         self.raft_port = 0
         self.advertised: str | None = (
-            None  # where the other nodes are to reach it, if not at its port
+            None  # overrides the Raft address advertised to other nodes
         )
         self.suspended = False
         self._process: subprocess.Popen[bytes] | None = None
@@ -201,7 +201,7 @@ class RqlitedNode:
 
     @property
     def raft_address(self) -> str:
-        """What it advertises; also the node's id."""
+        """The advertised Raft address, which is also the node ID."""
         return self.advertised or self._raft_listener
 
     @property
@@ -218,7 +218,7 @@ class RqlitedNode:
 
     @property
     def log(self) -> str:
-        """What the process has written so far, over all its starts."""
+        """The node's output so far, including output from before any restarts."""
         file = self.directory / "log.txt"
         return file.read_text(errors="replace") if file.exists() else ""
 
@@ -226,7 +226,7 @@ class RqlitedNode:
         self.http_port, self.raft_port = free_port(), free_port()
 
     def start(self) -> None:
-        """Start on new ports and wait until the HTTP API answers."""
+        """Start on new ports and wait until the HTTP API responds."""
         for _ in range(START_ATTEMPTS):
             self.choose_ports()
             with contextlib.suppress(PortTaken):
@@ -237,7 +237,7 @@ class RqlitedNode:
         raise RqlitedError(f"no port of {START_ATTEMPTS} could be had")
 
     def spawn(self) -> None:
-        """Start the process on the ports chosen, waiting for nothing."""
+        """Start the process on the chosen ports, without waiting for it to be ready."""
         arguments = [
             *("-http-addr", self.http_address, "-raft-addr", self._raft_listener),
             *(("-raft-adv-addr", self.advertised) if self.advertised else ()),
@@ -260,7 +260,7 @@ class RqlitedNode:
             )
 
     def wait_answering(self, seconds: float = READY_SECONDS) -> None:
-        """Wait until the HTTP API answers anything at all."""
+        """Wait until the HTTP API responds with any status."""
         wait_until(lambda: self._probe() is not None, what=f"{self} answers", seconds=seconds)
 
     def wait_ready(self, seconds: float = READY_SECONDS) -> None:
@@ -273,7 +273,7 @@ class RqlitedNode:
         wait_until(ready, what=f"{self} is ready", seconds=seconds)
 
     def restart(self, seconds: float = READY_SECONDS) -> None:
-        """Start again on the same ports with the same data, and wait until the API answers."""
+        """Restart with the same ports and data, and wait until the HTTP API responds."""
         deadline = time.monotonic() + seconds
         while True:
             try:
@@ -285,22 +285,22 @@ class RqlitedNode:
                     raise
 
     def kill(self) -> None:
-        """End the process at once, as `kill -9` does."""
+        """Send SIGKILL and wait for the process to exit."""
         process = self._expect_process()
         process.kill()
         process.wait()
 
     def terminate(self, seconds: float = READY_SECONDS) -> None:
-        """Ask the process to end, and wait for it."""
+        """Send SIGTERM and wait for the process to exit."""
         process = self._expect_process()
         self.resume()
         process.terminate()
         process.wait(seconds)
 
     def suspend(self) -> None:
-        """Stop the process as it stands (SIGSTOP): its ports stay open and nothing answers."""
+        """Freeze the process with SIGSTOP. Its ports stay open, but it does not respond."""
         os.kill(self.pid, signal.SIGSTOP)
-        # The signal is on its way only: until the last thread has stopped, requests may still be answered.
+        # Signals are asynchronous: the node may serve requests until all its threads have stopped.
         os.waitid(os.P_PID, self.pid, os.WSTOPPED | os.WNOWAIT)
         self.suspended = True
 
@@ -311,14 +311,14 @@ class RqlitedNode:
     def send(
         self, method: str, target: str, body: bytes | None = None, *, timeout: float = 30.0
     ) -> PlainResponse:
-        """One request to this node, as the user that may do everything."""
+        """Send a request to this node, as the admin user if authentication is enabled."""
         admin = self.options.admin
         headers = {"Authorization": admin.authorization} if admin else {}
         context = self.options.tls.client_context() if self.options.tls else None
         return send_once(self.url, method, target, body, headers, timeout=timeout, context=context)
 
     def status(self, key: str, timeout: float = 2.0) -> Any:
-        """A part of /status, such as "store.raft"."""
+        """Return the section of /status named by `key`, such as "store.raft"."""
         return self.send("GET", f"/status?key={key}", timeout=timeout).json
 
     def _expect_process(self) -> subprocess.Popen[bytes]:
@@ -338,7 +338,7 @@ class RqlitedNode:
 
 
 class RqlitedCluster:
-    """Some nodes that elect a leader among them."""
+    """A group of rqlited processes that form one cluster."""
 
     def __init__(self, nodes: Sequence[RqlitedNode]) -> None:
         self.nodes = tuple(nodes)
@@ -348,7 +348,7 @@ class RqlitedCluster:
         return [node.url for node in self.nodes]
 
     def revive(self) -> None:
-        """Have all nodes run, and wait until they are ready."""
+        """Resume or restart any stopped nodes, and wait until the cluster is ready."""
         for node in self.nodes:
             if node.suspended:
                 node.resume()
@@ -363,7 +363,7 @@ class RqlitedCluster:
         self.leader(seconds)
 
     def leader(self, seconds: float = READY_SECONDS) -> RqlitedNode:
-        """The node that calls itself leader and that a majority follows, once there is one."""
+        """Wait until a majority of nodes agree on a leader, and return that node."""
         return wait_until(self._agreed_leader, what="the cluster has a leader", seconds=seconds)
 
     def followers(self, seconds: float = READY_SECONDS) -> list[RqlitedNode]:
@@ -398,7 +398,7 @@ class RqlitedCluster:
 def running_node(
     binary: Path, directory: Path, options: NodeOptions | None = None
 ) -> Iterator[RqlitedNode]:
-    """A single node that is ready; it is killed at the end."""
+    """Start a node, yield it once it is ready, and kill it on exit."""
     node = RqlitedNode(binary, directory, options)
     try:
         node.start()
@@ -420,14 +420,14 @@ def running_cluster(
     per_node: Mapping[int, tuple[str, ...]] | None = None,
     advertise: Callable[[RqlitedNode], str] | None = None,
 ) -> Iterator[RqlitedCluster]:
-    """A cluster that is ready; all its nodes are killed at the end.
+    """Start a cluster, yield it once it is ready, and kill its nodes on exit.
 
     Args:
-        options: for all nodes; the default has Raft time-outs that a busy machine keeps.
-        bootstrap_expect: all nodes start together and find each other; else each further node
-            joins the first.
-        per_node: more command-line flags by node number, such as ``{2: ("-raft-non-voter",)}``.
-        advertise: the address at which the other nodes are to reach a node, if not at its port.
+        options: Options for every node. The default Raft timeouts tolerate a busy machine.
+        bootstrap_expect: Start all nodes together with `-bootstrap-expect`, instead of joining
+            them to the first node one by one.
+        per_node: Additional flags by node number, such as ``{2: ("-raft-non-voter",)}``.
+        advertise: Returns the Raft address that a node should advertise to the other nodes.
     """
     options = options or NodeOptions(raft_timeout="500ms")
     cluster = RqlitedCluster(

@@ -1,7 +1,8 @@
-"""Leave out the tests that cannot run here or would repeat others, and say so in one line.
+"""Deselect tests that are redundant or cannot run here, and summarize them in one line.
 
-Most of a run's time goes into further cases of parametrized tests. So `--cases=one` takes one case of each test,
-and `--cases=others` the rest. Cheap tables always run in full: most unit tests, and tests marked `every_case`.
+Parametrized tests account for most of the run time. `--cases=one` runs one parameter set per test,
+and `--cases=others` runs the remaining sets. Most unit tests, and tests marked `every_case`, are
+cheap enough that `--cases=one` runs all their parameter sets.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ NOT_FOUND = "no rqlited on PATH or in RQLITED_PATH"
 
 
 class Selection:
-    """`binary` is the real server, if there is one."""
+    """The pytest plugin that deselects tests. `binary` is the path to rqlited, or None."""
 
     def __init__(self, binary: Path | None) -> None:
         self._binary = binary
@@ -44,7 +45,7 @@ class Selection:
                 if fixtures.intersection(getattr(item, "fixturenames", ())):
                     item.add_marker(marker)
         in_source_order = [*items]  # a plugin may shuffle them
-        yield  # -m and -k choose first, so `-m "not rqlited"` still gives the embedded server
+        yield  # apply -m and -k first, so that `-m "not rqlited"` keeps the embedded variants
         reasons = {item: reason for item in items if (reason := self._obstacle(item))}
         judged = {_on_any_server(each) for each in items if _is_real(each) and each not in reasons}
         for item in items:
@@ -77,7 +78,7 @@ class Selection:
 
     @pytest.hookimpl(optionalhook=True)
     def pytest_testnodedown(self, node: Any) -> None:
-        """Take the counts of a worker of pytest-xdist. All workers collect the same tests."""
+        """Merge a pytest-xdist worker's counts. All workers collect the same tests."""
         self._left_out |= Counter(getattr(node, "workeroutput", {}).get("left_out"))
 
     def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> None:
@@ -90,7 +91,7 @@ class Selection:
 
 
 def _one_case_of_each(items: list[pytest.Item]) -> set[pytest.Item]:
-    """Choose by a hash of the test's name: the first case would never be that of asyncio."""
+    """Pick one parameter set per test by hashing its name. The first set would always be sync."""
     by_test = defaultdict(list)
     for item in items:
         is_own_test = item.get_closest_marker("every_case") or _CHEAP_TABLES.match(item.nodeid)
@@ -103,5 +104,5 @@ def _is_real(item: pytest.Item) -> bool:
 
 
 def _on_any_server(item: pytest.Item) -> str:
-    """Return the id of a test without the name of its server."""
+    """Return a test's ID with the server parameter removed."""
     return _SERVER_IN_ID.sub("", item.nodeid)

@@ -1,4 +1,4 @@
-"""What tests see of the servers that they share."""
+"""Types for the server fixtures, and a helper that resets a shared server."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ class RunningServer:
 
 @cache
 def empty_database() -> bytes:
-    """A SQLite file without any content."""
+    """Return the contents of an empty SQLite database file."""
     with tempfile.TemporaryDirectory() as directory:
         file = Path(directory) / "empty.db"
         connection = sqlite3.connect(file)
@@ -45,14 +45,14 @@ def empty_database() -> bytes:
 
 
 def fresh(url: str) -> None:
-    """Empty a server: tables, sequences, open transactions and the state of its connections.
+    """Reset a server's tables, sequences, open transactions and connection state.
 
-    It loads an empty SQLite file, which costs about 4 ms.
+    This loads an empty SQLite file, which takes about 4 ms.
     """
 
     def emptied() -> bool:
         response = send_once(url, "POST", "/db/load", empty_database())
-        if response.status == 503:  # a node of a cluster that has just restarted
+        if response.status == 503:  # the node is not ready yet after a restart
             return False
         assert (response.status, response.json) == (200, {"results": []}), response
         return True

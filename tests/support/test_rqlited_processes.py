@@ -1,4 +1,4 @@
-"""The helpers that start, stop and hurt real rqlited processes do what they say."""
+"""Tests for the helpers that start, stop and suspend rqlited processes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The two parts of a run have each case once, and rqlited takes the place of the embedded server."""
+"""Test selection: `--cases` partitions the suite, and rqlited replaces the embedded server."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def test_moon(): ...
 
 
 def collect(folder: Path, *arguments: str, rqlited: str = "") -> tuple[set[str], str]:
-    """Return the names of the chosen tests, and all that pytest prints."""
+    """Return the selected test names and pytest's output."""
     (folder / "test_some.py").write_text(TESTS)
     environment = {
         **os.environ,

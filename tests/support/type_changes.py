@@ -11,7 +11,7 @@ KEY = UUID("12345678-9abc-4def-8123-456789abcdef")
 MOMENT = datetime(2024, 5, 6, 23, 59, 59, 999999)
 FAILS = object()
 
-# A value of each type, and its value in each type that can represent it. All other changes must fail.
+# (type, sample value, expected value for each target type). Unlisted conversions must fail.
 _VALUES: list[tuple[str, Any, dict[str, Any]]] = [
     ("integer", 7, {"text": "7", "float": 7.0, "decimal": Decimal(7), "boolean": True, "json": 7}),
     ("float", 2.75, {"text": "2.75", "integer": 3, "decimal": Decimal("2.75"), "json": 2.75}),

@@ -1,4 +1,4 @@
-"""Writes through the node's queue, which ignore locks and assert nothing."""
+"""Write through rqlite's write queue, which bypasses the driver's locks and assertions."""
 
 from __future__ import annotations
 
