@@ -36,14 +36,14 @@ def cpu_seconds(pid: int) -> float:
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     """Add the options of this benchmark."""
-    parser.add_argument("--rounds", type=int, default=30, help="more are surer (default 30)")
+    parser.add_argument("--rounds", type=int, default=30, help="number of rounds (default 30)")
 
 
 def run(options: argparse.Namespace) -> None:
     """Run the benchmark and print the results."""
     binary = find_rqlited()
     if binary is None:
-        sys.exit("this needs rqlited: put it on PATH, or set RQLITED_PATH")
+        sys.exit("this benchmark requires rqlited: put it on PATH, or set RQLITED_PATH")
     # Maps (write name, is logged) to samples of (elapsed seconds, server CPU seconds).
     samples: dict[tuple[str, bool], list[tuple[float, float]]] = {}
     with (
@@ -64,7 +64,7 @@ def run(options: argparse.Namespace) -> None:
                     write(connection)
                     sample = time.perf_counter() - began, cpu_seconds(node.pid) - cpu
                     samples.setdefault((name, is_logged), []).append(sample)
-    print(f"{'times as much with the log':30}{'time':22}CPU time of the server")
+    print(f"{'cost ratio with change log':30}{'time':22}server CPU time")
     for name in WRITES:
         plain, logged = (zip(*samples[name, each], strict=True) for each in (False, True))
         ratios = [times_faster(*pair) for pair in zip(plain, logged, strict=True) if all(pair[0])]

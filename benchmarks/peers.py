@@ -34,7 +34,7 @@ def run(options: argparse.Namespace) -> None:
     if not plot.draw(results.against_peers(), title, options.output / "results.png"):
         print("\nno plot: pip install matplotlib")
     if any(worker.subject.kind is Kind.DRIVER for worker, _ in found):
-        sys.exit("the driver has given a wrong result")
+        sys.exit("the driver returned a wrong result")
 
 
 def start(stack: ExitStack, server: Server, directory: Path) -> list[Worker]:
@@ -50,7 +50,7 @@ def start(stack: ExitStack, server: Server, directory: Path) -> list[Worker]:
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     """Add the options of this benchmark."""
-    parser.add_argument("--rounds", type=int, default=60, help="more are surer (default 60)")
+    parser.add_argument("--rounds", type=int, default=60, help="number of rounds (default 60)")
     parser.add_argument("--cases", nargs="+", choices=CASES, default=list(CASES), metavar="CASE")
-    parser.add_argument("--embedded", action="store_true", help="ask the embedded server")
-    parser.add_argument("--output", type=Path, default=RESULTS, help="folder of the results")
+    parser.add_argument("--embedded", action="store_true", help="use the embedded server")
+    parser.add_argument("--output", type=Path, default=RESULTS, help="output directory")

@@ -96,7 +96,7 @@ def remarks(samples: Samples) -> Iterator[str]:
     measured = next(iter(samples.values()))
     for subject in (SUBJECTS[name] for name in measured):
         if subject.in_process:
-            yield f"{subject.name} uses no server but its own, in its process, with full fsync"
+            yield f"{subject.name} uses the embedded server, with full fsync"
         for case, count in subject.fewer.items():
             if case in samples:
                 usual = CASES[case].operations

@@ -54,7 +54,7 @@ class Worker:
         assert self._process.stdout is not None
         line = self._process.stdout.readline()
         if not line:
-            raise WorkerError(f"the process of {self.name} ended")
+            raise WorkerError(f"the {self.name} worker exited unexpectedly")
         return json.loads(line)
 
     def __enter__(self) -> Worker:

@@ -44,8 +44,8 @@ WRITES = {
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     """Add the options of this benchmark."""
-    parser.add_argument("--rounds", type=int, default=7, help="more are surer (default 7)")
-    parser.add_argument("--rows", type=int, default=10_000_000, help="of the large table")
+    parser.add_argument("--rounds", type=int, default=7, help="number of rounds (default 7)")
+    parser.add_argument("--rows", type=int, default=10_000_000, help="rows in the large table")
 
 
 def run(options: argparse.Namespace) -> None:
@@ -56,7 +56,7 @@ def run(options: argparse.Namespace) -> None:
         closing(pyrqlite.connect(server.url, autocommit=True)) as connection,
     ):
         connection.executescript(SCHEMA)
-        print(f"{server.name}: how many times as long the driver takes as bare HTTP\n")
+        print(f"{server.name}: driver time divided by bare HTTP time\n")
         compare_loops(connection, BareHTTP(server.url), options.rounds)
         for done in range(0, options.rows, FILLED_AT_ONCE):
             connection.execute(FILL, (done + 1, min(done + FILLED_AT_ONCE, options.rows)))
@@ -68,7 +68,7 @@ def compare_aggregates(driver: Cursors, bare: BareHTTP, rounds: int) -> None:
     """Print how long each aggregate takes."""
     for sql in AGGREGATES:
         if driver.query(sql) != [tuple(row) for row in bare.query(sql)]:
-            sys.exit(f"the driver has given a wrong result for {sql}")
+            sys.exit(f"the driver returned a wrong result for {sql}")
         ours, theirs = [], []
         for _ in range(rounds * TURNS):
             ours.append(seconds(partial(driver.query, sql)))
@@ -92,8 +92,8 @@ def compare_loops(connection: pyrqlite.Connection, bare: BareHTTP, rounds: int) 
             for name, sql in WRITES.items():
                 samples[name].append(seconds(partial(write, sql)))
             if bare.query("SELECT count(*) FROM person WHERE visits = 1") != [[len(PEOPLE)]]:
-                sys.exit("the loops have stored wrong rows")
-    print("one by one in a transaction, against one request with all of them")
+                sys.exit("the write loops stored incorrect rows")
+    print("individual statements in a transaction, compared with one batch request")
     for name in WRITES:
         show(f"{len(PEOPLE):,} {name}s", ours[name], theirs[name])
 

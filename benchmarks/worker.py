@@ -75,7 +75,7 @@ def check(session: Session, case: Case, count: int) -> Iterator[str]:
 def differences(expected: Sequence[data.Row], rows: Sequence[Sequence[Any]]) -> Iterator[str]:
     """Describe how `rows` differs from `expected` in row count, values and types."""
     if len(rows) != len(expected):
-        yield f"{len(rows)} rows in place of {len(expected)}"
+        yield f"{len(rows)} rows instead of {len(expected)}"
         return
     for column, wanted in enumerate(zip(*expected, strict=True)):
         pairs = [(want, row[column]) for want, row in zip(wanted, rows, strict=True)]
@@ -87,4 +87,4 @@ def differences(expected: Sequence[data.Row], rows: Sequence[Sequence[Any]]) -> 
             kind = type(wanted[0]).__name__
             count = sum(type(want) is not type(got) for want, got in pairs)
             found = ", ".join(sorted(types))
-            yield f"column {column + 1} gives {found} for {kind} in {count} of {len(pairs)} rows"
+            yield f"column {column + 1} has {found} instead of {kind} in {count} of {len(pairs)} rows"

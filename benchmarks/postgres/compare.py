@@ -25,11 +25,13 @@ from pyrqlite.local_cluster import find_rqlited
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     """Add the options of this benchmark."""
     names = [*ROWS]
-    parser.add_argument("--rounds", type=int, default=19, help="more are surer (default 19)")
-    parser.add_argument("--seconds", type=float, default=0.5, help="of a round (default 0.5)")
+    parser.add_argument("--rounds", type=int, default=19, help="number of rounds (default 19)")
+    parser.add_argument(
+        "--seconds", type=float, default=0.5, help="seconds per round (default 0.5)"
+    )
     parser.add_argument("--cases", nargs="+", choices=names, default=names, metavar="CASE")
     parser.add_argument(
-        "--before", type=Path, metavar="TREE", help="a checkout whose driver replaces PostgreSQL"
+        "--before", type=Path, metavar="TREE", help="compare with this checkout, not PostgreSQL"
     )
 
 
@@ -49,9 +51,9 @@ def run(options: argparse.Namespace) -> None:
         }
         print(f"{server.name}: medians of {options.rounds} rounds of {options.seconds:g} s\n")
         theirs = "before" if options.before else f"{other}, two standbys"
-        titles = ["pyrqlite, three nodes", theirs, "which is faster"]
+        titles = ["pyrqlite, three nodes", theirs, "faster"]
         print(
-            _line(["what the clients do", *titles, "Raft entries for each write"]),
+            _line(["workload", *titles, "Raft entries per write"]),
             "|---" * 5 + "|",
             sep="\n",
         )
@@ -59,13 +61,13 @@ def run(options: argparse.Namespace) -> None:
         print("", *details, sep="\n")
         for name, system in systems.items():
             if not system.is_consistent():
-                sys.exit(f"{name}: the sums do not agree")
-        print("The sums agree.")
+                sys.exit(f"{name}: the consistency check failed")
+        print("Consistency checks passed.")
 
 
 def _start_rqlite(stack: ExitStack) -> Server:
     if (binary := find_rqlited()) is None:
-        sys.exit("this needs rqlited: put it on PATH, or set RQLITED_PATH")
+        sys.exit("this benchmark requires rqlited: put it on PATH, or set RQLITED_PATH")
     directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="benchmarks-")))
     return stack.enter_context(rqlited(binary, directory, 3, foreign_keys=True))
 
@@ -73,7 +75,7 @@ def _start_rqlite(stack: ExitStack) -> Server:
 def _start_postgres(stack: ExitStack) -> tuple[str, str]:
     """Start PostgreSQL and return a label such as "PostgreSQL 15.18" and the primary's URL."""
     if (programs := find_programs()) is None:
-        sys.exit("this needs PostgreSQL: put `postgres` on PATH")
+        sys.exit("this benchmark requires PostgreSQL: put `postgres` on PATH")
     url = stack.enter_context(postgres(programs))
     with psycopg.connect(url) as connection:
         major, minor = divmod(connection.info.server_version, 10_000)
@@ -120,7 +122,7 @@ def _compare(systems: Mapping[str, System], name: str, options: argparse.Namespa
     )
     details = f"{row.title}: the ratio is between {ratio.low:.2f} and {ratio.high:.2f}"
     if row.transaction or row.claim:
-        details += f"; conflicts for each commit: {ours.conflicts:.2f} and {theirs.conflicts:.2f}"
+        details += f"; conflicts per commit: {ours.conflicts:.2f} and {theirs.conflicts:.2f}"
     return details
 
 

@@ -24,35 +24,31 @@ class TableRow(NamedTuple):
 
 
 ROWS = {
-    "point_read": TableRow("read a row by its key", "reads", single=point_read),
+    "point_read": TableRow("primary key lookup", "reads", single=point_read),
     "point_read_64_tasks": TableRow(
-        "read a row by its key, 64 tasks", "reads", 64, has_tasks=True, single=point_read
+        "primary key lookup, 64 tasks", "reads", 64, has_tasks=True, single=point_read
     ),
-    "scan": TableRow("read 20,000 rows at once", "rows", case=CASES["scan"]),
-    "insert": TableRow("insert a row", "inserts", single=insert),
-    "insert_32_threads": TableRow("insert a row, 32 threads", "inserts", 32, single=insert),
+    "scan": TableRow("read 20,000 rows", "rows", case=CASES["scan"]),
+    "insert": TableRow("single-row insert", "inserts", single=insert),
+    "insert_32_threads": TableRow("single-row insert, 32 threads", "inserts", 32, single=insert),
     "insert_32_tasks": TableRow(
-        "insert a row, 32 tasks", "inserts", 32, has_tasks=True, single=insert
+        "single-row insert, 32 tasks", "inserts", 32, has_tasks=True, single=insert
     ),
-    "bulk_insert": TableRow("insert 10,000 rows at once", "rows", case=CASES["bulk_insert"]),
-    "tpcb_1": TableRow("a bank transfer (TPC-B, 5 statements)", "commits", transaction=tpcb),
-    "tpcb_8": TableRow("a bank transfer, 8 threads", "commits", 8, transaction=tpcb),
-    "order_entry_1": TableRow(
-        "an order of a shop (43 statements)", "commits", transaction=order_entry
-    ),
-    "order_entry_8": TableRow(
-        "an order of a shop, 8 threads", "commits", 8, transaction=order_entry
-    ),
+    "bulk_insert": TableRow("insert 10,000 rows", "rows", case=CASES["bulk_insert"]),
+    "tpcb_1": TableRow("TPC-B, 5 statements", "commits", transaction=tpcb),
+    "tpcb_8": TableRow("TPC-B, 8 threads", "commits", 8, transaction=tpcb),
+    "order_entry_1": TableRow("order entry, 43 statements", "commits", transaction=order_entry),
+    "order_entry_8": TableRow("order entry, 8 threads", "commits", 8, transaction=order_entry),
     "claim_returning": TableRow(
-        "claim a job by RETURNING, 8 processes", "jobs", 8, claim=returning
+        "job queue with RETURNING, 8 processes", "jobs", 8, claim=returning
     ),
     "claim_skip_locked": TableRow(
-        "claim a job by SKIP LOCKED, 8 processes", "jobs", 8, claim=skip_locked
+        "job queue with SKIP LOCKED, 8 processes", "jobs", 8, claim=skip_locked
     ),
     "long_job_1": TableRow(
-        "a job of one second with SKIP LOCKED", "jobs", claim=partial(skip_locked, seconds=1)
+        "one-second job with SKIP LOCKED", "jobs", claim=partial(skip_locked, seconds=1)
     ),
     "long_job_8": TableRow(
-        "a job of one second, 8 processes", "jobs", 8, claim=partial(skip_locked, seconds=1)
+        "one-second job, 8 processes", "jobs", 8, claim=partial(skip_locked, seconds=1)
     ),
 }

@@ -78,4 +78,4 @@ def _wait_until(url: str, query: str) -> None:
             if connection.execute(query).fetchone() == (True,):
                 return
         time.sleep(0.1)
-    raise TimeoutError(f"{url} has not confirmed this for a minute: {query}")
+    raise TimeoutError(f"{url} timed out after 60 s waiting for: {query}")

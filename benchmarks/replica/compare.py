@@ -90,7 +90,7 @@ def wait_for_replica(read: Work) -> None:
         if not round_trips(read):
             return
         time.sleep(0.1)
-    sys.exit("the replica does not answer")
+    sys.exit("timed out waiting for the replica to serve reads")
 
 
 def as_request(view: Callable[[str], object], alias: str) -> object:
@@ -126,7 +126,7 @@ def django_pages(
     first = str(next(iter(databases)))
     shop.create(first)
     measured = {}
-    print(f"{'ms (round trips)':48}{'page':>16}{'checkout':>16}{'page after it':>16}")
+    print(f"{'ms (round trips)':48}{'page':>16}{'checkout':>16}{'next page':>16}")
     for place, way in databases:
         alias = str((place, way))
         page, checkout = (partial(as_request, view, alias) for view in (shop.page, shop.checkout))
@@ -168,7 +168,7 @@ def point_reads(url: str, file: Path, rounds: int) -> None:
 
     programs = find_programs()
     if programs is None:
-        print("no point read: PostgreSQL is not installed")
+        print("skipping point reads: PostgreSQL is not installed")
         return
     with (
         postgres(programs) as other,
@@ -207,17 +207,15 @@ def order_entry(url: str, plain_url: str, file: Path, rounds: int) -> None:
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     """Add the options of this benchmark."""
-    parser.add_argument("--rounds", type=int, default=5, help="more are surer (default 5)")
-    parser.add_argument(
-        "--picture", type=Path, help="draw the pages: the README shows docs/replica.svg"
-    )
+    parser.add_argument("--rounds", type=int, default=5, help="number of rounds (default 5)")
+    parser.add_argument("--picture", type=Path, help="save a chart of page times to this SVG file")
 
 
 def run(options: argparse.Namespace) -> None:
     """Run the benchmark and print the results."""
     binary = find_rqlited()
     if binary is None:
-        sys.exit("this needs rqlited: put it on PATH, or set RQLITED_PATH")
+        sys.exit("this benchmark requires rqlited: put it on PATH, or set RQLITED_PATH")
     change_log.run(argparse.Namespace(rounds=4 * options.rounds))
     with ExitStack() as stack:
         # A replica's thread outlives its connections and may recreate its lock file during cleanup.

@@ -52,7 +52,7 @@ def arguments() -> argparse.ArgumentParser:
     """Build the command-line parser."""
     parser = argparse.ArgumentParser(prog="logs", description=__doc__)
     commands = parser.add_subparsers(dest="command", required=True)
-    for name, help in (("run", "collect and show lines"), ("search", "search lines")):
+    for name, help in (("run", "run the collector"), ("search", "search the logs")):
         command = commands.add_parser(
             name,
             help=help,
@@ -61,35 +61,45 @@ def arguments() -> argparse.ArgumentParser:
             formatter_class=argparse.RawDescriptionHelpFormatter,
         )
         # There is no -h option, because it would capture query terms such as -host:web.
-        command.add_argument("--help", action="help", help="show this text")
+        command.add_argument("--help", action="help", help="show this help and exit")
         command.add_argument(
             "--url",
             default="file:logs.db",
-            help="the cluster, as http://a:4001,b:4001,c:4001 (%(default)s)",
+            help="database URL, such as http://a:4001,b:4001,c:4001 (default %(default)s)",
         )
     run = commands.choices["run"]
     run.add_argument(
-        "--syslog", type=address, default="127.0.0.1:5514", help="UDP and TCP (%(default)s)"
+        "--syslog",
+        type=address,
+        default="127.0.0.1:5514",
+        help="UDP and TCP address (default %(default)s)",
     )
-    run.add_argument("--tls", type=address, help="TCP with TLS, usually HOST:6514")
+    run.add_argument("--tls", type=address, help="TLS address, usually HOST:6514")
     run.add_argument("--certificate", help="PEM file with the certificate and its key, for --tls")
     run.add_argument(
-        "--page", type=address, default="127.0.0.1:8514", help="the web page (%(default)s)"
+        "--page", type=address, default="127.0.0.1:8514", help="web address (default %(default)s)"
     )
     run.add_argument(
-        "--spool", type=Path, default=Path("logs-spool"), help="folder for lines on their way"
+        "--spool", type=Path, default=Path("logs-spool"), help="directory for unsent lines"
     )
-    run.add_argument("--spool-mb", type=positive, default=1024, help="its size (%(default)s)")
-    run.add_argument("--keep", type=positive, default=7, help="how many days to keep (%(default)s)")
     run.add_argument(
-        "--generate", type=float, default=0, help="lines a second to make up, until others come"
+        "--spool-mb",
+        type=positive,
+        default=1024,
+        help="spool size limit in MiB (default %(default)s)",
+    )
+    run.add_argument(
+        "--keep", type=positive, default=7, help="retention in days (default %(default)s)"
+    )
+    run.add_argument(
+        "--generate", type=float, default=0, help="sample lines per second, until real logs arrive"
     )
     run.add_argument("--kafka", metavar="HOST:PORT", help="also send stored lines to this broker")
-    run.add_argument("--topic", default="logs", help="its topic (%(default)s)")
+    run.add_argument("--topic", default="logs", help="Kafka topic (default %(default)s)")
     search = commands.choices["search"]
     search.usage = "%(prog)s [options] [QUERY ...]"
     search.add_argument("--limit", type=positive, default=50)
-    search.add_argument("--follow", action="store_true", help="go on with new lines")
+    search.add_argument("--follow", action="store_true", help="keep printing new lines")
     return parser
 
 
@@ -97,7 +107,7 @@ async def run(options: argparse.Namespace) -> None:
     """Run the collector and the web interface until SIGINT or SIGTERM."""
     login = os.environ.get("LOGS_LOGIN")
     if not login and not is_loopback(options.page[0]):
-        raise SystemExit("others can reach this page: set LOGS_LOGIN=user:password")
+        raise SystemExit("--page is not a loopback address: set LOGS_LOGIN=user:password")
     stopping = asyncio.Event()
     for number in (signal.SIGINT, signal.SIGTERM):
         asyncio.get_running_loop().add_signal_handler(number, stopping.set)
@@ -146,7 +156,7 @@ def tls_context(certificate: str) -> ssl.SSLContext:
     try:
         tls.load_cert_chain(certificate)
     except OSError as error:
-        raise OSError(f"{certificate} has no certificate with a key: {error}") from None
+        raise OSError(f"cannot load a certificate and key from {certificate}: {error}") from None
     return tls
 
 
@@ -165,7 +175,7 @@ async def maintain(store: Store, keep: int) -> None:
             await store.maintain(keep)
             await asyncio.sleep(_HOUR)
         except pyrqlite.OperationalError as error:
-            log.warning("cannot make tables or drop old days: %s", error)
+            log.warning("cannot create or drop daily tables: %s", error)
             await asyncio.sleep(5)
 
 
@@ -190,7 +200,7 @@ async def search(options: argparse.Namespace) -> None:
             try:
                 lines = await store.search(parse(text, time.time()), 1_000, after=last)
             except pyrqlite.OperationalError as error:
-                log.warning("the store does not answer: %s", error)
+                log.warning("database request failed: %s", error)
                 lines = []
 
 
@@ -222,7 +232,7 @@ def main() -> None:
             f"{' '.join(options.query)}\n{' ' * error.start}{'^' * (error.end - error.start)} {error}"
         ) from None
     except pyrqlite.Error as error:
-        raise SystemExit(f"the store does not answer: {error}") from None
+        raise SystemExit(f"database request failed: {error}") from None
     except KeyboardInterrupt:
         pass
     except BrokenPipeError:  # e.g. `| head`; keep the flush at exit from failing too

@@ -41,7 +41,7 @@ class Kafka:
             failures.append(error.args[0])
             self._producer = Producer(self._options)  # a fatal error leaves the producer unusable
         if failures:
-            log.warning("Kafka does not take lines now: %s", failures[0])
+            log.warning("cannot send lines to Kafka, will retry: %s", failures[0])
         return not failures
 
 

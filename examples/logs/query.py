@@ -8,11 +8,11 @@ from typing import NamedTuple
 
 from .syslog import SEVERITIES
 
-HELP = """Words and "exact phrases" have to occur, `-word` must not. `word*` also finds longer words.
-host:NAME  app:NAME         where a line comes from
+HELP = """All words and "exact phrases" must match. `-word` excludes a word; `word*` matches a prefix.
+host:NAME  app:NAME         the sending host or application
 severity<=warning           warnings and worse; also severity:info, severity>=notice
-is:unparsed                 text that is no syslog message
-since:1h  until:2026-12-18  the time of arrival: a time ago (s, m, h, d), or a date with or without T10:30"""
+is:unparsed                 input that is not valid syslog
+since:1h  until:2026-12-18  arrival time: an age (s, m, h, d), or a date with an optional time (T10:30)"""
 
 FOREVER = 253_402_300_799_000_000  # the end of the year 9999, in microseconds since 1970
 _ALL = frozenset(range(8))
@@ -96,7 +96,7 @@ def _words(field: str | None, value: str) -> str:
     star = "*" if value.endswith("*") else ""
     words = value.removesuffix("*").strip('"').replace("\0", " ")
     if not any(character.isalnum() for character in words):
-        raise ValueError("there is no letter and no digit to search for")
+        raise ValueError("the search term contains no letters or digits")
     if star and len(words) < 3:
         raise ValueError("write at least three letters before the *")
     return f'{{{field or "host app message"}}} : "{words}"{star}'
@@ -105,7 +105,7 @@ def _words(field: str | None, value: str) -> str:
 def _severities(operator: str, value: str) -> frozenset[int]:
     name = _ALIASES.get(value.lower(), value.lower())
     if name not in SEVERITIES:
-        raise ValueError(f"a severity is one of {', '.join(SEVERITIES)}")
+        raise ValueError(f"severity must be one of {', '.join(SEVERITIES)}")
     number = SEVERITIES.index(name)
     if operator.startswith("<"):
         return frozenset(range(number + (operator == "<=")))

@@ -128,7 +128,7 @@ class Spool:
                 path = self._folder / f"{batch[0][0]}{_NEW}"
                 try:
                     if self.bytes >= self._max_bytes:
-                        raise OSError(f"it has {self.bytes} bytes already")
+                        raise OSError(f"size limit reached ({self.bytes} bytes)")
                     await asyncio.to_thread(_write, path, batch)
                 except OSError as error:  # the batch stays in memory, causing backpressure
                     log.error("cannot write to the spool %s: %s", self._folder, error)
@@ -151,7 +151,7 @@ class Spool:
                 while not await send(path):
                     await asyncio.sleep(BATCH_SECONDS)
             except (pyrqlite.Error, ValueError) as error:
-                log.error("%s is damaged or refused, and is kept as .refused: %s", path, error)
+                log.error("%s is corrupt or was rejected; renaming it to .refused: %s", path, error)
                 self.bytes -= path.stat().st_size
                 path.rename(path.with_suffix(".refused"))
             files.task_done()
@@ -162,12 +162,12 @@ class Spool:
         try:
             await self._store.add(rows)
         except (pyrqlite.OperationalError, pyrqlite.InternalError) as error:
-            log.warning("the store does not take lines now: %s", error)
+            log.warning("cannot store lines, will retry: %s", error)
             return False
         except pyrqlite.IntegrityError:
             # Another collector has used one of these keys. Retry with keys based on the current
             # time.
-            log.warning("%s: %d lines get new keys", path, len(rows))
+            log.warning("%s: key collision, assigning new keys to %d lines", path, len(rows))
             now = time.time_ns() // 1_000
             _write(path, [((now + n) * 8 + row[0] % 8, *row[1:]) for n, row in enumerate(rows)])
             return False

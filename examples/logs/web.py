@@ -50,7 +50,7 @@ def make_app(store: Store, spool: Spool, login: str | None = None) -> Starlette:
         options = {}
         for name in {"limit", "before", "after"} & set(request.query_params):
             if not re.fullmatch(r"\d{1,18}", request.query_params[name]):
-                return JSONResponse({"error": f"{name} is a whole number"}, 400)
+                return JSONResponse({"error": f"{name} must be a whole number"}, 400)
             options[name] = int(request.query_params[name])
         options["limit"] = min(max(options.get("limit", 100), 1), _MAX_LINES)
         query = parse(request.query_params.get("q", ""), time.time())
@@ -76,12 +76,12 @@ def make_app(store: Store, spool: Spool, login: str | None = None) -> Starlette:
         response: Response
         if login is None and not is_loopback(host):
             # Protect against DNS rebinding.
-            response = PlainTextResponse("this host name needs LOGS_LOGIN\n", 400)
+            response = PlainTextResponse("set LOGS_LOGIN to allow this host name\n", 400)
         elif login is None or secrets.compare_digest(given, expected):
             response = await respond(request)
         else:
             challenge = {"WWW-Authenticate": 'Basic realm="logs", charset="UTF-8"'}
-            response = PlainTextResponse("a user and a password are needed\n", 401, challenge)
+            response = PlainTextResponse("authentication required\n", 401, challenge)
         response.headers.update(_HEADERS)
         return response
 
@@ -107,4 +107,4 @@ async def _query_error(request: Request, error: Exception) -> Response:
 
 
 async def _store_error(request: Request, error: Exception) -> Response:
-    return JSONResponse({"error": f"the store does not answer: {error}"}, 503)
+    return JSONResponse({"error": f"database request failed: {error}"}, 503)

@@ -22,6 +22,6 @@ def build_extension(code: str, folder: Path) -> Path:
     command = [compiler, "-shared", "-fPIC", str(source), "-o", str(folder / "some.so"), "-lm"]
     made = subprocess.run(command, check=False, capture_output=True, text=True)
     if "sqlite3ext.h" in made.stderr:
-        pytest.skip("the headers of SQLite are not here")
+        pytest.skip("the SQLite headers are not installed")
     assert made.returncode == 0, made.stderr
     return folder

@@ -54,7 +54,7 @@ def wait_until(
         if outcome:
             return outcome
         if time.monotonic() > deadline:
-            raise RqlitedError(f"not within {seconds:g} s: {what}")
+            raise RqlitedError(f"timed out after {seconds:g} s waiting until: {what}")
         time.sleep(pause)
         pause = min(pause * 1.5, 0.1)
 
@@ -181,9 +181,7 @@ class RqlitedNode:
         self.bootstrap_expect = bootstrap_expect
         self.http_port = 0
         self.raft_port = 0
-        self.advertised: str | None = (
-            None  # overrides the Raft address advertised to other nodes
-        )
+        self.advertised: str | None = None  # overrides the Raft address advertised to other nodes
         self.suspended = False
         self._process: subprocess.Popen[bytes] | None = None
         directory.mkdir(parents=True, exist_ok=True)
@@ -234,7 +232,7 @@ class RqlitedNode:
                 self.wait_answering()
                 return
             shutil.rmtree(self.directory / "data", ignore_errors=True)
-        raise RqlitedError(f"no port of {START_ATTEMPTS} could be had")
+        raise RqlitedError(f"could not bind ports in {START_ATTEMPTS} attempts")
 
     def spawn(self) -> None:
         """Start the process on the chosen ports, without waiting for it to be ready."""
@@ -479,4 +477,4 @@ def _bootstrap(cluster: RqlitedCluster) -> None:
             cluster.stop()
             for node in cluster.nodes:
                 shutil.rmtree(node.directory / "data", ignore_errors=True)
-    raise RqlitedError(f"no ports of {START_ATTEMPTS} choices could be had")
+    raise RqlitedError(f"could not bind ports in {START_ATTEMPTS} attempts")
