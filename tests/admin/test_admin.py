@@ -84,7 +84,7 @@ def carried(request: pytest.FixtureRequest, connect: Connect) -> Iterator[Connec
 
 class TestNodes:
     @pytest.mark.since(8, 43, reason="8.31 lacks /leader")
-    def test_of_a_single_node(
+    def test_single_node_status(
         self, server: RunningServer, connect: Connect, io_mode: IOMode
     ) -> None:
         admin = connect(server.url, io_mode=io_mode).admin
@@ -104,7 +104,7 @@ class TestNodes:
         assert admin.ready(sync=True, node=server.url).checks[0] == "[+]node ok"
 
     @pytest.mark.since(8, 43, reason="8.31 lacks /leader")
-    def test_step_down_without_another(self, server: RunningServer, connect: Connect) -> None:
+    def test_step_down_without_another_voter(self, server: RunningServer, connect: Connect) -> None:
         admin = connect(server.url).admin
         with pytest.raises(OperationalError, match="no other voter"):
             admin.step_down()
@@ -114,7 +114,7 @@ class TestNodes:
             admin.step_down("nobody")
 
     @pytest.mark.since(8, 43, reason="8.31 lacks /leader")
-    def test_remove_what_is_not_there(self, server: RunningServer, connect: Connect) -> None:
+    def test_remove_unknown_node(self, server: RunningServer, connect: Connect) -> None:
         admin = connect(server.url).admin
         with pytest.raises(ProgrammingError, match=f"valid ids are {admin.leader().id}"):
             admin.remove_node("nobody")
@@ -126,7 +126,7 @@ class TestNodes:
         assert connection.admin.snapshot() in (True, False)
         assert connection.admin.snapshot(node=server.url) is False
 
-    def test_nobody_there(self, rqlited_factory: NodeFactory, connect: Connect) -> None:
+    def test_unreachable_node(self, rqlited_factory: NodeFactory, connect: Connect) -> None:
         node = rqlited_factory()
         admin = connect(node.url).admin
         node.kill()
@@ -153,7 +153,7 @@ FORMS: tuple[dict[str, Any], ...] = (
 
 @pytest.mark.parametrize("form", FORMS, ids=str)
 class TestRoundTrips:
-    def test_each_form(
+    def test_each_backup_format(
         self, server: RunningServer, connect: Connect, tmp_path: Path, form: dict[str, Any]
     ) -> None:
         connection = connect(server.url)
@@ -207,7 +207,7 @@ class TestBackups:
         assert b'"a b"' in file.getvalue()
         assert b"other" not in file.getvalue()
 
-    def test_of_an_empty_database(self, server: RunningServer, connect: Connect) -> None:
+    def test_empty_database(self, server: RunningServer, connect: Connect) -> None:
         connection = connect(server.url)
         for form in FORMS:
             file = io.BytesIO()
@@ -217,7 +217,7 @@ class TestBackups:
             connection.execute("DROP TABLE t")
             connection.admin.load(file)
 
-    def test_an_error_of_the_callback_leaves_no_file(
+    def test_callback_error_leaves_the_target_file_unchanged(
         self, carried: Connection, tmp_path: Path
     ) -> None:
         fill(carried)
@@ -261,7 +261,7 @@ class TestBackups:
 
 
 class TestLoads:
-    def test_damaged_files_never_arrive(self, carried: Connection, tmp_path: Path) -> None:
+    def test_corrupt_files_are_refused(self, carried: Connection, tmp_path: Path) -> None:
         before = fill(carried)
         file = tmp_path / "copy"
         carried.admin.backup(file)
@@ -281,9 +281,7 @@ class TestLoads:
                 carried.admin.boot(io.BytesIO(damaged))
         assert summary(carried) == before
 
-    def test_an_error_of_the_callback_applies_nothing(
-        self, carried: Connection, tmp_path: Path
-    ) -> None:
+    def test_callback_error_applies_nothing(self, carried: Connection, tmp_path: Path) -> None:
         fill(carried)
         carried.admin.backup(tmp_path / "copy")
         carried.execute("DELETE FROM t WHERE id > 5")
@@ -332,7 +330,7 @@ class TestLoads:
             connection.execute("INSERT INTO t VALUES (2)")
         assert connection.execute("SELECT * FROM t").fetchall() == [(1,), (2,)]
 
-    def test_not_in_a_transaction(self, connect: Connect) -> None:
+    def test_refused_inside_a_transaction(self, connect: Connect) -> None:
         connection = connect(":memory:", autocommit=False)
         connection.execute("CREATE TABLE t (a)")
         for load in (connection.admin.load, connection.admin.boot):
@@ -340,7 +338,7 @@ class TestLoads:
                 load(io.BytesIO(b"CREATE TABLE u (a)"))
         connection.rollback()
 
-    def test_node_that_falls_silent(
+    def test_node_stops_responding(
         self,
         rqlited_factory: NodeFactory,
         connect: Connect,
@@ -411,7 +409,7 @@ class TestClusters:
             assert states == ["Follower", "Follower", "Leader"]
             assert all(admin.ready(node=each, sync=True) for each in found)
 
-    def test_by_a_follower(
+    def test_backup_and_load_through_a_follower(
         self, followed: RqlitedNode, connect: Connect, transport: dict[str, Any], tmp_path: Path
     ) -> None:
         connection = connect(followed.url, **transport)
@@ -442,7 +440,7 @@ class TestClusters:
         assert type(caught.value) is OperationalError, "nothing was applied, and that is certain"
         assert summary(connection) == before
 
-    def test_one_nodes_own_copy(
+    def test_backup_from_a_specific_node(
         self, followed: RqlitedNode, connect: Connect, tmp_path: Path
     ) -> None:
         connection = connect(followed.url)
@@ -555,7 +553,7 @@ def test_cancelled_backups_leave_nothing(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_in_this_process_nothing_large_is_held(connect: Connect, tmp_path: Path) -> None:
+def test_in_process_backup_and_load_use_bounded_memory(connect: Connect, tmp_path: Path) -> None:
     connection = connect(f"file:{tmp_path / 'app.db'}")
     given = large(tmp_path / "given", 30)
     tracemalloc.start()

@@ -239,7 +239,7 @@ def test_other_settings_stay_as_they_were(rqlited_factory: NodeFactory, connect:
 @pytest.mark.parametrize(
     "sql", ["PRAGMA trusted_schema=0", "ATTACH ':memory:' AS a", "CREATE TEMP TABLE u (a)"]
 )
-def test_what_would_stay_is_refused(connect: Connect, sql: str) -> None:
+def test_statements_that_would_leave_server_state_are_refused(connect: Connect, sql: str) -> None:
     connection = connect(":memory:")
     with pytest.raises(NotSupportedError):
         load(connection, f"CREATE TABLE t (a); {sql};")
@@ -258,7 +258,7 @@ def test_a_failed_load_leaves_no_transaction_open(
     assert connection.execute("SELECT a FROM t").fetchall() == [(2,)]
 
 
-def test_a_virtual_table_with_the_content_of_another(connect: Connect) -> None:
+def test_external_content_table_backed_by_a_virtual_table(connect: Connect) -> None:
     connection, copy = connect(":memory:"), apsw.Connection(":memory:")
     given(
         connection,

@@ -66,14 +66,14 @@ def test_children_before_parents(url: str, part: slice, end: str) -> None:
 
 
 @pytest.mark.parametrize("part", [slice(None), slice(1, -1)], ids=["transaction", "none"])
-def test_an_orphan_stops_it(url: str, capsys: Output, part: slice) -> None:
+def test_an_orphan_row_aborts_the_load(url: str, capsys: Output, part: slice) -> None:
     assert load(url, dump(SHOP + ORPHAN)[part]) == 1
     said = "a row of sale refers to a missing row of sale (nothing was applied)"
     assert said in capsys.readouterr().err
     assert not tables(url)
 
 
-def test_a_bad_statement_stops_it(url: str, capsys: Output) -> None:
+def test_a_failing_statement_aborts_the_load(url: str, capsys: Output) -> None:
     assert load(url, [*dump(SHOP), "INSERT INTO sale VALUES ('a', NULL);"]) == 1
     assert "UNIQUE constraint failed: sale.id (nothing was applied)" in capsys.readouterr().err
     assert not tables(url)

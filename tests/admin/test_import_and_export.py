@@ -56,7 +56,9 @@ def write(script: str, name: str = "app.db") -> str:
     return name
 
 
-def test_in_and_out(server: RunningServer, connect: Connect, capsys: Output) -> None:
+def test_load_and_export_round_trip(
+    server: RunningServer, connect: Connect, capsys: Output
+) -> None:
     assert main(["load", server.url, write(SHOP)]) == 0
     printed = " ".join(capsys.readouterr().out.split())
     assert "needs no change" in printed
@@ -114,7 +116,7 @@ def test_in_and_out(server: RunningServer, connect: Connect, capsys: Output) -> 
         ),
     ],
 )
-def test_what_will_matter(
+def test_load_reports_preflight_issues(
     server: RunningServer, connect: Connect, capsys: Output, schema: str, said: str, code: int
 ) -> None:
     file = write(f"CREATE TABLE t (a PRIMARY KEY); INSERT INTO t VALUES ('x'), ('y'); {schema}")
@@ -162,7 +164,7 @@ def test_differences(server: RunningServer, capsys: Output, change: str, tables:
 
 
 @pytest.mark.parametrize("command", ["load", "boot", "export"])
-def test_nothing_is_replaced_unless_told(server: RunningServer, command: str) -> None:
+def test_replacing_data_requires_confirmation(server: RunningServer, command: str) -> None:
     assert main(["load", server.url, write("CREATE TABLE old (a)", "old.db")]) == 0
     with pytest.raises(SystemExit, match="2"):
         main([command, server.url, write(SHOP)])
@@ -249,7 +251,9 @@ def test_election_during_the_load(
     assert len(sent) == uploads
 
 
-def test_backup_is_cut_once(server: RunningServer, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_load_survives_one_truncated_backup(
+    server: RunningServer, monkeypatch: pytest.MonkeyPatch
+) -> None:
     problems = iter(["it is cut", None])
     monkeypatch.setattr(
         "pyrqlite.admin._backup.integrity.SqliteCheck.problem", lambda _: next(problems)
@@ -273,7 +277,7 @@ def test_version(capsys: Output) -> None:
 
 @pytest.mark.slow
 @pytest.mark.cluster
-def test_operator(capsys: Output) -> None:
+def test_cluster_administration_commands(capsys: Output) -> None:
     with LocalCluster(3, flags=["-fk"]) as cluster:
         file = write(f"{SHOP} CREATE TABLE sale (item REFERENCES item)")
         assert main(["boot", cluster.nodes[0].url, file]) == 1

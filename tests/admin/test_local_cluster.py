@@ -110,14 +110,14 @@ def test_command_cleans_up_if_its_terminal_is_closed(
     assert list(tmp_path.iterdir()) == []
 
 
-def test_without_the_program(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_rqlited_is_not_installed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", "")
     monkeypatch.delenv("RQLITED_PATH", raising=False)
     with pytest.raises(pyrqlite.InterfaceError, match=re.escape(how_to_install())):
         LocalCluster()
 
 
-def test_named_program_is_missing(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_rqlited_path_does_not_exist(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setenv("RQLITED_PATH", str(tmp_path / "rqlited"))
     with pytest.raises(pyrqlite.InterfaceError, match="RQLITED_PATH"):
         find_rqlited()
@@ -132,7 +132,7 @@ def test_named_program_is_missing(monkeypatch: pytest.MonkeyPatch, tmp_path: Pat
         ("Windows", "AMD64", "rqlite/releases, "),
     ],
 )
-def test_installation_is_that_of_the_system(
+def test_install_instructions_match_the_platform(
     monkeypatch: pytest.MonkeyPatch, system: str, machine: str, command: str
 ) -> None:
     monkeypatch.setattr(platform, "system", lambda: system)

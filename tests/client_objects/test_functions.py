@@ -110,7 +110,7 @@ def test_a_view_may_call_a_function(compare: Compare) -> None:
     assert compare(lambda each: each.execute("SELECT min(u) FROM loud"))[1] == [("<02bc>",)]
 
 
-def test_a_replaced_collation_counts_in_columns(compare: Compare) -> None:
+def test_a_replaced_collation_applies_to_columns(compare: Compare) -> None:
     compare(lambda each: each.create_collation("NOCASE", lambda a, b: len(a) - len(b)))
     found = compare(
         lambda each: each.execute("SELECT id FROM customer WHERE name = 'xxx' ORDER BY id")
@@ -123,7 +123,7 @@ def test_the_default_collation_cannot_be_replaced(connection: sqlite3.Connection
         connection.create_collation("binary", lambda a, b: 0)
 
 
-def test_a_replaced_function_counts_in_generated_columns(compare: Compare) -> None:
+def test_a_replaced_function_applies_to_generated_columns(compare: Compare) -> None:
     table = "CREATE TABLE t (a, b AS (lower(a))); INSERT INTO t VALUES ('Ab')"
     compare(lambda each: each.executescript(table))
     compare(lambda each: each.create_function("lower", 1, str.swapcase, deterministic=True))

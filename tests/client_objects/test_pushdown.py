@@ -123,7 +123,7 @@ def test_no_table_is_fetched(compare: Compare, first: str) -> None:
 
 @each_state
 @pytest.mark.every_case
-def test_what_a_rewrite_would_change_is_not_rewritten(compare: Compare, first: str) -> None:
+def test_unsafe_rewrites_are_skipped(compare: Compare, first: str) -> None:
     for sql in (first, *TRAPS.strip().splitlines(), "INSERT INTO log VALUES (1)", "COMMIT"):
         run(compare, sql)
 

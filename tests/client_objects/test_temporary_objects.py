@@ -205,7 +205,9 @@ def test_only_the_rows_of_its_keys_are_fetched(
         "SELECT picked.rowid FROM search, picked WHERE search MATCH note",
     ],
 )
-def test_what_needs_both_sides_is_refused(connection: sqlite3.Connection, sql: str) -> None:
+def test_unsupported_mix_of_temp_and_server_objects_is_refused(
+    connection: sqlite3.Connection, sql: str
+) -> None:
     connection.executescript(PICKED)
     with pytest.raises(sqlite3.NotSupportedError, match="only this connection has"):
         connection.execute(sql)

@@ -76,7 +76,7 @@ def test_a_deferred_foreign_key_stops_both_commits(connect: Connect, other: Conn
     assert query(other, "SELECT count(*) FROM t") == [(2,)]
 
 
-def test_a_stream_reads_it_and_not_the_table_that_it_hides(one: Connection) -> None:
+def test_a_stream_reads_the_temp_table_that_shadows_a_server_table(one: Connection) -> None:
     one.execute("CREATE TEMP TABLE t AS SELECT id + 5 AS id FROM t")
     assert [*one.cursor().stream("SELECT id FROM t ORDER BY id", size=1)] == [(6,), (7,)]
 
@@ -88,7 +88,7 @@ def test_it_cannot_be_queued(other: Connection) -> None:
 
 
 @pytest.mark.parametrize("autocommit", [False, True])
-def test_each_row_of_executemany_sees_the_last(one: Connection, autocommit: bool) -> None:
+def test_each_row_of_executemany_sees_earlier_rows(one: Connection, autocommit: bool) -> None:
     one.autocommit = autocommit
     one.execute("INSERT INTO t (id, a) VALUES (10, 2), (20, 7)")
     one.execute("INSERT INTO seen VALUES (1, 0)")
@@ -99,7 +99,9 @@ def test_each_row_of_executemany_sees_the_last(one: Connection, autocommit: bool
     assert query(one, "SELECT id FROM seen ORDER BY a") == [(1,), (10,), (2,), (20,)]
 
 
-def test_a_script_that_fails_leaves_no_rows_only_there(one: Connection, other: Connection) -> None:
+def test_a_failed_rebuild_through_a_temp_table_loses_no_rows(
+    one: Connection, other: Connection
+) -> None:
     rebuild = """
         CREATE TEMP TABLE kept AS SELECT id, a FROM t;
         DROP TABLE t;

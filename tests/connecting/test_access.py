@@ -190,7 +190,9 @@ class TestAuthentication:
             connect(guarded.url, user="backup", password=PASSWORD).admin.boot(file)
         connect(guarded.url, user="load", password=PASSWORD).admin.boot(file)
 
-    def test_everybodys_permissions(self, rqlited_factory: NodeFactory, connect: Connect) -> None:
+    def test_wildcard_user_permissions(
+        self, rqlited_factory: NodeFactory, connect: Connect
+    ) -> None:
         users = (User("*", "", ("query",)), User("boss", "x", ("all",)))
         node = rqlited_factory(NodeOptions(users=users))
         assert connect(node.url).execute("SELECT 1").fetchone() == (1,)
@@ -313,7 +315,7 @@ class TestTLS:
         assert connect(mutual.url, ssl_context=context).execute("SELECT 1").fetchone() == (1,)
 
     @pytest.mark.parametrize("certificate", ["none", "untrusted"])
-    def test_client_that_is_not_known(
+    def test_missing_or_untrusted_client_certificate(
         self,
         mutual: RqlitedNode,
         files: Files,

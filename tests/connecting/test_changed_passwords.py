@@ -57,7 +57,7 @@ def vault(rqlited_binary: Path, tmp_path_factory: pytest.TempPathFactory) -> Ite
         yield Vault(node)
 
 
-def test_function_is_asked_again(
+def test_password_function_is_called_again(
     vault: Vault, connect: Connect, io_mode: IOMode, transport: dict[str, Any]
 ) -> None:
     options = transport if io_mode.name != "asyncio" else {}
@@ -109,7 +109,7 @@ def test_function_that_fails(vault: Vault, connect: Connect) -> None:
     assert one.execute("SELECT 1").fetchall() == [(1,)]
 
 
-def test_function_has_to_return_a_text(connect: Connect) -> None:
+def test_password_function_must_return_a_string(connect: Connect) -> None:
     async def later() -> str:
         return "x"
 

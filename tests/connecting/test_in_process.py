@@ -17,7 +17,7 @@ from tests.support.connections import Connect
 from tests.support.io_modes import ASYNCIO, SYNC, IOMode
 
 
-def test_memory_is_ones_own(connect: Connect) -> None:
+def test_unnamed_memory_database_is_private(connect: Connect) -> None:
     one, other = connect(":memory:"), connect(":memory:")
     one.execute("CREATE TABLE t (a)")
     one.executemany("INSERT INTO t VALUES (?)", [(1,), (b"\xff",), (None,), (1.0,), ("x'00'",)])
@@ -99,7 +99,7 @@ def test_file_is_opened_while_another_thread_closes_it(
     assert failed == []
 
 
-def test_file_of_a_server(connect: Connect, tmp_path: Path) -> None:
+def test_file_in_use_by_a_server_is_refused(connect: Connect, tmp_path: Path) -> None:
     target = f"file:{tmp_path / 'kept'}"
     with EmbeddedServer(target) as server, pytest.raises(pyrqlite.OperationalError) as caught:
         connect(target)

@@ -89,7 +89,9 @@ def green() -> Iterator[str]:
         yield create(server.url)
 
 
-def test_an_open_connection_follows_and_forgets(dns: Dns, blue: str, green: str) -> None:
+def test_an_open_connection_follows_the_name_and_sees_the_new_schema(
+    dns: Dns, blue: str, green: str
+) -> None:
     run(green, "ALTER TABLE sale ADD note DEFAULT 'green'")
     with closing(pyrqlite.connect(URL, exactly_once=True)) as connection:
         for n in range(3):
@@ -126,7 +128,7 @@ def test_a_transaction_has_to_run_again(dns: Dns, blue: str, green: str, then: s
     assert (sales(blue), sales(green)) == ([], [2])
 
 
-def test_a_reader_goes_on_without_a_rollback(dns: Dns, blue: str, green: str) -> None:
+def test_a_reader_continues_without_a_rollback(dns: Dns, blue: str, green: str) -> None:
     run(green, "INSERT INTO sale(n) VALUES (7)")
     with closing(pyrqlite.connect(URL)) as connection:
         assert not connection.execute("SELECT n FROM sale").fetchall()
@@ -169,7 +171,7 @@ def test_a_working_process_needs_no_resolver(dns: Dns, blue: str, hangs: bool) -
 
 
 @pytest.mark.parametrize("limit", ["deadline", "connect_timeout"])
-def test_a_resolver_that_hangs_is_given_up(dns: Dns, limit: str) -> None:
+def test_a_hanging_resolver_times_out(dns: Dns, limit: str) -> None:
     options: dict[str, Any] = {limit: 0.05}
 
     async def main() -> None:

@@ -64,7 +64,7 @@ class TestSilence:
         assert counts.get(1, 1) == 1
         assert counts.get(2, 2) == 2
 
-    def test_other_nodes_are_asked(
+    def test_reads_fail_over_to_another_node(
         self, rqlited_factory: NodeFactory, connect: Connect, transport: dict[str, Any]
     ) -> None:
         stopped, alive = rqlited_factory(), rqlited_factory()
@@ -90,7 +90,7 @@ class TestWrongAddresses:
 
 
 class TestRestarts:
-    def test_stale_sockets_never_show(
+    def test_stale_sockets_cause_no_errors(
         self, rqlited_factory: NodeFactory, connect: Connect, transport: dict[str, Any]
     ) -> None:
         node = rqlited_factory()
@@ -122,7 +122,7 @@ class TestRestarts:
             assert type(caught.value) is UnreachableError
             assert node.http_address in str(caught.value)
 
-    def test_dead_seed_is_passed_over(
+    def test_dead_seed_is_skipped(
         self, rqlited_factory: NodeFactory, connect: Connect, transport: dict[str, Any]
     ) -> None:
         dead, alive = rqlited_factory(), rqlited_factory()
@@ -134,7 +134,7 @@ class TestRestarts:
 
 
 class TestCluster:
-    def test_any_node_will_do(
+    def test_any_node_works_as_a_seed(
         self, rqlited_cluster: RqlitedCluster, connect: Connect, transport: dict[str, Any]
     ) -> None:
         fresh(rqlited_cluster.leader().url)
@@ -226,7 +226,7 @@ class TestCluster:
 
 class TestLevels:
     @pytest.mark.parametrize("level", ["none", "weak", "linearizable", "strong", "auto", "STRONG"])
-    def test_each(self, rqlited_node: RqlitedNode, connect: Connect, level: str) -> None:
+    def test_each_read_level(self, rqlited_node: RqlitedNode, connect: Connect, level: str) -> None:
         fresh(rqlited_node.url)
         connection = connect(rqlited_node.url, level=level)
         connection.execute("CREATE TABLE t (a)")
@@ -272,7 +272,7 @@ class TestQueue:
 
         wait_until(written, what="the queue is written")
 
-    def test_errors_of_the_statement_are_not_told(
+    def test_statement_errors_are_not_reported(
         self, rqlited_node: RqlitedNode, connect: Connect
     ) -> None:
         fresh(rqlited_node.url)
@@ -291,7 +291,7 @@ class TestForeignKeys:
     INSERT INTO parent VALUES (1);
     """
 
-    def test_are_enforced_by_the_nodes_flag(
+    def test_fk_flag_enforces_foreign_keys(
         self, rqlited_factory: NodeFactory, connect: Connect
     ) -> None:
         node = rqlited_factory(NodeOptions(foreign_keys=True))
@@ -331,7 +331,7 @@ class TestForeignKeys:
         connection.execute("INSERT INTO child VALUES (2, 99)")
 
 
-def test_transactions_statements_do_not_open_any_on_the_server(
+def test_transaction_control_leaves_no_transaction_open_on_the_server(
     rqlited_node: RqlitedNode, connect: Connect
 ) -> None:
     fresh(rqlited_node.url)

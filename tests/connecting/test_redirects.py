@@ -114,7 +114,7 @@ def test_own_leader_is_followed(
     assert str(connection._session.cluster.nodes.leader) == rqlited_cluster.leader().url
 
 
-def test_translated_address_is_asked_with_the_password(
+def test_translated_address_receives_the_password(
     tunnelled: RqlitedCluster, connect: Connect
 ) -> None:
     leader = tunnelled.leader().url

@@ -180,7 +180,7 @@ def test_paths_that_are_not_urls(name: str) -> None:
 
 
 @pytest.mark.parametrize("name", ["ca_cert", "client_cert", "insecure", "ssl_context"])
-def test_options_of_tls_mean_tls(
+def test_tls_options_imply_https(
     name: str, files: Files, listener: tuple[str, list[bytes]]
 ) -> None:
     host, received = listener

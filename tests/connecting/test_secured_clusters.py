@@ -163,7 +163,7 @@ class TestSecured:
 
 
 @pytest.mark.rqlited
-def test_no_way_from_tls_to_a_leader_without(
+def test_redirect_from_https_to_http_is_refused(
     rqlited_binary: Path, tmp_path: Path, files: Files, connect: Connect, transport: dict[str, Any]
 ) -> None:
     plain = RqlitedNode(rqlited_binary, tmp_path / "plain", NodeOptions(raft_timeout="500ms"))

@@ -97,7 +97,7 @@ def redirecting(url: str) -> Callable[[str], CannedResponse]:
 
 class TestRedirects:
     @pytest.mark.parametrize("length", [1, 2, 3])
-    def test_circles_end(self, liar: Lying, connect: Connect, length: int) -> None:
+    def test_redirect_loops_terminate(self, liar: Lying, connect: Connect, length: int) -> None:
         urls: list[str] = []
         liars = [
             liar(lambda path, n=n: redirecting(urls[(n + 1) % length])(path))  # type: ignore[misc]
@@ -110,7 +110,7 @@ class TestRedirects:
             write(connection)
         assert sum(len(each.asked) for each in liars) < 200
 
-    def test_chain_without_end(self, liar: Lying, connect: Connect) -> None:
+    def test_endless_redirect_chain(self, liar: Lying, connect: Connect) -> None:
         liars: list[Liar] = []
 
         def further(path: str) -> CannedResponse:
@@ -139,7 +139,7 @@ class TestRedirects:
             "http://",
         ],
     )
-    def test_nonsense(
+    def test_invalid_location(
         self, liar: Lying, connect: Connect, transport: dict[str, Any], location: str
     ) -> None:
         node = liar(redirecting(location))
@@ -212,11 +212,11 @@ class TestListsOfNodes:
         ],
         ids=["nothing", "HTML", "deep", "the same", "thousands", "schemes"],
     )
-    def test_they_change_nothing(self, liar: Lying, connect: Connect, listed: Any) -> None:
+    def test_bad_node_lists_are_ignored(self, liar: Lying, connect: Connect, listed: Any) -> None:
         shared = self.looked(connect, self.leader(liar, listed))
         assert shared.nodes.known == list(shared.nodes.seeds)
 
-    def test_a_node_that_answers_for_another(self, liar: Lying, connect: Connect) -> None:
+    def test_node_with_the_wrong_id_is_ignored(self, liar: Lying, connect: Connect) -> None:
         impostor = self.leader(liar, {"nodes": []})
         listed = {"nodes": [{"id": "2", "api_addr": f"http://{impostor.address}"}]}
         shared = self.looked(connect, self.leader(liar, listed))

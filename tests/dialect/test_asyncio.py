@@ -133,7 +133,7 @@ def test_driver_connection(run: Run) -> None:
     run(use)
 
 
-def test_conflicts_are_run_again(run: Run) -> None:
+def test_conflicts_are_retried(run: Run) -> None:
     async def use(engine: AsyncEngine) -> None:
         make = async_sessionmaker(engine)
         async with make.begin() as session:
@@ -161,7 +161,7 @@ def test_conflicts_are_run_again(run: Run) -> None:
     run(use)
 
 
-def test_cancelled_task_leaves_the_pool_in_order(run: Run) -> None:
+def test_cancelled_task_returns_its_connection_to_the_pool(run: Run) -> None:
     async def use(engine: AsyncEngine) -> None:
         async def forever(has_written: asyncio.Event) -> None:
             async with engine.begin() as connection:

@@ -83,7 +83,7 @@ REFERENCES = {
 
 @pytest.mark.parametrize("kind", REFERENCES)
 @pytest.mark.slow
-def test_rows_that_refer_are_kept(run: Run, kind: str) -> None:
+def test_referencing_rows_are_kept(run: Run, kind: str) -> None:
     def work(connection: Connection) -> None:
         execute(connection, REFERENCES[kind])
         before = contents(connection)
@@ -106,7 +106,7 @@ VIOLATIONS: dict[str, Callable[[Any], object]] = {
 }
 
 
-def test_rows_that_violate_the_new_definition_stop_it(run: Run) -> None:
+def test_constraint_violations_abort_the_rebuild(run: Run) -> None:
     def work(connection: Connection) -> None:
         if connection.engine.url.drivername == "sqlite+rqlite":  # as in `sqlite3`, keys start off
             execute(connection, "PRAGMA foreign_keys = ON")
@@ -126,7 +126,7 @@ def test_rows_that_violate_the_new_definition_stop_it(run: Run) -> None:
     run(work)
 
 
-def test_it_copies_once_beside_a_writer(
+def test_table_is_copied_once_with_a_concurrent_writer(
     run: Run, fk_server: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def work(connection: Connection) -> None:
@@ -154,7 +154,7 @@ def test_it_copies_once_beside_a_writer(
     run(work)
 
 
-def test_it_fills_a_new_column_beside_a_writer(
+def test_new_column_is_backfilled_with_a_concurrent_writer(
     run: Run, fk_server: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def work(connection: Connection) -> None:
@@ -188,10 +188,10 @@ def rebuild(connection: Connection, child: str) -> None:
     assert contents(connection) == {**before, TABLE: [(1, "a", None), (2, "b", 1)]}
 
 
-def test_it_works_if_no_row_refers(run: Run) -> None:
+def test_rebuild_without_referencing_rows(run: Run) -> None:
     run(lambda connection: rebuild(connection, "1, NULL"))
 
 
-def test_it_works_without_fk(engine: Engine) -> None:
+def test_rebuild_without_fk(engine: Engine) -> None:
     with engine.connect() as connection:
         rebuild(connection, "1, 'a'")

@@ -102,7 +102,7 @@ def test_bulk_save_objects(filled: Engine) -> None:
     check(filled, MANY)
 
 
-def test_returning_of_many(filled: Engine) -> None:
+def test_bulk_insert_with_returning(filled: Engine) -> None:
     with requests(filled) as sent, filled.begin() as connection:
         found = connection.execute(
             insert(Book).returning(Book.id, Book.title, sort_by_parameter_order=True), rows(MANY)
@@ -111,7 +111,7 @@ def test_returning_of_many(filled: Engine) -> None:
     assert [tuple(row) for row in found] == [(n + 1, f"b{n}") for n in range(MANY)]
 
 
-def test_updates_of_many(filled: Engine) -> None:
+def test_bulk_update_and_delete(filled: Engine) -> None:
     with Session(filled, expire_on_commit=False) as session:
         session.bulk_insert_mappings(Book.__mapper__, rows(500))
         session.commit()
@@ -130,7 +130,7 @@ def test_updates_of_many(filled: Engine) -> None:
         assert session.scalar(select(func.count(Book.id))) == 200
 
 
-def test_counts_of_many(filled: Engine) -> None:
+def test_executemany_rowcount(filled: Engine) -> None:
     with filled.begin() as connection:
         connection.execute(insert(Book), rows(10))
         assert filled.dialect.supports_sane_multi_rowcount
@@ -140,7 +140,7 @@ def test_counts_of_many(filled: Engine) -> None:
         assert connection.execute(delete(Book).where(Book.id > 7)).rowcount == 3
 
 
-def test_upsert_of_many(filled: Engine) -> None:
+def test_bulk_upsert(filled: Engine) -> None:
     statement = upsert(Author)
     statement = statement.on_conflict_do_update(
         index_elements=[Author.name], set_={"name": statement.excluded.name + "!"}

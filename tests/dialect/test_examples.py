@@ -64,7 +64,7 @@ class TestAlembic:
         command.downgrade(config, "base")
         assert inspect(engine).get_table_names() == ["alembic_version"]
 
-    def test_autogenerate_sees_what_differs(self, config: Config, engine: Engine) -> None:
+    def test_autogenerate_detects_schema_changes(self, config: Config, engine: Engine) -> None:
         command.upgrade(config, "head")
         with engine.begin() as connection:
             connection.execute(text("ALTER TABLE account ADD COLUMN extra TEXT"))

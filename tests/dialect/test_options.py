@@ -30,7 +30,7 @@ class TestReadLevels:
             connection.execute(select(Author.name))  # the schema is known then
         return engine
 
-    def test_of_a_statement(self, filled: Engine) -> None:
+    def test_set_per_statement(self, filled: Engine) -> None:
         statement = select(Author.name)
         with requests(filled) as sent, Session(filled) as session:
             session.scalars(statement).all()
@@ -41,14 +41,14 @@ class TestReadLevels:
         assert [level_of(target) for target in sent] == [None, "none", "strong"]
         assert "freshness=1s" in sent[1]
 
-    def test_of_a_connection(self, filled: Engine) -> None:
+    def test_set_per_connection(self, filled: Engine) -> None:
         with requests(filled) as sent, filled.connect() as connection:
             connection.execution_options(rqlite_level="linearizable")
             connection.execute(select(Author.name))
             connection.execute(text("SELECT 1"), execution_options={"rqlite_level": "weak"})
         assert [level_of(target) for target in sent] == ["linearizable", "weak"]
 
-    def test_of_an_engine(self, filled: Engine) -> None:
+    def test_set_per_engine(self, filled: Engine) -> None:
         stale = filled.execution_options(
             rqlite_level="none",
             rqlite_freshness=2,
@@ -60,7 +60,7 @@ class TestReadLevels:
         assert [level_of(target) for target in sent] == ["none"]
         assert "freshness_strict" in sent[0]
 
-    def test_of_the_url(self, make_engine: MakeEngine) -> None:
+    def test_set_in_the_url(self, make_engine: MakeEngine) -> None:
         engine = make_engine("?level=strong")
         with engine.connect() as connection:
             connection.execute(text("SELECT 1"))
@@ -68,7 +68,7 @@ class TestReadLevels:
             connection.execute(text("SELECT 1"))
         assert [level_of(target) for target in sent] == ["strong"]
 
-    def test_faults(self, filled: Engine) -> None:
+    def test_invalid_level(self, filled: Engine) -> None:
         with (
             filled.connect() as connection,
             pytest.raises(Exception, match="'sloppy' is not one of"),
@@ -158,7 +158,7 @@ def test_versions(engine: Engine, monkeypatch: pytest.MonkeyPatch) -> None:
         create_engine(engine.url).connect()
 
 
-def test_nobody_listens() -> None:
+def test_unreachable_server() -> None:
     engine = create_engine("rqlite://127.0.0.1:1/", pool_pre_ping=True)
     with pytest.raises(OperationalError, match="no node could be reached") as caught:
         engine.connect()

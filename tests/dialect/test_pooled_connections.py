@@ -73,7 +73,7 @@ async def increment(engine: AsyncEngine, tasks: int) -> None:
 
 
 class TestLoops:
-    def test_one_after_another(self, url: str, other: pyrqlite.Connection) -> None:
+    def test_consecutive_event_loops(self, url: str, other: pyrqlite.Connection) -> None:
         engine = async_engine(url, pool_size=1, max_overflow=0)
         for _ in range(3):
             asyncio.run(increment(engine, 3))  # two of them wait for the pool
@@ -94,7 +94,7 @@ class TestLoops:
         asyncio.run(engine.dispose())
         assert other.execute("SELECT n FROM t").fetchall() == [(16,)]
 
-    def test_waiting_for_the_pool_ends(self, url: str) -> None:
+    def test_pool_checkout_times_out(self, url: str) -> None:
         engine = async_engine(url, pool_size=1, max_overflow=0, pool_timeout=0)
 
         async def main() -> None:
@@ -109,7 +109,7 @@ class TestLoops:
 
 class TestInterruptions:
     @pytest.mark.parametrize("level", ["SERIALIZABLE", "AUTOCOMMIT"])
-    def test_engine(self, make_engine: MakeEngine, level: str) -> None:
+    def test_next_checkout_is_not_interrupted(self, make_engine: MakeEngine, level: str) -> None:
         engine = make_engine(isolation_level=level)
         with engine.connect() as connection, time_limit(connection.connection.driver_connection):
             connection.execute(text("UPDATE t SET n = 1"))
@@ -118,7 +118,7 @@ class TestInterruptions:
             assert connection.scalar(READ) == 1
 
     @pytest.mark.parametrize("exactly_once", [False, True])
-    def test_rollback_forgets_them(
+    def test_rollback_clears_pending_interruptions(
         self, server: RunningServer, io_mode: IOMode, exactly_once: bool
     ) -> None:
         with closing(io_mode.connect(server.url, exactly_once=exactly_once)) as connection:

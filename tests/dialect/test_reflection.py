@@ -108,7 +108,7 @@ def test_round_trip(filled: Engine) -> None:
     assert [c.name for c in again.tables["child"].columns] == ["a", "b", "c", "d", "e", "parent_id"]
 
 
-def test_what_is_not_committed(filled: Engine) -> None:
+def test_uncommitted_ddl_is_visible_only_to_its_connection(filled: Engine) -> None:
     with filled.connect() as connection:
         connection.execute(text("ALTER TABLE parent ADD COLUMN extra TEXT"))
         Table("new", MetaData(), sa.Column("id", sa.Integer, primary_key=True)).create(connection)

@@ -90,7 +90,7 @@ def test_rows_are_used_before_the_first_alter(
     assert (notes[0], len(notes)) == ("TEA", 1 + traffic.inserts)
 
 
-def test_nobody_waits_for_questions_and_rebuilds(
+def test_inspection_and_rebuilds_take_no_extra_lock(
     tmp_path: Path, connection: Connection, writer: Writer
 ) -> None:
     config = project(tmp_path, connection, "pragma rebuild")
@@ -106,7 +106,7 @@ def test_nobody_waits_for_questions_and_rebuilds(
     assert (traffic.locks, traffic.count("INSERT INTO _alembic_tmp_")) == (locks, 1)
 
 
-def test_after_a_failed_revision_the_connection_is_an_ordinary_one(
+def test_queries_after_a_failed_revision_take_no_lock(
     tmp_path: Path, connection: Connection, writer: Writer
 ) -> None:
     config = project(tmp_path, connection, "update fail")
@@ -117,7 +117,7 @@ def test_after_a_failed_revision_the_connection_is_an_ordinary_one(
         assert (traffic.locks, traffic.is_locked) == (1, False)
 
 
-def test_after_a_question_the_transaction_is_an_ordinary_one(
+def test_queries_after_alembic_check_take_no_lock(
     tmp_path: Path, connection: Connection, writer: Writer
 ) -> None:
     config = project(tmp_path, connection, "add")
@@ -130,7 +130,7 @@ def test_after_a_question_the_transaction_is_an_ordinary_one(
     assert traffic.locks == 0
 
 
-def test_with_the_levels_of_sqlite3_only_a_write_begins_the_transaction(
+def test_with_sqlite3_isolation_levels_only_a_write_begins_the_transaction(
     tmp_path: Path, connection: Connection, writer: Writer
 ) -> None:
     driver: Any = connection.connection.driver_connection

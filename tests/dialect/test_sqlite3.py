@@ -54,7 +54,7 @@ def engine(server: RunningServer) -> Iterator[Engine]:
     found.dispose()
 
 
-def test_connections_are_those_of_sqlite3(engine: Engine) -> None:
+def test_connections_use_the_sqlite3_interface(engine: Engine) -> None:
     with engine.connect() as connection:
         raw: Any = connection.connection.dbapi_connection
         assert isinstance(raw, sqlite3.Connection)

@@ -42,16 +42,16 @@ class TestLevels:
         assert names(filled) == ["ann"]
 
     @pytest.mark.parametrize("level", ["SERIALIZABLE", "READ COMMITTED", "AUTOCOMMIT"])
-    def test_of_the_engine(self, make_engine: MakeEngine, level: str) -> None:
+    def test_set_per_engine(self, make_engine: MakeEngine, level: str) -> None:
         engine = make_engine(isolation_level=level)
         with engine.connect() as connection:
             assert connection.get_isolation_level() == level
 
-    def test_of_the_url(self, make_engine: MakeEngine) -> None:
+    def test_set_in_the_url(self, make_engine: MakeEngine) -> None:
         with make_engine("?isolation_level=READ%20COMMITTED").connect() as connection:
             assert connection.default_isolation_level == "READ COMMITTED"
 
-    def test_autocommit_applies_at_once(self, filled: Engine) -> None:
+    def test_autocommit_applies_immediately(self, filled: Engine) -> None:
         with filled.connect().execution_options(isolation_level="AUTOCOMMIT") as connection:
             connection.execute(insert(Author).values(name="bob"))
             connection.rollback()
@@ -59,14 +59,16 @@ class TestLevels:
         with filled.connect() as connection:
             assert connection.get_isolation_level() == "SERIALIZABLE"
 
-    def test_unknown(self, filled: Engine) -> None:
+    def test_unsupported_level(self, filled: Engine) -> None:
         with pytest.raises(Exception, match="READ UNCOMMITTED"):
             filled.connect().execution_options(isolation_level="READ UNCOMMITTED")
 
     @pytest.mark.parametrize(
         ("level", "conflict"), [("SERIALIZABLE", True), ("READ COMMITTED", False)]
     )
-    def test_what_they_promise(self, filled: Engine, level: str, conflict: bool) -> None:
+    def test_level_determines_whether_a_stale_read_conflicts(
+        self, filled: Engine, level: str, conflict: bool
+    ) -> None:
         with filled.connect().execution_options(isolation_level=level) as connection:
             found = connection.scalars(select(Author.name)).all()
             with filled.begin() as other:
@@ -101,7 +103,7 @@ class TestSavepoints:
             session.commit()
         assert names(filled) == ["ann", "bob", "eve"]
 
-    def test_failed_statement_leaves_the_transaction(self, filled: Engine) -> None:
+    def test_failed_statement_keeps_the_transaction_open(self, filled: Engine) -> None:
         with filled.connect() as connection:
             connection.execute(insert(Author).values(name="bob"))
             with pytest.raises(IntegrityError):
@@ -144,7 +146,7 @@ class TestRecipes:
         ]
         assert names(filled) == ["ann"]
 
-    def test_of_sqlite_for_savepoints(self, make_engine: MakeEngine) -> None:
+    def test_sqlite_savepoint_recipe(self, make_engine: MakeEngine) -> None:
         engine = make_engine()
 
         @event.listens_for(engine, "connect")
@@ -192,7 +194,7 @@ class TestRunTransaction:
         assert self.price(counted) == 20
 
     @pytest.mark.parametrize("kind", ["sessionmaker", "session", "connection"])
-    def test_meets_a_conflict(self, counted: Engine, kind: str) -> None:
+    def test_conflict_is_retried(self, counted: Engine, kind: str) -> None:
         attempts: list[float] = []
 
         def interfere() -> None:
@@ -232,7 +234,7 @@ class TestRunTransaction:
         assert isinstance(caught.value.orig, pyrqlite.SerializationError)
         assert self.price(counted) == 3
 
-    def test_other_errors_are_raised_at_once(self, counted: Engine) -> None:
+    def test_other_errors_are_not_retried(self, counted: Engine) -> None:
         calls = []
 
         def function(connection: Connection) -> None:

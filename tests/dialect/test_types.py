@@ -84,7 +84,7 @@ def test_round_trip(engine: Engine, kind: Any, value: Any) -> None:
     assert {type(found) for found in after} == {type(value)}
 
 
-def test_reads_of_what_others_wrote(engine: Engine) -> None:
+def test_dates_written_in_iso_format_are_parsed(engine: Engine) -> None:
     table = Table("t", MetaData(), Column("at", sa.DateTime), Column("on", sa.Date))
     with engine.begin() as connection:
         table.create(connection)
@@ -184,7 +184,7 @@ class TestKeys:
             assert connection.execute(sa.update(Book).values(price=2)).rowcount == 1
             assert connection.execute(sa.delete(Author).where(Author.id == 99)).rowcount == 0
 
-    def test_rowid_is_asked_for_only_if_the_program_needs_it(self, engine: Engine) -> None:
+    def test_rowid_is_fetched_only_when_needed(self, engine: Engine) -> None:
         metadata = MetaData()
         big = Table("big", metadata, Column("id", sa.BigInteger, primary_key=True))
         key = Column("id", sa.Integer, primary_key=True)
@@ -226,7 +226,7 @@ class TestKeys:
 
 
 class TestFunctions:
-    def test_missing_ones_name_the_flag(self, engine: Engine) -> None:
+    def test_missing_function_error_names_the_extensions_flag(self, engine: Engine) -> None:
         with engine.connect() as connection:
             with pytest.raises(OperationalError, match="-extensions-path"):
                 connection.execute(select(sa.literal("x").regexp_match("y")))

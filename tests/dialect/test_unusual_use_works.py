@@ -343,7 +343,7 @@ class TestStatements:
             other = aliased(Author)
             assert connection.scalar(select(sa.exists(select(other.id)))) in (0, False)
 
-    def test_update_and_delete_by_the_orm(self, filled: Engine) -> None:
+    def test_orm_update_and_delete(self, filled: Engine) -> None:
         with Session(filled) as session:
             authors = [Author(name=f"a{n}") for n in range(4)]
             session.add_all(authors)
@@ -360,7 +360,9 @@ class TestStatements:
             session.rollback()
             assert session.scalar(select(func.count(Author.id))) == 0
 
-    def test_returning_behind_what_the_servers_parser_finds_hard(self, filled: Engine) -> None:
+    def test_returning_after_conditions_that_confuse_the_server_parser(
+        self, filled: Engine
+    ) -> None:
         named = Author.name.contains("a%", autoescape=True)
         hard = [
             named,
@@ -388,7 +390,7 @@ class TestStatements:
         with filled.connect() as connection:
             assert connection.scalar(select(func.count(Author.id))) == 3
 
-    def test_several_statements_in_one_text(self, filled: Engine) -> None:
+    def test_multiple_statements_in_one_string_are_refused(self, filled: Engine) -> None:
         with filled.connect() as connection, pytest.raises(DBAPIError):
             connection.execute(text("DELETE FROM author; COMMIT"))
 

@@ -71,7 +71,7 @@ def test_schemes(scheme: str) -> None:
         ),
     ],
 )
-def test_of_servers(url: str, options: dict[str, Any]) -> None:
+def test_server_urls(url: str, options: dict[str, Any]) -> None:
     assert arguments(url) == (None, options)
 
 
@@ -107,7 +107,7 @@ def test_in_process() -> None:
         ("rqlite://db/?password=x", "password"),
     ],
 )
-def test_faults(url: str, says: str) -> None:
+def test_invalid_urls(url: str, says: str) -> None:
     with pytest.raises(ArgumentError, match=says):
         create_engine(url)
 
@@ -127,7 +127,7 @@ def test_connect_args() -> None:
 
 
 class TestInMemory:
-    def test_connections_of_an_engine_share_it(self) -> None:
+    def test_connections_from_one_engine_share_the_database(self) -> None:
         engine = create_engine("rqlite:///:memory:", poolclass=NullPool)
         with engine.begin() as connection:
             connection.execute(text("CREATE TABLE t (a)"))
@@ -138,7 +138,7 @@ class TestInMemory:
             other.rollback()
             assert other.scalar(text("SELECT count(*) FROM t")) == 1
 
-    def test_engines_do_not(self) -> None:
+    def test_engines_have_separate_databases(self) -> None:
         one, other = (create_engine("rqlite:///:memory:") for _ in range(2))
         with one.begin() as connection:
             connection.execute(text("CREATE TABLE t (a)"))
@@ -146,7 +146,7 @@ class TestInMemory:
             connection.execute(text("CREATE TABLE t (a)"))
 
     @pytest.mark.parametrize("enforced", [False, True])
-    def test_settings_of_the_server(self, enforced: bool) -> None:
+    def test_embedded_server_options(self, enforced: bool) -> None:
         engine = create_engine(
             "rqlite:///:memory:", connect_args={"embedded": {"fk": True}} if enforced else {}
         )
@@ -162,7 +162,7 @@ class TestInMemory:
             assert not driver.in_transaction
         engine.dispose()
 
-    def test_dispose_forgets_it(self) -> None:
+    def test_dispose_discards_the_database(self) -> None:
         engine = create_engine("rqlite:///:memory:")
         for _ in range(2):
             with engine.begin() as connection:

@@ -36,7 +36,7 @@ def test_tests_do_not_empty_a_database_of_another_name(url: str) -> None:
         elsewhere.creation._create_test_db(0, autoclobber=True)
 
 
-def test_a_mirror_leaves_the_cluster(url: str) -> None:
+def test_a_test_mirror_does_not_connect_to_the_cluster(url: str) -> None:
     with closing(named(url, "app", MIRROR="other")) as mirror:
         mirror.creation.set_as_test_mirror(connections["other"].settings_dict)
         assert mirror.get_connection_params()["target"] == ":memory:django-other"

@@ -39,7 +39,7 @@ def test_probe(name: str, count: int, function: Callable[..., Any], is_usable: b
     assert (name in usable, "sign" in usable, "cos" in usable) == (is_usable, True, False)
 
 
-def test_an_outage_at_the_probe_is_an_error_of_django_and_is_not_kept() -> None:
+def test_outage_during_a_probe_raises_a_django_error_and_is_not_cached() -> None:
     with EmbeddedServer(None, Options(extensions=True)) as gone:
         url = gone.url
     usable = UsableFunctions(["sign"], lambda: pyrqlite.connect(url, autocommit=True))

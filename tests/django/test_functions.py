@@ -61,7 +61,7 @@ def call_in_schema(ask: Asker, template: str, *arguments: object) -> Any:
     return ask.value(sql, params)
 
 
-def test_inlining_keeps_texts_names_and_the_order_of_parameters() -> None:
+def test_inlining_preserves_strings_identifiers_and_parameter_order() -> None:
     inner = bind("a", '"t"."a, b"', "a||'a)'||a")
     sql = "%s||" + bind("a,b", f"f(%s,','),{inner}||%s", "b%%a-b")
     b = """(("t"."a, b"||'a)'||"t"."a, b")||%s)"""
@@ -88,7 +88,7 @@ def test_repeat_and_reverse(ask: Asker, text: str | None, count: int | None) -> 
 
 
 @given(NUMBER)
-def test_of_one_number(ask: Asker, x: float | None) -> None:
+def test_single_argument_math_functions(ask: Asker, x: float | None) -> None:
     functions: dict[str, Callable[[Any], Any]] = {
         "CEILING": python._sqlite_ceiling,
         "FLOOR": python._sqlite_floor,
@@ -114,7 +114,7 @@ def test_remainder_without_a_loop(ask: Asker, quotient: float, y: float, step: i
         assert call_in_schema(ask, template, x, -y) == math.fmod(x, -y)
 
 
-def test_remainder_without_a_response(ask: Asker) -> None:
+def test_remainder_with_zero_null_and_infinity(ask: Asker) -> None:
     assert call(ask, "MOD", 5.5, 0) is None
     assert call(ask, "MOD", None, 2) is None
     assert ask.value(template_of("MOD", ()) % {"expressions": "9e999,%s"}, [2]) is None
@@ -168,7 +168,7 @@ def test_statistics(ask: Asker, values: list[float]) -> None:
 
 
 @pytest.mark.parametrize("name", ["VAR_POP", "VAR_SAMP", "STDDEV_POP", "STDDEV_SAMP", "BIT_AND"])
-def test_aggregates_of_nothing_are_null(ask: Asker, name: str) -> None:
+def test_aggregates_over_no_values_are_null(ask: Asker, name: str) -> None:
     sql = template_of(name, ()) % {"expressions": "x", "distinct": ""}
     assert ask.over_rows(sql, []) is None
     assert ask.over_rows(sql, [None]) is None
@@ -217,7 +217,7 @@ def test_hashes(ask: Asker) -> None:
         assert call(ask, "SHA256", text) == python._sqlite_sha256(text)
 
 
-def test_what_needs_an_extension_says_so() -> None:
+def test_error_names_the_missing_extension() -> None:
     with pytest.raises(
         NotSupportedError, match=r"MD5 .*crypto_md5\(\).*-extensions-path.*'crypto'"
     ):

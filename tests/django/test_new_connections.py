@@ -54,7 +54,7 @@ def test_is_usable_before_a_query(url: str) -> None:
     assert not wrapper(NAME="http://127.0.0.1:1").is_usable()
 
 
-def test_only_silence_causes_a_ping(url: str, fake_clock: FakeClock) -> None:
+def test_connecting_pings_only_after_an_idle_period(url: str, fake_clock: FakeClock) -> None:
     assert [pings_of_connecting(url) for _ in range(2)] == [0, 0]
     fake_clock.advance(4)
     assert [pings_of_connecting(url) for _ in range(2)] == [1, 0]

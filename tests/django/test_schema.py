@@ -125,7 +125,7 @@ class TestRebuild:
         assert len(rows()) == 2
 
     @pytest.mark.parametrize("steps", ["all rebuild", "one rebuild", "rebuild all", "all"])
-    def test_others_wait_if_it_uses_the_rows(
+    def test_data_migration_locks_out_other_writers(
         self, monkeypatch: pytest.MonkeyPatch, steps: str
     ) -> None:
         wider = changed(models.CharField(max_length=90), "name")
@@ -142,7 +142,7 @@ class TestRebuild:
         assert Customer.objects.count() == 2 + traffic.inserts
         assert rows()[0][1] == "ANN"
 
-    def test_others_go_on_after_it_has_failed(self, monkeypatch: pytest.MonkeyPatch) -> None:
+    def test_failed_migration_releases_the_lock(self, monkeypatch: pytest.MonkeyPatch) -> None:
         with (
             new_customers(monkeypatch) as traffic,
             pytest.raises(IntegrityError),
@@ -170,12 +170,12 @@ class TestRebuild:
             assert rows() == before
         assert rows() == before
 
-    def test_table_that_others_need_cannot_go(self) -> None:
+    def test_referenced_table_cannot_be_dropped(self) -> None:
         with pytest.raises(IntegrityError), connection.schema_editor() as editor:
             editor.delete_model(Customer)
         assert len(rows()) == 2
 
-    def test_table_that_nobody_needs_goes(self) -> None:
+    def test_unreferenced_table_can_be_dropped(self) -> None:
         with connection.schema_editor() as editor:
             editor.delete_model(Order)
             editor.delete_model(Customer)
@@ -242,14 +242,14 @@ class TestActions:
         tables.connection.executescript(TREE)
 
     @pytest.mark.parametrize("atomic", [True, False])
-    def test_are_not_set_off_by_a_rebuild(self, atomic: bool) -> None:
+    def test_rebuild_triggers_no_actions(self, atomic: bool) -> None:
         before = grown()
         new = changed(models.CharField(max_length=90, null=True), "name")
         with connection.schema_editor(atomic=atomic) as editor:
             editor.alter_field(Node, Node._meta.get_field("name"), new)
         assert grown() == before
 
-    def test_are_not_set_off_where_a_rebuild_fails(self) -> None:
+    def test_failed_rebuild_triggers_no_actions(self) -> None:
         before = grown()
         with connection.cursor() as cursor:
             cursor.execute("UPDATE node SET name = 'b'")
@@ -258,13 +258,13 @@ class TestActions:
             editor.alter_field(Node, Node._meta.get_field("name"), new)
         assert grown()[1:] == before[1:]
 
-    def test_table_is_not_deleted_with_rows_of_others(self, tables: Any) -> None:
+    def test_table_with_referencing_rows_cannot_be_dropped(self, tables: Any) -> None:
         before = grown()
         with pytest.raises(IntegrityError), connection.schema_editor() as editor:
             editor.delete_model(Node)
         assert grown() == before
 
-    def test_table_is_deleted_to_which_no_row_refers(self, tables: Any) -> None:
+    def test_table_without_referencing_rows_can_be_dropped(self, tables: Any) -> None:
         with connection.cursor() as cursor:
             for table in ("moss", "leaf", "twig", "bark"):
                 cursor.execute(f"DELETE FROM {table}")

@@ -186,7 +186,7 @@ def assert_same(sql: str) -> None:
 
 
 @pytest.mark.parametrize("kind", EXPRESSIONS)
-def test_values_are_those_of_sqlite(kind: str) -> None:
+def test_values_match_sqlite(kind: str) -> None:
     named = {f"g{number}": each for number, each in enumerate(EXPRESSIONS[kind])}
     sample = model(**{name: generated(each) for name, each in named.items()})
     create(sample)
@@ -309,7 +309,9 @@ def test_a_default_fills_the_nulls_of_a_column(ours: Any) -> None:
         (models.IntegerField(db_default=f.Floor(f.Random() * 6)), "random value several times"),
     ],
 )
-def test_what_cannot_be_written_changes_nothing(ours: Any, field: Any, message: str) -> None:
+def test_unsupported_expression_leaves_the_schema_unchanged(
+    ours: Any, field: Any, message: str
+) -> None:
     sample = model()
     create(sample, "default")
     before = ask("default", "SELECT sql FROM sqlite_master WHERE name LIKE '%sample'")

@@ -104,11 +104,11 @@ class TestParameters:
             ({"OPTIONS": {"isolation_level": "autocommit"}}, "atomic\\(\\) do nothing"),
         ],
     )
-    def test_what_cannot_be_meant(self, given: dict[str, Any], words: str) -> None:
+    def test_invalid_settings(self, given: dict[str, Any], words: str) -> None:
         with pytest.raises(ImproperlyConfigured, match=words):
             parameters(**given)
 
-    def test_transaction_mode_is_one_of_djangos(self) -> None:
+    def test_invalid_transaction_mode(self) -> None:
         options = {"transaction_mode": "eager"}
         wrapper = DatabaseWrapper({**connection.settings_dict, "OPTIONS": options})
         with pytest.raises(ImproperlyConfigured, match="IMMEDIATE"):
@@ -157,7 +157,7 @@ class TestShell:
         with pytest.raises(NotSupportedError, match="would expose the password"):
             DatabaseClient.settings_to_cmd_args_env({**given, "PASSWORD": "p"}, [])
 
-    def test_there_is_none_in_the_process(self) -> None:
+    def test_in_process_database_has_no_shell(self) -> None:
         with pytest.raises(NotSupportedError, match="python -m rqlite_embedded"):
             DatabaseClient.settings_to_cmd_args_env({**DEFAULTS, "NAME": ":memory:"}, [])
 
@@ -179,7 +179,9 @@ class TestTestDatabases:
             with pytest.raises(ImproperlyConfigured, match="tests would delete"):
                 other.creation.create_test_db(verbosity=0)
 
-    def test_is_made_and_removed(self, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def test_create_clone_and_destroy(
+        self, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    ) -> None:
         other = connections["other"]
         path = tmp_path / "test.db"
         test = {**other.settings_dict["TEST"], "NAME": path}
@@ -223,7 +225,7 @@ class TestConnections:
         dead.close()
 
     @pytest.mark.parametrize("age", [0, None])
-    def test_the_end_of_a_failed_page_sends_nothing(self, age: int | None) -> None:
+    def test_cleanup_after_a_failed_request_sends_nothing(self, age: int | None) -> None:
         """Without a leader, a ping would keep the worker for as long as the page has waited."""
         other = DatabaseWrapper({**connection.settings_dict, "CONN_MAX_AGE": age}, "default")
         with pytest.raises(OperationalError), other.cursor() as cursor:
@@ -233,17 +235,17 @@ class TestConnections:
         assert not run.called
         assert other.connection is None
 
-    def test_threads_have_their_own(self) -> None:
+    def test_each_thread_has_its_own_connection(self) -> None:
         assert in_a_thread(lambda: connection.connection is None)
 
-    def test_closing_drops_what_was_not_committed(self) -> None:
+    def test_closing_discards_uncommitted_writes(self) -> None:
         connection.set_autocommit(False)
         Customer.objects.create(name="ann")
         with pytest.warns(UncommittedWarning):
             connection.close()
         assert not Customer.objects.exists()
 
-    def test_table_of_exactly_once_is_hidden(self, url: str) -> None:
+    def test_exactly_once_table_is_hidden(self, url: str) -> None:
         use("default", url)
         Customer.objects.create(name="ann")
         with connection.cursor() as cursor:
@@ -317,7 +319,7 @@ class TestFunctions:
         with pytest.raises(NotSupportedError, match=r"STDDEV_POP.*cannot be used as a window"):
             list(Customer.objects.annotate(spread=spread))
 
-    def test_extensions_are_used_where_they_are(self, url: str) -> None:
+    def test_extensions_are_used_when_available(self, url: str) -> None:
         Customer.objects.create(name="ann")
         query = Customer.objects.annotate(hash=MD5("name")).values_list("hash", flat=True)
         if "crypto_md5" in connection.server.functions:

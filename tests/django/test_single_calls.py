@@ -193,7 +193,7 @@ def test_update_or_create_waits_for_a_locked_row(monkeypatch: pytest.MonkeyPatch
     assert Customer.objects.get().balance == 1
 
 
-def test_update_or_create_keeps_single_writes_waiting(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_update_or_create_blocks_autocommit_writes(monkeypatch: pytest.MonkeyPatch) -> None:
     def balance() -> int:
         monkeypatch.setitem(connection.settings_dict["OPTIONS"], "lock_timeout", 0)
         with pytest.raises(OperationalError, match="database is locked"):
@@ -204,7 +204,7 @@ def test_update_or_create_keeps_single_writes_waiting(monkeypatch: pytest.Monkey
     assert Customer.objects.get().balance == 1
 
 
-def test_insert_that_loses_at_its_commit_has_the_error_of_sqlite() -> None:
+def test_duplicate_found_at_commit_raises_sqlites_error() -> None:
     def overtake(execute: Any, sql: str, *rest: Any) -> Any:
         result = execute(sql, *rest)
         if sql.startswith('INSERT INTO "calls_inn"'):
@@ -240,7 +240,7 @@ class TestAdmin:
         request._dont_enforce_csrf_checks = True
         Admin.changeform_view.__wrapped__(Admin(Customer, AdminSite()), request)
 
-    def test_forms_are_saved_in_turn(self) -> None:
+    def test_concurrent_form_saves_are_serialized(self) -> None:
         at_once(lambda: self.view("POST", count_up))
         assert Customer.objects.get().balance == 4
 

@@ -130,7 +130,7 @@ def test_difference(
     st.booleans(),
     st.booleans(),
 )
-def test_moment_and_duration(
+def test_datetime_and_duration_arithmetic(
     ask: Asker,
     moment: datetime.datetime,
     duration: datetime.timedelta,
@@ -171,7 +171,7 @@ def test_null_gives_null(ask: Asker) -> None:
 
 
 @pytest.mark.parametrize("offset", ["+00:00", "+02:00", "-05:30"])
-def test_offset_that_others_have_written_is_ignored(ask: Asker, offset: str) -> None:
+def test_stored_utc_offset_is_ignored(ask: Asker, offset: str) -> None:
     for moment in ("2024-01-05 03:04:05", "2024-01-05 03:04:05.000250", "2024-01-05 03:04:05.5"):
         value = moment + offset
         for part in ("hour", "microsecond"):
@@ -185,7 +185,7 @@ def test_offset_that_others_have_written_is_ignored(ask: Asker, offset: str) -> 
         assert ask.value(*sql) == python._sqlite_timestamp_diff(value, "2024-01-05 03:04:05")
 
 
-def test_what_is_no_date_gives_null(ask: Asker) -> None:
+def test_invalid_date_returns_null(ask: Asker) -> None:
     for value in ("", "abc", "2000-13-01 00:00:00"):
         assert ask.value(*temporal.truncate("day", "%s", (value,), AS_STORED)) is None
         assert ask.value(*temporal.extract("year", "%s", (value,), AS_STORED)) is None
@@ -212,7 +212,7 @@ def moments_of(key: str) -> list[str]:
 
 
 @pytest.mark.parametrize("letter", sorted({key[:2] for key in ZONES[::STEP]}))
-def test_every_turn_of_every_zone(ask: Asker, letter: str) -> None:
+def test_time_zone_transitions(ask: Asker, letter: str) -> None:
     for key in ZONES[::STEP]:
         if not key.startswith(letter):
             continue

@@ -61,7 +61,7 @@ class TestAtomic:
             assert in_a_thread(names) == []
         assert in_a_thread(names) == ["ann"]
 
-    def test_shows_one_state(self) -> None:
+    def test_reads_require_a_consistent_snapshot(self) -> None:
         with pytest.raises(SerializationError), transaction.atomic():
             assert names() == []
             in_a_thread(lambda: Customer.objects.create(name="ann"))
@@ -111,7 +111,7 @@ class TestAtomic:
             assert not seen
         assert seen == [["ann"]]
 
-    def test_durable_is_never_inside(self) -> None:
+    def test_durable_block_cannot_be_nested(self) -> None:
         with pytest.raises(RuntimeError), transaction.atomic(), transaction.atomic(durable=True):
             pass
 
@@ -124,7 +124,7 @@ class TestAtomic:
             raise ZeroDivisionError
         assert connection.introspection.table_names() == before
 
-    def test_begin_of_ones_own_has_no_atomic_inside(self) -> None:
+    def test_atomic_is_refused_after_a_manual_begin(self) -> None:
         with connection.cursor() as cursor:
             cursor.execute("BEGIN EXCLUSIVE")
             Customer.objects.create(name="ann")
@@ -164,7 +164,7 @@ class TestConflicts:
         assert Customer.objects.get().balance == 80
         assert not connection.errors_occurred
 
-    def test_both_effects_are_there_when_one_tries_again(self) -> None:
+    def test_retry_applies_both_updates(self) -> None:
         both_have_read = threading.Barrier(2)
         attempts: list[int] = []
 
@@ -195,7 +195,7 @@ class TestConflicts:
         assert len(attempts) == 3
         assert Customer.objects.get().balance == 70
 
-    def test_update_without_a_read_has_none(self) -> None:
+    def test_update_without_a_read_does_not_conflict(self) -> None:
         with transaction.atomic():
             Customer.objects.filter(name="ann").update(balance=F("balance") - 10)
             in_a_thread(lambda: self.take(20))

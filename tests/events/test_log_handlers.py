@@ -79,7 +79,7 @@ def test_a_handler_does_not_wait_for_the_transaction_that_it_logs(
 
 
 @pytest.mark.parametrize("is_own_worker", [False, True])
-def test_a_queue_runs_empty(
+def test_draining_a_log_queue_adds_no_records(
     connection: pyrqlite.Connection, install: Install, is_own_worker: bool
 ) -> None:
     records: queue.Queue[logging.LogRecord] = queue.Queue()
@@ -93,7 +93,7 @@ def test_a_queue_runs_empty(
     assert lines(connection)
 
 
-def test_a_listener_is_not_told_of_its_own_calls(
+def test_a_listener_is_not_notified_of_its_own_calls(
     connection: pyrqlite.Connection, install: Install
 ) -> None:
     events.listeners.append(lambda call: connection.execute(INSERT, [call.statement]))

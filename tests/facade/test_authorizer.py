@@ -23,7 +23,7 @@ def answering(verdict: int, action: int, *names: str) -> Any:
     return authorize
 
 
-def test_it_learns_what_a_view_reads(compare: Compare) -> None:
+def test_authorizer_sees_columns_read_through_a_view(compare: Compare) -> None:
     def run(each: Any) -> Any:
         read = set()
 
@@ -56,7 +56,9 @@ def test_it_learns_what_a_view_reads(compare: Compare) -> None:
     ],
 )
 @pytest.mark.parametrize("method", ["execute", "executescript"])
-def test_what_is_denied_has_no_effect(compare: Compare, denied: Any, sql: str, method: str) -> None:
+def test_denied_statements_have_no_effect(
+    compare: Compare, denied: Any, sql: str, method: str
+) -> None:
     compare(lambda each: each.set_authorizer(answering(standard.SQLITE_DENY, *denied)))
     compare(lambda each: getattr(each, method)(sql))
     compare(lambda each: (each.commit(), each.set_authorizer(None)))
@@ -133,14 +135,16 @@ def test_no_dump_shows_a_secret(connection: sqlite3.Connection, verdict: int) ->
     assert any("log" in line for line in connection.iterdump(filter="log"))
 
 
-def test_what_is_allowed_can_be_read(compare: Compare) -> None:
+def test_permissive_authorizer_allows_statistics_and_dumps(compare: Compare) -> None:
     compare(lambda each: each.execute("ANALYZE"))
     compare(lambda each: each.set_authorizer(lambda *_: standard.SQLITE_OK))
     compare(lambda each: each.execute("SELECT stat FROM sqlite_stat1 WHERE tbl = 'log'"))
     assert compare(lambda each: any("'s1'" in line for line in each.iterdump())) is True
 
 
-def test_a_read_only_connection_stays_so(server: RunningServer, tmp_path: Path) -> None:
+def test_a_read_only_connection_cannot_be_made_writable(
+    server: RunningServer, tmp_path: Path
+) -> None:
     with (
         sqlite3.redirect(tmp_path / "app.db", server.url),
         closing(standard.connect(f"file:{tmp_path}/app.db?mode=ro", uri=True)) as reader,

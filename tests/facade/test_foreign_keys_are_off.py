@@ -236,7 +236,7 @@ def test_sqlalchemy(url: str, is_async: bool, scheme: str, pragma: bool, left: i
     assert entries(url) == left
 
 
-def test_the_time_of_a_write_with_keys_off_is_known() -> None:
+def test_write_timestamp_is_found_with_foreign_keys_off() -> None:
     # By this time a later read finds out whether its node has the write.
     note = version_table.check_and_record(frozenset(), {}, 7, None)
     wire_statements, index = KEYS_OFF.wire_statements([[note]]), len(KEYS_OFF.before)

@@ -16,7 +16,7 @@ from tests.facade.conftest import Compare
 from tests.support.servers import RunningServer
 
 
-def test_the_objects_are_those_of_the_standard_classes(compare: Compare) -> None:
+def test_objects_are_instances_of_the_standard_classes(compare: Compare) -> None:
     def run(each: Any) -> Any:
         each.row_factory = standard.Row
         cursor = each.execute('SELECT id, 1 AS "a ""b" FROM customer ORDER BY id')
@@ -91,7 +91,7 @@ def test_the_registries_of_the_standard_module(
     assert sqlite3.register_converter is standard.register_converter
 
 
-def test_a_text_is_a_sequence_of_parameters(compare: Compare) -> None:
+def test_a_string_is_a_sequence_of_parameters(compare: Compare) -> None:
     assert compare(lambda each: each.execute("SELECT ?", "5")) == (["?"], [("5",)])
     compare(lambda each: each.execute("SELECT ?, ?", b"ab"))
     compare(lambda each: each.execute("SELECT 1", ""))
@@ -132,7 +132,9 @@ def test_the_objects_of_the_driver_are_not_listed(
     ],
 )
 @pytest.mark.filterwarnings("ignore:the contents of sqlite_stat1 can differ")
-def test_no_write_copies_their_names(connection: sqlite3.Connection, sql: str, table: str) -> None:
+def test_copying_the_catalog_omits_driver_objects(
+    connection: sqlite3.Connection, sql: str, table: str
+) -> None:
     connection.execute("ANALYZE")
     connection.execute(sql)
     names = {name for [name] in connection.execute(f"SELECT * FROM {table}")}

@@ -73,7 +73,7 @@ def test_an_interrupted_write_ends_its_transaction(compare: Compare) -> None:
     assert compare(lambda each: each.in_transaction) is False
 
 
-def test_a_write_that_was_sent_tells_its_outcome(connection: sqlite3.Connection) -> None:
+def test_a_write_interrupted_in_flight_returns_its_result(connection: sqlite3.Connection) -> None:
     connection.isolation_level = None
     connection.execute("INSERT INTO empty VALUES (1)")
     sent = counting(connection)
@@ -83,6 +83,6 @@ def test_a_write_that_was_sent_tells_its_outcome(connection: sqlite3.Connection)
     assert connection.execute("DELETE FROM log").rowcount == 3
 
 
-def test_a_limit_of_instructions_leaves_small_queries_alone(compare: Compare) -> None:
+def test_an_instruction_limit_does_not_interrupt_small_queries(compare: Compare) -> None:
     compare(lambda each: each.set_progress_handler(lambda: True, 2_000_000_000))
     assert compare(lambda each: each.execute("SELECT count(*) FROM log"))[1] == [(3,)]

@@ -48,7 +48,7 @@ def filled(server: RunningServer) -> RunningServer:
     return server
 
 
-def test_it_is_a_database_that_nobody_takes_for_the_data(filled: RunningServer) -> None:
+def test_placeholder_is_a_read_only_database_that_cannot_be_loaded(filled: RunningServer) -> None:
     assert execute("PRAGMA integrity_check") == [("ok",)]
     assert "pyrqlite backup" in str(execute("SELECT * FROM placeholder_of_pyrqlite"))
     with pytest.raises(sqlite3.OperationalError, match="readonly"):
@@ -96,7 +96,7 @@ def test_a_change_is_refused(
     assert on_cluster(filled, "SELECT a FROM t") == [(1,)]
 
 
-def test_the_next_run_is_told_once(filled: RunningServer) -> None:
+def test_deletion_is_reported_once_on_the_next_run(filled: RunningServer) -> None:
     with redirect(FILE, filled.url):
         FILE.unlink()
     with redirect(FILE, filled.url), pytest.raises(sqlite3.NotSupportedError, match="deleted"):
@@ -117,7 +117,7 @@ def test_a_file_with_data_is_watched_too(filled: RunningServer) -> None:
             execute()
 
 
-def test_a_first_file_that_the_program_brings(server: RunningServer) -> None:
+def test_copying_a_template_over_the_file_is_refused(server: RunningServer) -> None:
     make_file("template.db")
     with redirect(FILE, server.url):
         shutil.copy("template.db", FILE)
@@ -137,7 +137,7 @@ def test_touch_and_chmod_change_nothing(
     assert "warning" not in capsys.readouterr().err
 
 
-def test_without_tables_a_program_may_begin_anew(filled: RunningServer) -> None:
+def test_file_may_be_deleted_if_the_database_has_no_tables(filled: RunningServer) -> None:
     with redirect(FILE, filled.url):
         execute("DROP TABLE t")
         FILE.unlink()
@@ -156,7 +156,7 @@ def test_a_new_machine_joins(
     assert capsys.readouterr().err.endswith("which has tables already\n")
 
 
-def test_workers_come_before_the_folder_and_the_tables(server: RunningServer) -> None:
+def test_redirect_starts_before_the_directory_and_tables_exist(server: RunningServer) -> None:
     path, barrier = Path("data/app.db"), Barrier(8)
 
     def work(_: int) -> list[object]:

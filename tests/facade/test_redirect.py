@@ -98,7 +98,7 @@ def test_warnings_if_the_cluster_was_not_used(server: RunningServer) -> None:
 
 
 @pytest.mark.slow
-def test_a_file_with_data_has_to_move_in_first(server: RunningServer) -> None:
+def test_a_file_with_data_must_be_loaded_first(server: RunningServer) -> None:
     before = make_file("app.db")
     done = run(server.url, sys.executable, "-c", WRITE)
     assert done.returncode == 1
@@ -283,7 +283,7 @@ def test_backups_between_a_file_and_the_cluster(server: RunningServer) -> None:
         assert memory.execute("SELECT name, a FROM sqlite_master, old").fetchall() == [("old", 1)]
 
 
-def test_the_example_of_the_page(server: RunningServer) -> None:
+def test_documentation_example(server: RunningServer) -> None:
     page = Path(__file__).parents[2] / "docs/sqlite3.md"
     [example] = [step.text for step in steps(page) if step.language == "py"]
     exec(example.replace("http://localhost:4001", server.url), {})

@@ -32,7 +32,7 @@ def test_a_declared_type_is_not_a_str(server: RunningServer) -> None:
 
 
 @pytest.mark.parametrize("isolation_level", [None, ""])
-def test_lastrowid_is_that_of_the_connection(compare: Compare, isolation_level: str | None) -> None:
+def test_lastrowid_is_tracked_per_connection(compare: Compare, isolation_level: str | None) -> None:
     def rowids(connection: Any) -> list[int | None]:
         connection.isolation_level = isolation_level
         cursor = connection.cursor()
@@ -100,7 +100,7 @@ def test_text_factory_gets_the_bytes(
     assert isinstance(compare(texts), list)
 
 
-def test_a_text_that_is_not_utf8_needs_a_text_factory(connection: sqlite3.Connection) -> None:
+def test_invalid_utf8_needs_a_text_factory(connection: sqlite3.Connection) -> None:
     query = "SELECT CAST(x'e9' AS TEXT)"
     with pytest.raises(standard.OperationalError, match="Could not decode to UTF-8"):
         connection.execute(query).fetchall()
@@ -140,7 +140,7 @@ def test_a_connection_names_its_module(module: Any) -> None:
         assert sys.modules[connection.__module__] is module
 
 
-def test_the_error_of_a_fetch_has_the_usual_words() -> None:
+def test_fetch_without_a_result_set_has_the_conventional_message() -> None:
     # JupySQL fetches after every statement, and forgives only this.
     with closing(pyrqlite.connect(":memory:", autocommit=True)) as connection:
         cursor = connection.execute("CREATE TABLE t (a)")

@@ -37,7 +37,7 @@ def test_triggers_outside_of_transactions(compare: Compare) -> None:
     compare(lambda each: each.execute("SELECT * FROM log"))
 
 
-def test_a_conflict_is_not_seen(
+def test_a_conflict_is_retried_without_affecting_the_count(
     connection: sqlite3.Connection, server: RunningServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def commit_late(transaction: Transaction) -> Any:
@@ -52,7 +52,7 @@ def test_a_conflict_is_not_seen(
     assert increase("UPDATE sale SET price = 1", connection) == (4, 2, [], False)
 
 
-def test_a_count_with_a_gap(connection: sqlite3.Connection) -> None:
+def test_an_incomplete_count_raises_when_used(connection: sqlite3.Connection) -> None:
     before = connection.total_changes
     connection.execute(TO_VIRTUAL_TABLE)
     after = connection.total_changes

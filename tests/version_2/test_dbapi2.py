@@ -137,7 +137,7 @@ def test_memory() -> None:
     second.close()
 
 
-def test_each_statement_is_applied_at_once(server: RunningServer, connection: Any) -> None:
+def test_each_statement_is_autocommitted(server: RunningServer, connection: Any) -> None:
     connection.execute("CREATE TABLE t (a)")
     connection.execute("INSERT INTO t VALUES (1)")
     connection.rollback()
@@ -162,7 +162,7 @@ def test_queue_wait_consistency(connection: Any) -> None:
     assert connection.execute("SELECT max(a) FROM t").fetchone()[0] == 4
 
 
-def test_wait_without_queue_is_what_always_happens(connection: Any) -> None:
+def test_wait_without_queue_has_no_effect(connection: Any) -> None:
     connection.execute("CREATE TABLE t (a)", wait=True)
     connection.execute("INSERT INTO t VALUES (1)", queue=False, wait=True)
     assert connection.execute("SELECT a FROM t").fetchall() == [(1,)]
@@ -197,7 +197,7 @@ def test_adapters(connection: Any) -> None:
     assert connection.execute("SELECT ?", (Point(3, 4),)).fetchone() == ("3;4",)
 
 
-def test_errors_are_the_standard_librarys(connection: Any) -> None:
+def test_errors_subclass_the_sqlite3_exceptions(connection: Any) -> None:
     with pytest.raises(sqlite3.Error):
         connection.execute("NONSENSE")
     connection.execute("CREATE TABLE t (a UNIQUE)")
@@ -241,6 +241,6 @@ def test_a_datetime_keeps_its_meaning(server: RunningServer, text: str) -> None:
     connection.close()
 
 
-def test_a_port_that_is_no_number_is_not_shown() -> None:
+def test_invalid_port_is_not_included_in_the_error() -> None:
     with pytest.raises(dbapi2.InterfaceError, match=r"^port must be a number from 1 to 65535$"):
         dbapi2.connect(host="bob", port="secret@db")

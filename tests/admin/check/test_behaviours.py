@@ -111,7 +111,7 @@ def state(url: str) -> list[Any]:
 
 
 @pytest.mark.parametrize(("name", "fault"), FAULTS, ids=[name for name, _ in FAULTS])
-def test_another_behaviour_is_an_error(stage: Stage, name: str, fault: Fault) -> None:
+def test_unexpected_behaviour_is_an_error(stage: Stage, name: str, fault: Fault) -> None:
     url = stage.add(fk=True, fsync="off").server.url
     with pytest.MonkeyPatch.context() as patch:
         fault(patch)
@@ -119,7 +119,7 @@ def test_another_behaviour_is_an_error(stage: Stage, name: str, fault: Fault) ->
     assert state(url) == [None, [[1, 0]]]
 
 
-def test_transaction_that_a_probe_may_have_left_is_committed(
+def test_transaction_left_open_by_a_probe_is_committed(
     stage: Stage, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The embedded server ends it by itself. On rqlited it would take in the writes of other clients."""
@@ -130,7 +130,7 @@ def test_transaction_that_a_probe_may_have_left_is_committed(
     assert sent[-3:-1] == ["COMMIT; BEGIN IMMEDIATE", "COMMIT"]
 
 
-def test_follower_that_passes_a_write_on(three: Stage) -> None:
+def test_forwarding_follower_fails_the_redirect_probe(three: Stage) -> None:
     three.nodes[1].redirects = False
     assert failed(three.check()) == ["redirect"]
 

@@ -54,7 +54,7 @@ def test_without_probes_nothing_enters_the_log(stage: Stage) -> None:
     assert write()["raft_index"] == before + 1
 
 
-def test_addresses_that_refuse_or_never_answer() -> None:
+def test_refused_and_unresponsive_addresses() -> None:
     with socket.create_server(("127.0.0.1", 0)) as silent:
         url = f"http://127.0.0.1:{free_port()},127.0.0.1:{silent.getsockname()[1]}"
         [error] = check(f"{url}?deadline=0.1", wait=SHORT).findings
@@ -91,7 +91,7 @@ def test_node_that_is_stuck_in_a_write(three: Stage) -> None:
     assert kinds(three.check(wait=SHORT, trials=False)) == {"blocked": True}
 
 
-def test_node_that_catches_up_is_well(three: Stage) -> None:
+def test_node_that_is_catching_up_has_no_finding(three: Stage) -> None:
     applied = itertools.count(98)
     three.nodes[1].edit_store = lambda store: store.update(fsm_index=next(applied))
     assert three.check(trials=False).findings == ()
@@ -117,7 +117,7 @@ def test_advertised_address_of_another_cluster(three: Stage) -> None:
     assert (kinds(diagnosis), diagnosis.nodes) == ({"unexamined": False}, ("1",))
 
 
-def test_behind_one_address(three: Stage) -> None:
+def test_all_nodes_advertise_the_same_address(three: Stage) -> None:
     for node in three.nodes:
         node.listed = {"api_addr": three.nodes[0].server.url}
     diagnosis = three.check()
@@ -161,7 +161,7 @@ def test_permissions(stage: Stage, tmp_path: Path) -> None:
     assert kinds(check(url, user="app", password="wrong")) == {"login": True}
 
 
-def test_late_definitions_without_the_permission_status(
+def test_schema_lag_without_the_status_permission(
     stage: Stage, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (tmp_path / "users").write_text('[{"username": "*", "perms": ["query", "execute"]}]')

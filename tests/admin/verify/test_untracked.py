@@ -35,7 +35,7 @@ INSERT INTO T VALUES (1, 1), (2, 2), (3, 3);
         (["DROP TABLE t", "CREATE TABLE t (id, a)"], [], ["Writes by other programs could not"]),
     ],
 )  # fmt: skip
-def test_writes_while_it_watches(
+def test_writes_during_verification(
     own: list[str],
     foreign: list[str],
     lines: list[str],

@@ -127,7 +127,7 @@ def test_a_file_changed_by_hand(
     assert main(["verify", url, "--watch", "0"]) == 0
 
 
-def test_clocks_and_a_restart(
+def test_timestamp_defaults_diverge_after_a_restart(
     empty_cluster: RqlitedCluster, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """Each node filled in its own clock; one that executes its log again fills in another time."""
