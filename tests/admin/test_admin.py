@@ -1,4 +1,4 @@
-"""Administration, on both kinds of server and on real clusters."""
+"""The administration API on the embedded server, a single rqlited node and real clusters."""
 
 from __future__ import annotations
 

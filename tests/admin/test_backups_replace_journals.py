@@ -1,4 +1,4 @@
-"""A backup takes the place of an old file and of its journals, unless a program is using them."""
+"""A backup replaces an existing file and its journals, unless the file is in use."""
 
 from __future__ import annotations
 

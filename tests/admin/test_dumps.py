@@ -1,4 +1,4 @@
-"""A dump restores equal data, and loading one leaves the server's settings as they were."""
+"""SQL dumps restore data exactly, and loading a dump does not change server settings."""
 
 from __future__ import annotations
 

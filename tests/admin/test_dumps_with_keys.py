@@ -1,4 +1,4 @@
-"""`pyrqlite load` takes a dump whose rows come before their parents, on a server with -fk."""
+"""`pyrqlite load` accepts a dump with child rows before their parents, even with `-fk`."""
 
 from __future__ import annotations
 

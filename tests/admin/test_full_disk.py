@@ -1,4 +1,7 @@
-"""A real node has room for a Raft entry, but not for applying it. A file size limit stands in for a full disk."""
+"""A real node has enough disk space to store a Raft entry, but not to apply it.
+
+A file size limit simulates the full disk.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The commands that move a file in and out, and those for operators."""
+"""The commands for importing and exporting SQLite files and for administering a cluster."""
 
 from __future__ import annotations
 

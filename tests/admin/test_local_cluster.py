@@ -1,4 +1,4 @@
-"""The cluster on this machine that users start."""
+"""Starting a local development cluster, from Python and from the command line."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Connections of both interfaces: that of `sqlite3` beside its oracle, and that of PEP 249."""
+"""Fixtures for PEP 249 connections, and for comparing `pyrqlite.sqlite3` with SQLite."""
 
 from tests.facade.conftest import compare as compare
 from tests.facade.conftest import connection as connection

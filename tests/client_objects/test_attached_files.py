@@ -1,4 +1,4 @@
-"""ATTACH opens a local file. It follows the transaction, and is not replicated."""
+"""ATTACH opens a local file, which takes part in transactions but is not replicated."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Statements with functions, aggregates and collations of the program."""
+"""Statements that use application-defined functions, aggregates and collations."""
 
 from __future__ import annotations
 

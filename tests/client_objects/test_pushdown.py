@@ -1,4 +1,7 @@
-"""A query with a function in its select list, or with a few TEMP rows, fetches no table and has SQLite's result."""
+"""Query pushdown returns SQLite's result without fetching whole tables.
+
+It applies to queries that call a Python function in the select list or use a small TEMP table.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""TEMP tables, views, indexes and triggers give what they give in a file."""
+"""TEMP tables, views, indexes and triggers behave as they do in SQLite."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A TEMP table belongs to one connection, and follows its transactions."""
+"""A TEMP table is private to its connection and takes part in that connection's transactions."""
 
 from __future__ import annotations
 

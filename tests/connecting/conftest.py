@@ -1,4 +1,4 @@
-"""The shared fixtures that these tests use."""
+"""Shared fixtures for the connection tests."""
 
 from tests.support.connections import connect as connect
 from tests.support.connections import files as files

@@ -1,4 +1,4 @@
-"""After a password has changed, connections and pools recover."""
+"""Connections and pools recover after a password change."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A forked process does not hang, and the driver leaves the descriptors of a daemon alone."""
+"""A forked process does not hang, and the driver never touches descriptors that a daemon reuses."""
 
 from __future__ import annotations
 

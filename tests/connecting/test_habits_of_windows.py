@@ -1,4 +1,4 @@
-"""The driver works where the system behaves as Windows does. Each test imitates one habit, on any system."""
+"""Windows compatibility. Each test simulates one Windows behaviour and runs on any platform."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The server inside of the process, by the driver."""
+"""Connections to the in-process embedded server."""
 
 from __future__ import annotations
 

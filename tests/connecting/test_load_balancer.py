@@ -1,4 +1,4 @@
-"""The guide on load balancers, with a real HAProxy."""
+"""The setup from the load balancer guide, tested with a real HAProxy."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A process follows a name to another cluster, and never mixes two clusters."""
+"""When a DNS name moves to another cluster, the driver follows it without mixing the clusters."""
 
 from __future__ import annotations
 

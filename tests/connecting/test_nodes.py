@@ -1,4 +1,4 @@
-"""Nodes that are slow, dead, restarted; read levels, queues, foreign keys."""
+"""Slow, dead and restarted nodes, read levels, queued writes and foreign keys."""
 
 from __future__ import annotations
 

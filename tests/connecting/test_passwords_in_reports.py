@@ -1,4 +1,7 @@
-"""A password is in no local variable that a report of an error shows, and only in variables with its name."""
+"""Passwords do not leak through error reports that include local variables.
+
+A password may appear only in variables whose names identify it as a password.
+"""
 
 from __future__ import annotations
 

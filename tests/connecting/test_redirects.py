@@ -1,4 +1,4 @@
-"""The address that a leader advertises leads, from here, to another database."""
+"""Redirects when the leader's advertised address takes the client to a different database."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Calls wait while the only address restarts; health checks and cleanup do not."""
+"""Calls wait while the only known node restarts; health checks and cleanup do not wait."""
 
 from __future__ import annotations
 

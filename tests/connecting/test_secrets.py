@@ -1,4 +1,4 @@
-"""However a program connects, its password is not printed, and not sent in clear text if it asks for TLS."""
+"""Passwords are never printed, and never sent in clear text when TLS is requested."""
 
 from __future__ import annotations
 

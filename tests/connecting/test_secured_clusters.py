@@ -1,4 +1,4 @@
-"""Three nodes with TLS, client certificates and users, as a production cluster has them."""
+"""A production-style cluster: three nodes with TLS, client certificates and authentication."""
 
 from __future__ import annotations
 

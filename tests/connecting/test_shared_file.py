@@ -1,4 +1,4 @@
-"""Several processes use one file: one of them has it open, and serves the others."""
+"""Several processes share a database file: one process opens it and serves the others."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A connection for each request costs what a kept one costs."""
+"""Opening a connection per request costs no more than reusing a connection."""
 
 from __future__ import annotations
 

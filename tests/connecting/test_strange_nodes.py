@@ -1,4 +1,4 @@
-"""Nodes that lie, names with several addresses, IPv6, and many threads that lose their leader at once."""
+"""Misbehaving nodes, host names with several addresses, IPv6 and concurrent leader discovery."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A function of `atexit` can write, although Python 3.12 starts no thread for it."""
+"""An `atexit` handler can write, even though Python 3.12 cannot start threads at shutdown."""
 
 from __future__ import annotations
 

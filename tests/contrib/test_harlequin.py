@@ -1,4 +1,4 @@
-"""The adapter for Harlequin, without its window."""
+"""The Harlequin adapter, tested without the user interface."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The recipe for Prometheus shows calls, conflicts, waits for locks, retries and changes of leader."""
+"""The Prometheus recipe reports calls, conflicts, lock waits, retries and leader changes."""
 
 from __future__ import annotations
 

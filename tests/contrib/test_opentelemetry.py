@@ -1,4 +1,4 @@
-"""The spans that the instrumentor for OpenTelemetry makes."""
+"""Spans created by the OpenTelemetry instrumentor."""
 
 from __future__ import annotations
 

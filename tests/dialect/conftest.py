@@ -1,4 +1,4 @@
-"""Engines on each kind of server."""
+"""SQLAlchemy engine fixtures for the embedded server and rqlited."""
 
 from __future__ import annotations
 
@@ -14,20 +14,20 @@ from tests.support.servers import RunningServer
 
 
 class MakeEngine(Protocol):
-    """The type of the fixture `make_engine`."""
+    """The type of the `make_engine` fixture."""
 
     def __call__(self, query: str = "", **options: Any) -> Engine: ...
 
 
 @pytest.fixture
 def url(server: RunningServer) -> str:
-    """SQLAlchemy's URL of an empty server."""
+    """The SQLAlchemy URL for a server with an empty database."""
     return dialect_url(server.url)
 
 
 @pytest.fixture
 def make_engine(url: str) -> Iterator[MakeEngine]:
-    """Makes engines for that server, with a query for the URL and options of create_engine."""
+    """An engine factory that takes a URL query string and `create_engine` options."""
     with ExitStack() as stack:
 
         def make(query: str = "", **options: Any) -> Engine:
@@ -40,5 +40,5 @@ def make_engine(url: str) -> Iterator[MakeEngine]:
 
 @pytest.fixture
 def engine(make_engine: MakeEngine) -> Engine:
-    """An engine as users make it."""
+    """An engine with default options."""
     return make_engine()

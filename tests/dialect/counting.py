@@ -1,4 +1,4 @@
-"""Counting what goes over the wire."""
+"""Helpers for counting the HTTP requests that an engine sends."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from pyrqlite._cluster.leader_probe import LEADER_READ
 
 
 def driver_connection(engine: Engine) -> Connection:
-    """The driver's connection under an engine, whose cluster all connections of the engine share."""
+    """Return a driver connection from the pool. All pooled connections share its cluster."""
     pooled = engine.raw_connection()
     connection = pooled.driver_connection
     pooled.close()
@@ -23,12 +23,12 @@ def driver_connection(engine: Engine) -> Connection:
 
 @contextmanager
 def requests(engine: Engine) -> Iterator[list[str]]:
-    """The targets of the requests that are sent meanwhile."""
+    """Record the path and query string of each database request sent inside the block."""
     transport: Any = driver_connection(engine)._session.cluster.transport
     send, sent = transport.send, []
 
     def note(node: Any, request: Any) -> Any:
-        # Discovery comes when it is due, and the watchdog's read whenever the machine is slow.
+        # Ignore discovery requests and the watchdog's leader probes, which depend on timing.
         if request.path.startswith("/db/") and request.body is not LEADER_READ.body:
             sent.append(request.target)
         return send(node, request)

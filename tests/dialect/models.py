@@ -1,4 +1,4 @@
-"""Mapped classes that the tests share."""
+"""ORM models shared by the dialect tests."""
 
 from __future__ import annotations
 
@@ -7,12 +7,10 @@ from sqlalchemy.orm import DeclarativeBase, Mapped, mapped_column, relationship
 
 
 class Base(DeclarativeBase):
-    """All tables of the tests."""
+    """The declarative base for the shared models."""
 
 
 class Author(Base):
-    """Writes books."""
-
     __tablename__ = "author"
     id: Mapped[int] = mapped_column(primary_key=True)
     name: Mapped[str] = mapped_column(unique=True)
@@ -20,8 +18,6 @@ class Author(Base):
 
 
 class Book(Base):
-    """Is written by an author."""
-
     __tablename__ = "book"
     id: Mapped[int] = mapped_column(primary_key=True)
     title: Mapped[str]

@@ -1,4 +1,7 @@
-"""The dialect under SQLAlchemy's asyncio extension; the rest of the dialect is the other driver's too."""
+"""The dialect with SQLAlchemy's asyncio extension.
+
+Code shared with the synchronous dialect is tested in the other modules.
+"""
 
 from __future__ import annotations
 

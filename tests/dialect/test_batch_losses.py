@@ -1,4 +1,4 @@
-"""Alembic's batch mode keeps values and clauses, warns, or fails with nothing changed."""
+"""Alembic's batch mode preserves values and clauses, or else warns or fails without changes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Alembic's batch mode keeps the rows that refer to the table, and those that others insert meanwhile."""
+"""Alembic's batch mode preserves referencing rows and concurrently inserted rows."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Many rows are few requests."""
+"""Bulk operations need only a few requests."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The programs in examples/ that use SQLAlchemy do what they say."""
+"""The SQLAlchemy applications in examples/ work as documented."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The older dialect beside this one, and what is loaded when."""
+"""Conflicts with an installed older dialect, and which modules the dialect imports."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The options of with_for_update() reach the driver, from both dialects."""
+"""Both dialects pass the `with_for_update()` options to the driver."""
 
 from __future__ import annotations
 

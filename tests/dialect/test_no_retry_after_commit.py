@@ -1,4 +1,4 @@
-"""`run_transaction` repeats nothing once any engine has committed a write."""
+"""`run_transaction` does not retry once any engine has committed a write."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Read levels, freshness and time-outs by execution options; pools, and nodes that go away."""
+"""Execution options (read level, freshness, timeout), and connection pools during node failures."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A connection from a pool serves any event loop, and carries nothing over from its last user."""
+"""A pooled connection works on any event loop and keeps no state from its previous checkout."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the inspector finds."""
+"""Schema reflection through SQLAlchemy's inspector."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Defaults that read a clock or a random source are the same on every node."""
+"""Time-based and random column defaults have the same value on every node."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Alembic's commands beside a writer: it waits for a revision that uses rows, and for nothing else."""
+"""Alembic blocks concurrent writers only during revisions that read or write rows."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`sqlite+rqlite://`: programs that were written for SQLAlchemy's SQLite dialect."""
+"""`sqlite+rqlite://` supports applications written for SQLAlchemy's SQLite dialect."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Transactions by SQLAlchemy's means: levels, savepoints, sessions in others' transactions, conflicts."""
+"""SQLAlchemy transactions: isolation levels, savepoints, external transactions and conflicts."""
 
 from __future__ import annotations
 

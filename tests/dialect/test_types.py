@@ -1,4 +1,4 @@
-"""What is stored comes back, by each of SQLAlchemy's types."""
+"""Round trips for SQLAlchemy's column types, plus upserts, generated keys and SQL functions."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What well-meaning tests leave out."""
+"""Edge cases in keys, sessions, pools and statements."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""URLs, and what becomes of them."""
+"""Translation of SQLAlchemy URLs into connection arguments."""
 
 from __future__ import annotations
 

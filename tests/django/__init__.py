@@ -1,4 +1,4 @@
-"""The Django backend. Settings are made here, before any module of the tests imports a model."""
+"""Tests for the Django backend. Settings are configured here, before any model is imported."""
 
 from __future__ import annotations
 

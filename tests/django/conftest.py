@@ -1,4 +1,4 @@
-"""Servers that enforce foreign keys, and the tables of the shop on them."""
+"""Fixtures for servers that enforce foreign keys, and for the `shop` app's tables."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def embedded_with_everything() -> Iterator[Server]:
 def rqlited_with_keys(
     rqlited_binary: Path, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[Server]:
-    """A real node with foreign keys."""
+    """A real rqlited node started with `-fk`."""
     directory = tmp_path_factory.mktemp("rqlited-fk")
     with running_node(rqlited_binary, directory, NodeOptions(foreign_keys=True)) as node:
         yield node
@@ -35,7 +35,7 @@ def rqlited_with_keys(
 
 @pytest.fixture(params=["embedded", pytest.param("rqlited", marks=pytest.mark.rqlited)])
 def url(request: pytest.FixtureRequest) -> str:
-    """The address of each kind of server in turn, with an empty database."""
+    """The URL of an empty database, parametrized over the embedded server and rqlited."""
     fixture = {"embedded": "embedded_with_everything", "rqlited": "rqlited_with_keys"}
     server: Server = request.getfixturevalue(fixture[request.param])
     fresh(server.url)
@@ -43,7 +43,7 @@ def url(request: pytest.FixtureRequest) -> str:
 
 
 def use(alias: str, name: str, **options: Any) -> Any:
-    """Let an alias be this database, for all threads."""
+    """Point `alias` at the database `name` in all threads, and return its connection."""
     connection = connections[alias]
     connection.close()
     connection.settings_dict.update(NAME=name, OPTIONS=options)
@@ -54,7 +54,7 @@ def use(alias: str, name: str, **options: Any) -> Any:
 
 
 def make_tables(connection: Any) -> None:
-    """The tables of the shop."""
+    """Create the `shop` app's tables."""
     with connection.schema_editor() as editor:
         for model in apps.get_app_config("shop").get_models():
             editor.create_model(model)
@@ -62,7 +62,7 @@ def make_tables(connection: Any) -> None:
 
 @pytest.fixture
 def shop(url: str) -> Iterator[Any]:
-    """The connection of the default database: each kind of server in turn, with the tables of the shop."""
+    """The default connection with the `shop` tables created, on each kind of server."""
     connection = use("default", url)
     make_tables(connection)
     yield connection

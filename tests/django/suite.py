@@ -1,8 +1,8 @@
-"""Django's own test suite on this backend: python -m tests.django.suite [options] [LABEL...]
+"""Run Django's test suite on this backend: python -m tests.django.suite [options] [LABEL...]
 
-The tests are those of the installed Django's source distribution, which pip downloads into .cache/ once. Without
-labels it runs those that a database backend must pass; `--quick` takes half as long, and `--all` takes
-everything that uses a database.
+The tests come from the source distribution of the installed Django version, which pip downloads
+into .cache/ on first use. By default, only the labels that a database backend must pass are run.
+`--quick` runs a subset in half the time, and `--all` runs every label that uses a database.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ import django
 ROOT = Path(__file__).parents[2]
 CACHE = ROOT / ".cache"
 
-# The longest labels come first, so that all processes end at about the same time.
+# The slowest labels come first, so that parallel processes finish at about the same time.
 QUICK = """
 schema model_fields backends db_functions aggregation bulk_create composite_pk constraints delete_regress
 expressions get_or_create indexes introspection lookup select_for_update timezones
@@ -67,7 +67,7 @@ USE_TZ = False
 
 
 def tests_of_django() -> Path:
-    """Where the tests of the installed Django are; downloads them if need be."""
+    """Return the test directory for the installed Django version, downloading it if needed."""
     version = django.get_version()
     folder = CACHE / f"django-{version}"
     if not (folder / "tests" / "runtests.py").exists():
@@ -83,7 +83,7 @@ def tests_of_django() -> Path:
 
 @dataclass
 class Outcome:
-    """How the tests of a label ended, and what they printed."""
+    """The result and output of running one test label."""
 
     label: str
     passed: bool
@@ -92,10 +92,10 @@ class Outcome:
 
 
 def run(label: str, urls: list[str], tests: Path) -> Outcome:
-    """Run a label in a process of its own: each flush empties the tables of one label only."""
+    """Run a label in a separate process, so that each flush empties only that label's tables."""
     names = dict(zip(("default", "other"), urls or (":memory:", ":memory:"), strict=True))
     more = ""
-    if django.VERSION < (6,):  # whose tests expect the default of their time
+    if django.VERSION < (6,):  # These versions' tests expect the old default.
         more = 'DEFAULT_AUTO_FIELD = "django.db.models.AutoField"'
     began = time.monotonic()
     with tempfile.TemporaryDirectory() as folder:
@@ -118,7 +118,7 @@ def run(label: str, urls: list[str], tests: Path) -> Outcome:
 
 
 def report(outcome: Outcome) -> None:
-    """A line for a label that passed, everything for one that did not."""
+    """Print a summary line, preceded by the full output if the label failed."""
     if not outcome.passed:
         print(outcome.output)
     ran = re.findall(r"^(?:Ran|OK|FAILED).*", outcome.output, re.MULTILINE)
@@ -126,7 +126,7 @@ def report(outcome: Outcome) -> None:
 
 
 def main(arguments: list[str] | None = None) -> int:
-    """Run what the command line asks for; the exit status."""
+    """Run the labels selected on the command line and return the exit status."""
     parser = argparse.ArgumentParser(prog="python -m tests.django.suite", description=__doc__)
     parser.add_argument("labels", nargs="*", metavar="LABEL")
     parser.add_argument("--quick", action="store_true", help="the labels of `make test-more`")

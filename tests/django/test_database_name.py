@@ -1,4 +1,4 @@
-"""NAME beside HOST is the name of the database, and tests stay away from it."""
+"""When HOST is set, NAME identifies the database, and Django's test runner must not modify it."""
 
 from __future__ import annotations
 

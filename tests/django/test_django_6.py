@@ -1,4 +1,4 @@
-"""What Django 6.1 has added: UUID functions, and ON DELETE in the database."""
+"""Features added in Django 6.1: UUID functions and database-level ON DELETE."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The project in examples/ does what it says, over HTTP."""
+"""End-to-end HTTP tests for the Django project in examples/."""
 
 from __future__ import annotations
 

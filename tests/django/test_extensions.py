@@ -1,4 +1,4 @@
-"""A real rqlited that has loaded an extension: the backend finds its functions, and uses them."""
+"""The backend detects and uses the functions of an extension loaded into a real rqlited."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The backend uses a function of the server for its results, not for its name."""
+"""The backend uses a server function only after a probe confirms that its results are correct."""
 
 from __future__ import annotations
 

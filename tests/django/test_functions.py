@@ -1,4 +1,4 @@
-"""Functions that Django's SQLite backend writes in Python: here they are SQL, with the same answers."""
+"""SQL replacements for the functions that Django's SQLite backend implements in Python."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Machines that migrate at once apply each migration once: with Django, and with the recipe for Alembic."""
+"""Concurrent runs apply each migration only once, with Django and with the Alembic recipe."""
 
 from __future__ import annotations
 

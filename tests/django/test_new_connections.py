@@ -1,4 +1,4 @@
-"""A new connection, and the database of a test, behave as with Django's own backends."""
+"""New connections and test databases behave as they do with Django's built-in backends."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""With CONN_MAX_AGE, a request does not hear of the interruptions of the one before."""
+"""With CONN_MAX_AGE, an interruption in one request does not affect the next request."""
 
 from __future__ import annotations
 

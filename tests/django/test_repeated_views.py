@@ -1,4 +1,4 @@
-"""A repeated view gets a fresh request, and nothing is repeated after a commit."""
+"""A retried view receives a fresh request, and a view is never retried after a commit."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Tables are rebuilt, whether the server enforces foreign keys or not."""
+"""Table rebuilds in the schema editor, with and without foreign key enforcement."""
 
 from __future__ import annotations
 

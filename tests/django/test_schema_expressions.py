@@ -1,4 +1,7 @@
-"""Expressions in generated fields, indexes, constraints and defaults. Django's SQLite backend is the oracle."""
+"""Expressions in generated fields, indexes, constraints and defaults.
+
+Results are compared with Django's SQLite backend.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Settings, connections, introspection, the shell: what is around the ORM."""
+"""Database settings, connection handling, introspection and `dbshell`."""
 
 from __future__ import annotations
 

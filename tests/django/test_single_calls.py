@@ -1,4 +1,4 @@
-"""A single call of the ORM raises no conflict, although Django opens an atomic block for it."""
+"""A single ORM call raises no conflict, even when Django wraps it in an `atomic` block."""
 
 from __future__ import annotations
 

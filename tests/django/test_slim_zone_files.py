@@ -1,6 +1,7 @@
-"""The rule of a zone begins at its last transition, even if the offset stays the same there.
+"""A time zone's DST rule starts at the last transition, even if that transition keeps the offset.
 
-Slim files, such as those of the package `tzdata`, have such a transition. Most Linux systems have fat files.
+Such transitions occur in slim TZif files, which the `tzdata` package uses. Most Linux systems use
+fat files.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Dates, times and durations: the SQL gives what Django's functions in Python give, to the microsecond."""
+"""The SQL for dates, times and durations matches Django's Python functions to the microsecond."""
 
 from __future__ import annotations
 

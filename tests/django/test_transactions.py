@@ -1,4 +1,4 @@
-"""atomic() is real."""
+"""Django transactions: `atomic()`, savepoints, conflicts, retries and row locks."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""One expression on one row of values, on the embedded server's SQLite."""
+"""Evaluate SQL expressions on the embedded server."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import pyrqlite
 
 
 class Asker:
-    """Evaluates the SQL of the backend for given values."""
+    """Evaluates the backend's SQL templates with given values."""
 
     def __init__(self) -> None:
         self._connection = pyrqlite.connect(
@@ -19,12 +19,12 @@ class Asker:
         )
 
     def value(self, sql: str, parameters: Sequence[object]) -> Any:
-        """What a template with parameters gives: `%s` are the parameters, `%%` is a percent sign."""
+        """Evaluate `sql`, in which `%s` is a parameter and `%%` is a literal percent sign."""
         text = FORMAT_QMARK_REGEX.sub("?", sql).replace("%%", "%")
         return self._connection.execute(f"SELECT {text}", list(parameters)).fetchone()[0]
 
     def of_columns(self, sql: str, values: Sequence[object]) -> Any:
-        """The same, where the template's `{a}`, `{b}`, ... are columns that hold the values."""
+        """Evaluate `sql`, in which `{a}`, `{b}`, ... are columns containing `values`."""
         names = "abcdef"[: len(values)]
         columns = ", ".join(f"? AS {name}" for name in names)
         for name in names:
@@ -34,7 +34,7 @@ class Asker:
         return self._connection.execute(query, list(values)).fetchone()[0]
 
     def over_rows(self, sql: str, values: Sequence[object]) -> Any:
-        """An aggregate of the column x, which holds the values."""
+        """Evaluate the aggregate `sql` over a column `x` that has one row per value."""
         self._connection.execute("DROP TABLE IF EXISTS given")
         self._connection.execute("CREATE TABLE given (x)")
         self._connection.executemany("INSERT INTO given VALUES (?)", [(v,) for v in values])

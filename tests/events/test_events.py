@@ -1,4 +1,4 @@
-"""What listeners see of calls, requests, commits and conflicts."""
+"""The events that listeners receive for calls, requests, commits and conflicts."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A log handler or a listener may write to the database: it does not recurse, wait, or feed itself."""
+"""Log handlers and listeners can write to the database without recursing, blocking or looping."""
 
 from __future__ import annotations
 

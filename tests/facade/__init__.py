@@ -1,1 +1,1 @@
-"""What programs for `sqlite3` use beyond SQL, and their redirection to a cluster."""
+"""Tests for the `sqlite3`-compatible API and for redirecting database files to a cluster."""

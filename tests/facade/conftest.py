@@ -1,4 +1,4 @@
-"""A connection to each kind of server, and one to a file with the same data: the oracle."""
+"""Fixtures that compare `pyrqlite.sqlite3` with the standard `sqlite3` module on the same data."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ INSERT INTO sale (customer, number, price, photo)
     VALUES ('6f1e', 1, 0.1, x'00ff'), ('6f1e', 2, 7, NULL), ('02bc', 1, 1e300, x'');
 """
 
-# Calls a function with each of the two connections, and returns what it gives for both.
+# Calls a function with each connection, asserts that the results match, and returns the result.
 Compare = Callable[[Callable[[Any], Any]], Any]
 
 

@@ -1,4 +1,4 @@
-"""An authorizer is asked as SQLite asks it, and what it denies does not reach the server."""
+"""The authorizer is called as in SQLite, and denied statements never reach the server."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""With the interface of `sqlite3`, foreign keys are off until the program turns them on: also with -fk."""
+"""In the `sqlite3` interface, foreign keys are off until enabled, even on a server with `-fk`."""
 
 from __future__ import annotations
 

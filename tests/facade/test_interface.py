@@ -1,4 +1,4 @@
-"""The classes, registries and catalog that programs expect of `sqlite3`."""
+"""The classes, registries and catalog contents that `sqlite3` applications expect."""
 
 from __future__ import annotations
 

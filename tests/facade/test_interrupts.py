@@ -1,4 +1,4 @@
-"""A progress handler and `interrupt()` end the wait for a statement."""
+"""Interrupting a statement with a progress handler or `interrupt()`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Tables and joins in parentheses: the client gets all rows that they need, and not many more."""
+"""For parenthesized tables and joins, the client fetches all required rows and few others."""
 
 from __future__ import annotations
 

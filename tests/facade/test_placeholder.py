@@ -1,4 +1,4 @@
-"""A program that deletes or replaces its redirected file never gets the old rows without an error."""
+"""An application that deletes or replaces its redirected file never silently sees the old rows."""
 
 from __future__ import annotations
 

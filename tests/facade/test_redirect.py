@@ -1,4 +1,4 @@
-"""`pyrqlite run` and `redirect()`: a program keeps `import sqlite3` and its path."""
+"""`pyrqlite run` and `redirect()` connect an unmodified `sqlite3` application to a cluster."""
 
 from __future__ import annotations
 

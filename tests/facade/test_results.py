@@ -1,4 +1,4 @@
-"""What libraries read from a cursor: type codes, `lastrowid`, and texts through `text_factory`."""
+"""Cursor features that libraries rely on: type codes, `lastrowid` and `text_factory`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Programs that were written for `sqlite3` find what they use in `pyrqlite.sqlite3`."""
+"""Compatibility of `pyrqlite.sqlite3` with the standard `sqlite3` module."""
 
 from __future__ import annotations
 

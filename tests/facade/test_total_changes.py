@@ -1,4 +1,4 @@
-"""A program takes the count of each statement from `total_changes`, as Tortoise does."""
+"""Applications can derive a statement's row count from `total_changes`, as Tortoise ORM does."""
 
 from __future__ import annotations
 

@@ -1,7 +1,8 @@
-"""Run the programs of docs/programs.md as their readers do: in several processes, of which one is killed.
+"""Fixtures that run the third-party programs in docs/programs.md as subprocesses.
 
-A test module is skipped if its program is not installed. With the fixture `program` it names its part of the page
-in `PROGRAM`. With `compare` it runs the program unchanged: on a file, and with `pyrqlite run` on a cluster.
+A test module is skipped if its program is not installed. The `program` fixture follows the section
+of that page named by the module's `PROGRAM` constant. The `compare` fixture runs an unmodified
+program twice: on a SQLite file, and on a cluster through `pyrqlite run`.
 """
 
 from __future__ import annotations
@@ -26,13 +27,13 @@ from tests.support.rqlited import NodeOptions, RqlitedCluster, RqlitedNode, wait
 from tests.support.servers import ClusterFactory
 
 PAGE = Path(__file__).parents[2] / "docs" / "programs.md"
-SCENARIOS = Path(__file__).parent / "scenarios"  # what the programs run
+SCENARIOS = Path(__file__).parent / "scenarios"  # scripts and projects for the programs
 TIMEOUT = 300.0  # seconds
 T = TypeVar("T")
 
 
 class Process:
-    """A process of a program, with all that it has started."""
+    """A subprocess in its own process group, with its output captured in a log file."""
 
     def __init__(self, command: str, folder: Path, number: int) -> None:
         self.command = command
@@ -50,12 +51,12 @@ class Process:
 
     @property
     def output(self) -> str:
-        """What it has printed, without the greeting of `pyrqlite run` and the driver's advice on its SQL."""
+        """The output so far, without the `pyrqlite run` banner and determinism warnings."""
         ours = r"pyrqlite: .* is redirected to .*\n|\S+: DeterminismWarning: .*\n  .*\n"
         return re.sub(ours, "", self.log.read_text())
 
     def wait_for(self, text: str, seconds: float = TIMEOUT) -> None:
-        """Wait until it has printed this."""
+        """Wait until `text` appears in the output."""
         wait_until(
             lambda: text in self.output or self._process.poll() is not None,
             what=f"{self.command} prints {text!r}",
@@ -64,21 +65,21 @@ class Process:
         assert text in self.output, self.output
 
     def finish(self, seconds: float = TIMEOUT) -> str:
-        """Wait for its end, which has to be a success, and return what it has printed."""
+        """Wait for the process to exit, assert that it succeeded, and return its output."""
         assert self._process.wait(seconds) == 0, self.output
         return self.output
 
     @property
     def was_killed(self) -> bool:
-        """Whether SIGKILL has ended it."""
+        """Whether the process was terminated by SIGKILL."""
         return self._process.poll() == -signal.SIGKILL
 
     def send_signal(self, number: int) -> None:
-        """Send it a signal, unless it has ended."""
+        """Send a signal to the process, unless it has already exited."""
         self._process.send_signal(number)
 
     def kill(self) -> None:
-        """Kill it at once, as a power failure does."""
+        """Kill the whole process group with SIGKILL, simulating a power failure."""
         if self._process.poll() is None:
             os.killpg(self._process.pid, signal.SIGKILL)
             self._process.wait()
@@ -86,9 +87,10 @@ class Process:
 
 @dataclass
 class Program:
-    """One program of the page, whose files are in `folder`. `command` starts it.
+    """A program from docs/programs.md, set up in `folder` and started by `command`.
 
-    `url` is a node of a cluster that stays, and `leader` the one that leads; or the embedded server, and None.
+    On a cluster, `url` points to a follower that stays up, and `leader` is the leader node. On the
+    embedded server, `url` points to that server, and `leader` is None.
     """
 
     folder: Path
@@ -98,13 +100,13 @@ class Program:
     processes: list[Process] = field(default_factory=list)
 
     def start(self, arguments: str = "", *, command: str = "") -> Process:
-        """Start the command of the page, with these arguments, or another one."""
+        """Start `command` (by default, the documented command) with `arguments`."""
         text = f"{command or self.command} {arguments}"
         self.processes.append(Process(text, self.folder, len(self.processes)))
         return self.processes[-1]
 
     def lose(self, process: Process) -> None:
-        """Kill a process, and the leader of the cluster with it."""
+        """Kill `process` and, on a cluster, the leader."""
         process.kill()
         if self.leader is not None:
             self.leader.kill()
@@ -117,7 +119,7 @@ class Program:
 
 @pytest.fixture(params=["embedded", pytest.param("cluster", marks=pytest.mark.cluster)])
 def program(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Program]:
-    """The program of the module, on the embedded server and on three real nodes."""
+    """The test module's program, parametrized over the embedded server and a real cluster."""
     _, found, rest = PAGE.read_text().partition(f"\n## {request.module.PROGRAM}")
     assert found
     part = tmp_path / "part.md"
@@ -142,7 +144,7 @@ def program(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Program]
 
 @dataclass
 class ScenarioSite:
-    """An empty folder in which a scenario runs its commands. With a `cluster`, `file` is redirected to it."""
+    """A scenario's working directory. If `cluster` is set, `file` is redirected to the cluster."""
 
     folder: Path
     file: str
@@ -150,7 +152,7 @@ class ScenarioSite:
     processes: list[Process] = field(default_factory=list)
 
     def start(self, command: str) -> Process:
-        """Start a command of the shell. For variables, begin it with `env`."""
+        """Start a shell command. To set environment variables, prefix the command with `env`."""
         if self.cluster is not None:
             nodes = ",".join(node.http_address for node in self.cluster.nodes)
             database = shlex.quote(f"{self.file}=http://{nodes}")
@@ -159,16 +161,19 @@ class ScenarioSite:
         return self.processes[-1]
 
     def run(self, command: str, seconds: float = TIMEOUT) -> str:
-        """Run a command, which has to succeed. Return what it has printed, with "." for the folder."""
+        """Run a command, assert that it succeeds, and return its output.
+
+        The working directory's path is replaced with "." in the output.
+        """
         return self.start(command).finish(seconds).replace(str(self.folder), ".")
 
     def query(self, sql: str) -> str:
-        """Return the rows of a query, one in a line, as `sqlite3` shows them to the program."""
+        """Run a query through `sqlite3`, as the program would, and return one row per line."""
         code = "import sqlite3, sys; print(*sqlite3.connect(sys.argv[1]).execute(sys.argv[2]), sep='\\n')"
         return self.run(shlex.join(["python", "-c", code, self.file, sql]))
 
     def kill_leader(self) -> None:
-        """Kill the leader of the cluster; on a file, do nothing."""
+        """Kill the leader. Does nothing when the scenario runs on a file."""
         if self.cluster is not None:
             self.cluster.leader().kill()
 
@@ -180,7 +185,7 @@ class ScenarioSite:
 
 @dataclass
 class ScenarioComparison:
-    """The fixture `compare`. Mark its tests with `cluster`."""
+    """Implements the `compare` fixture. Tests that use it need the `cluster` marker."""
 
     folder: Path
     start_cluster: ClusterFactory
@@ -188,12 +193,12 @@ class ScenarioComparison:
     def __call__(
         self, scenario: Callable[[ScenarioSite], T], file: str, *, foreign_keys: bool
     ) -> T:
-        """Run a scenario on a file, and on three nodes. Return its result, which has to be the same on both.
+        """Run `scenario` on a file and on a cluster, and return the result, which must match.
 
-        The scenario has to call `kill_leader` once. `file` is relative to the folder of the site.
+        The scenario must call `kill_leader` once. `file` is relative to its working directory.
         """
         expected = self._run(scenario, ScenarioSite(self.folder / "on-file", file))
-        # With rqlite's own timeouts, since a program that starts can keep a node from the CPU.
+        # Use rqlite's default timeouts, because a program's startup can starve a node of CPU.
         options = NodeOptions(foreign_keys=foreign_keys, raft_timeout="1s")
         cluster = self.start_cluster(options=options)
         site = ScenarioSite(self.folder / "on-cluster", file, cluster)
@@ -210,7 +215,7 @@ class ScenarioComparison:
 
 @pytest.fixture
 def compare(tmp_path: Path, cluster_factory: ClusterFactory) -> ScenarioComparison:
-    """Compare what a program does on a file and on a cluster that loses its leader."""
+    """Compare a program's behaviour on a file and on a cluster that loses its leader."""
     return ScenarioComparison(tmp_path, cluster_factory)
 
 
@@ -222,5 +227,5 @@ def foreign_keys(request: pytest.FixtureRequest) -> bool:
 
 @pytest.fixture
 def three_nodes(cluster_factory: ClusterFactory, foreign_keys: bool) -> RqlitedCluster:
-    """A cluster with rqlite's own timeouts, without and with -fk."""
+    """A cluster with rqlite's default timeouts, with and without `-fk`."""
     return cluster_factory(options=NodeOptions(foreign_keys=foreign_keys, raft_timeout="1s"))

@@ -1,4 +1,4 @@
-"""Kill and freeze the workers of a queue, and the leaders of their cluster, while there are jobs to do."""
+"""Fault injection for job queues: kill or suspend workers and leaders while jobs are pending."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ BATCH = 40  # jobs for each fault
 
 
 def hosts(cluster: RqlitedCluster) -> str:
-    """Return the addresses of all nodes, with commas between them."""
+    """Return a comma-separated list of all node addresses."""
     return ",".join(node.http_address for node in cluster.nodes)
 
 
@@ -27,10 +27,13 @@ def work_through_faults(
     add: Callable[[range], Process],
     taken: str,
 ) -> range:
-    """Cause each fault during a batch of jobs, and mend it only after the batch. Return the numbers of all jobs.
+    """Inject one fault per batch of jobs, and return the range of all job numbers.
 
-    `add` starts a process that adds the jobs with these numbers. The query `taken` counts the claimed jobs.
-    The first worker is killed, and the second is frozen for a while.
+    The faults are, in order: kill the leader, suspend the leader, kill the first worker, and
+    suspend the second worker. Nodes are restored after each batch.
+
+    `add` starts a process that enqueues a range of jobs. `taken` is a query that counts the claimed
+    jobs.
     """
     faults: list[Callable[[], None]] = [
         lambda: cluster.leader().kill(),
@@ -52,7 +55,7 @@ def work_through_faults(
 
 
 def wait_for_count(cluster: RqlitedCluster, sql: str, least: int) -> None:
-    """Wait until a query gives at least this number."""
+    """Wait until the count returned by `sql` reaches `least`."""
     with closing(pyrqlite.connect(f"http://{hosts(cluster)}", autocommit=True)) as connection:
         wait_until(
             lambda: connection.execute(sql).fetchall()[0][0] >= least,
@@ -62,7 +65,7 @@ def wait_for_count(cluster: RqlitedCluster, sql: str, least: int) -> None:
 
 
 def rows_of_all_nodes(cluster: RqlitedCluster, sql: str) -> list[Any]:
-    """Wait until all nodes have the same rows in all tables, those of the driver too. Then run a query."""
+    """Wait until every table, including the driver's, matches on all nodes, then run `sql`."""
     tables = _own_rows(cluster.leader(), "SELECT name FROM sqlite_master WHERE type = 'table'")
 
     def contents(node: RqlitedNode) -> str:

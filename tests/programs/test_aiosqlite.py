@@ -1,4 +1,4 @@
-"""The tests of aiosqlite, which come with its package. The first database of each is on a cluster."""
+"""Run aiosqlite's bundled test suite, with each test's first database on a cluster."""
 
 from __future__ import annotations
 

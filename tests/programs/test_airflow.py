@@ -1,4 +1,4 @@
-"""Airflow runs two DAGs, and then migrates their data down to version 2.7 and up again."""
+"""Airflow runs two DAGs, then downgrades its database to version 2.7 and upgrades it again."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The bookmark manager buku, whose searches call a function in Python."""
+"""The buku bookmark manager, whose searches call a Python function from SQL."""
 
 from __future__ import annotations
 

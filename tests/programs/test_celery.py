@@ -1,4 +1,4 @@
-"""Two workers share a queue."""
+"""Two Celery workers share a queue."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Datasette shows and searches a library."""
+"""Datasette serves and searches a database of books."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A process is killed in the middle of a workflow, and the next one finishes it."""
+"""A DBOS process is killed during a workflow, and a new process finishes the workflow."""
 
 from __future__ import annotations
 

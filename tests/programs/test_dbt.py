@@ -1,4 +1,4 @@
-"""dbt builds a view, a table and an incremental model, whose new rows pass through a temporary table."""
+"""dbt builds a view, a table and an incremental model that stages rows in a temporary table."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Workers share the tasks of a Django project."""
+"""Several workers share a Django project's task queue."""
 
 from __future__ import annotations
 

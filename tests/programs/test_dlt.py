@@ -1,4 +1,4 @@
-"""dlt loads and merges nested records. It keeps each dataset in an attached file, except `main`."""
+"""dlt loads and merges nested records. Every dataset except `main` is an attached file."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Home Assistant's recorder stores states, events and statistics. After a restart it stores more, and purges."""
+"""Home Assistant's recorder stores states, events and statistics.
+
+After a restart, it records more data and purges old data.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Ibis computes with functions in Python, and keeps data frames in temporary tables."""
+"""Ibis runs queries with Python functions and stores data frames in temporary tables."""
 
 from __future__ import annotations
 

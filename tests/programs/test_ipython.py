@@ -1,4 +1,4 @@
-"""IPython remembers what was typed, from one session to the next."""
+"""IPython keeps its input history across sessions."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Readers write, edit and delete comments on an Isso server."""
+"""Users post, edit and delete comments on an Isso server."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The calendar khal, which keeps an index of its events."""
+"""The khal calendar, which indexes its events in SQLite."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""An agent is killed while it works, and the next process continues."""
+"""A LangGraph agent is killed during a run, and a new process resumes the run."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The command `llm` stores and searches embeddings, and its log of prompts."""
+"""The `llm` command stores and searches embeddings and prompt logs."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Two processes log their training runs."""
+"""Two processes log training runs to MLflow."""
 
 from __future__ import annotations
 

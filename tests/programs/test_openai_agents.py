@@ -1,4 +1,4 @@
-"""Two agents of the OpenAI Agents SDK talk at once, and the next process finds their sessions."""
+"""Two OpenAI Agents SDK sessions run concurrently, and a new process reads their history."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Four workers share a study."""
+"""Four Optuna workers share a study."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Eight processes relay the messages of an outbox with SKIP LOCKED, on three nodes."""
+"""Eight processes relay outbox messages with SKIP LOCKED on a three-node cluster."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Four threads work on the jobs in a queue of persist-queue."""
+"""Four threads process jobs with persist-queue."""
 
 from __future__ import annotations
 

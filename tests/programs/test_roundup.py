@@ -1,4 +1,4 @@
-"""The issue tracker Roundup is set up, and gets issues."""
+"""Set up the Roundup issue tracker and create issues."""
 
 from __future__ import annotations
 

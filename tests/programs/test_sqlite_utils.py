@@ -1,4 +1,4 @@
-"""The command of sqlite-utils makes a table, and two processes of its library fill it."""
+"""The sqlite-utils CLI creates a table, and two processes fill it through the Python API."""
 
 from __future__ import annotations
 

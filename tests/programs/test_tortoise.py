@@ -1,4 +1,4 @@
-"""A bank on Tortoise, whose schema aerich migrates up and down."""
+"""A Tortoise ORM banking application, with schema upgrades and downgrades by aerich."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The issue tracker Trac is set up and upgraded. Its upgrades copy tables through temporary ones."""
+"""Set up and upgrade the Trac issue tracker. Its upgrades copy data through temporary tables."""
 
 from __future__ import annotations
 

@@ -1,6 +1,7 @@
-"""Calls that programs for pyrqlite 2 make. This file runs with that package too: `python -I calls.py HOST PORT`.
+"""Typical pyrqlite 2 calls, used to compare this driver with that release.
 
-It then prints recorded.json. The server is an empty rqlited.
+To regenerate recorded.json, install pyrqlite 2, run `python -I calls.py HOST PORT` against an empty
+rqlited, and save the output.
 """
 
 import json
@@ -9,7 +10,7 @@ import uuid
 import warnings
 from typing import Any
 
-# The lines run one after the other. Each is unique: it is the key of its result.
+# The lines run in order. Each line must be unique, because it is the key for its result.
 CALLS = r"""
 import datetime, json, pickle, sqlite3, collections.abc as abc
 from pyrqlite import connections, constants, cursors, dbapi2, exceptions, extensions, row
@@ -103,8 +104,8 @@ db.close(), typed.close()
 
 
 def stored(connection: Any, declared: str, *values: object) -> list[object]:
-    """Return the values as they come back from a column of this type."""
-    # A new name each time: rqlited would report the types of the table that had the name before.
+    """Store `values` in a column of type `declared`, and return the values read back."""
+    # Use a unique name, or rqlited would report the column types of an earlier table.
     table = f"t{uuid.uuid4().hex}"
     connection.execute(f"CREATE TABLE {table} (a {declared})")
     connection.cursor().executemany(f"INSERT INTO {table} VALUES (?)", [[each] for each in values])
@@ -112,7 +113,7 @@ def stored(connection: Any, declared: str, *values: object) -> list[object]:
 
 
 def results(host: str, port: int) -> dict[str, str]:
-    """Return for each call the repr of its result, or the name of its error."""
+    """Map each call to the repr of its result or the name of its exception."""
     names = {"host": host, "port": port, "stored": stored}
     found = {}
     for call in CALLS:

@@ -1,4 +1,4 @@
-"""What the 2.x releases documented goes on working."""
+"""Backward compatibility with the documented pyrqlite 2.x API."""
 
 from __future__ import annotations
 

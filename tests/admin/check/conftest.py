@@ -10,14 +10,14 @@ from tests.admin.check.staged import Stage
 
 @pytest.fixture
 def stage() -> Iterator[Stage]:
-    """A cluster without nodes."""
+    """A simulated cluster with no nodes yet."""
     with ExitStack() as stack:
         yield Stage(stack)
 
 
 @pytest.fixture
 def three(stage: Stage) -> Stage:
-    """Three nodes that are well."""
+    """A simulated cluster of three healthy nodes."""
     for _ in range(3):
         stage.add(fk=True, fsync="off")
     return stage

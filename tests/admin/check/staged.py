@@ -1,4 +1,7 @@
-"""Embedded servers that pose as the nodes of one cluster. Each has its own data; the first says that it leads."""
+"""A cluster simulated with embedded servers.
+
+The servers do not replicate data. The first server reports itself as the leader.
+"""
 
 from __future__ import annotations
 
@@ -21,17 +24,17 @@ from tests.support.plain_http import send_once
 @dataclass
 class StagedNode:
     server: EmbeddedServer
-    # What it says in the list of nodes, and in its status, in place of the usual.
+    # Overrides for this node's `/nodes` entry and `/status` response.
     listed: dict[str, Any] = field(default_factory=dict)
     edit_store: Callable[[dict[str, Any]], object] = lambda _: None
     arguments: list[str] = field(default_factory=lambda: ["rqlited", "-auto-optimize-int=0"])
     redirects: bool = True
-    # It tells its status only when the check has ended.
+    # If true, `/status` does not respond until the check has finished.
     is_blocked: bool = False
 
 
 class Stage:
-    """Set it up with `add`; the servers behave as a cluster only during `check`."""
+    """A simulated cluster. Add nodes with `add`; they act as a cluster only during `check`."""
 
     def __init__(self, stack: ExitStack) -> None:
         self.nodes: list[StagedNode] = []
@@ -98,11 +101,11 @@ def _json(document: object) -> ServerResponse:
 
 
 def kinds(diagnosis: Diagnosis) -> dict[str, bool]:
-    """Return for each kind of finding whether it is an error."""
+    """Map each kind of finding to whether it is an error."""
     return {finding.kind: finding.is_error for finding in diagnosis.findings}
 
 
 def post(url: str, target: str, statements: list[str]) -> Any:
-    """Send statements without the driver, and return the answer."""
+    """Send statements over plain HTTP and return the decoded JSON response."""
     body = json.dumps(statements).encode()
     return send_once(url, "POST", target, body, {"Content-Type": "application/json"}).json

@@ -1,4 +1,4 @@
-"""`check` notices each behaviour that a server lacks, and leaves nothing behind on it."""
+"""`check` detects each missing server behaviour, and its probes leave the server unchanged."""
 
 from __future__ import annotations
 

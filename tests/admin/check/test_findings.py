@@ -1,4 +1,4 @@
-"""What `check` finds, and whether it is an error or advice. Embedded servers pose as the nodes."""
+"""The findings that `check` reports and their severity, on a simulated cluster."""
 
 from __future__ import annotations
 

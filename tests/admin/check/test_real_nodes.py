@@ -1,4 +1,4 @@
-"""`check` on a real cluster, whose nodes fail one after the other."""
+"""`check` on a real cluster whose nodes fail one at a time."""
 
 from __future__ import annotations
 

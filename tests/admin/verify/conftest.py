@@ -1,4 +1,4 @@
-"""A cluster for the tests of `verify`, which leave its nodes equal."""
+"""A shared cluster for the `verify` tests. Each test must leave all nodes with identical data."""
 
 from __future__ import annotations
 
@@ -15,14 +15,14 @@ from tests.support.rqlited import RqlitedCluster, running_cluster
 def own_cluster(
     rqlited_binary: Path, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[RqlitedCluster]:
-    """Three nodes that the tests of a module share, and hurt."""
+    """A three-node cluster for one test module, whose tests may inject faults."""
     with running_cluster(rqlited_binary, tmp_path_factory.mktemp("verify")) as cluster:
         yield cluster
 
 
 @pytest.fixture
 def empty_cluster(own_cluster: RqlitedCluster) -> RqlitedCluster:
-    """The module's cluster, without tables."""
+    """The module's cluster, with all tables, views and triggers dropped."""
     leader = own_cluster.leader()
     for kind in ("trigger", "view", "table"):
         names = rows(

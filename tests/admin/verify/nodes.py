@@ -1,4 +1,4 @@
-"""Other clients of a real cluster: plain HTTP, and hands on a node's file."""
+"""Helpers that bypass the driver, using plain HTTP or editing a node's database file."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.support.rqlited import RqlitedNode
 
 
 def execute(node: RqlitedNode, *statements: Any) -> list[dict[str, Any]]:
-    """Write as a client does that freezes nothing; all or nothing."""
+    """Execute statements in one transaction, without the driver's deterministic rewrites."""
     response = node.send("POST", "/db/execute?transaction", json.dumps(statements).encode()).json
     errors = [result["error"] for result in response["results"] if "error" in result]
     assert not errors, errors
@@ -26,7 +26,7 @@ def execute(node: RqlitedNode, *statements: Any) -> list[dict[str, Any]]:
 
 
 def rows(node: RqlitedNode, sql: str, level: str = "none") -> list[list[Any]]:
-    """What this node holds, by itself."""
+    """Return a query's rows. By default, read the node's local copy of the database."""
     response = node.send("POST", f"/db/query?level={level}", json.dumps([sql]).encode()).json
     found: list[list[Any]] = response["results"][0].get("values", [])
     return found
@@ -37,19 +37,21 @@ def database_file(node: RqlitedNode) -> Path:
 
 
 def change_file(node: RqlitedNode, script: str) -> None:
-    """Change the database of one node behind the log's back, while the node runs."""
+    """Run `script` directly on a running node's database file, bypassing the Raft log."""
     with closing(apsw.Connection(str(database_file(node)))) as connection:
-        # The node's lock on the file may be gone (POSIX locks go with any handle of the process), and who
-        # closes a database as the last one removes its WAL.
+        # The node may have lost its POSIX lock, which is released when the process closes any
+        # descriptor for the file. SQLite would then consider this the last connection and delete
+        # the WAL on close.
         connection.config(apsw.SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 1)
         connection.set_busy_timeout(20_000)
         connection.execute(f"BEGIN IMMEDIATE; {script}; COMMIT").fetchall()
 
 
 def change_stopped_file(node: RqlitedNode, script: str) -> None:
-    """Change the database of a node that is stopped, so that it keeps the change when it starts.
+    """Run `script` on a stopped node's database file so that the change survives a restart.
 
-    A node restores its last snapshot if its file is not the one that the snapshot left.
+    The `clean_snapshot` marker is updated to match the file. Otherwise the node would detect the
+    change and restore its last snapshot.
     """
     file = database_file(node)
     with closing(sqlite3.connect(file, timeout=20)) as connection:

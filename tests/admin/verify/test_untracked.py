@@ -1,4 +1,4 @@
-"""`verify` names the untracked tables that other programs write, and no others."""
+"""`verify` reports an untracked table only if a client without this driver writes to it."""
 
 from __future__ import annotations
 

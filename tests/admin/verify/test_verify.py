@@ -1,4 +1,4 @@
-"""`verify` on real clusters: it finds exactly what differs, and what it prints makes the nodes equal."""
+"""`verify` finds the differences between real nodes, and its repair instructions fix them."""
 
 from __future__ import annotations
 

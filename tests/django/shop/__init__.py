@@ -1,1 +1,1 @@
-"""An application for the tests."""
+"""A small Django app used by the backend tests."""

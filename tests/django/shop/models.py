@@ -1,4 +1,4 @@
-"""What a shop has."""
+"""Models shared by the Django backend tests."""
 
 from __future__ import annotations
 
@@ -6,8 +6,6 @@ from django.db import models
 
 
 class Customer(models.Model):
-    """Somebody who buys."""
-
     name = models.CharField(max_length=50, unique=True)
     since = models.DateTimeField(null=True)
     balance = models.IntegerField(default=0)
@@ -19,8 +17,6 @@ class Customer(models.Model):
 
 
 class Order(models.Model):
-    """What somebody has bought."""
-
     customer = models.ForeignKey(Customer, models.CASCADE, related_name="orders")
     at = models.DateTimeField()
     took = models.DurationField(null=True)

@@ -1,4 +1,4 @@
-"""No addresses: the views are called as they are."""
+"""An empty URLconf. The tests call views directly."""
 
 from __future__ import annotations
 

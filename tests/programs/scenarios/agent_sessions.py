@@ -1,4 +1,4 @@
-"""Let agents talk in a session of the kind in argv[1], and print what it remembers."""
+"""Run agent conversations or print their history. Arguments: the session class and the step."""
 
 import asyncio
 import json

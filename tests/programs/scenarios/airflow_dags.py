@@ -1,4 +1,4 @@
-"""A DAG for Airflow, with mapped tasks, a retry, a branch, and an asset that starts a second DAG."""
+"""An Airflow DAG with mapped tasks, a retry, and an asset that triggers a second DAG."""
 
 import time
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""Fill a small library, whose books can be searched."""
+"""Create a small database of books with a full-text index."""
 
 import sqlite3
 

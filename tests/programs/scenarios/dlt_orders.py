@@ -1,4 +1,4 @@
-"""Merge 20 orders into a dataset with dlt, from a number on, and print all orders."""
+"""Merge 20 orders with dlt, then print all orders. Arguments: the dataset and the first ID."""
 
 import sys
 

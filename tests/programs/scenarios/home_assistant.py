@@ -1,6 +1,7 @@
-"""Run Home Assistant's core with its recorder for a month, in two parts, and print what it remembers.
+"""Record Home Assistant history over 40 simulated days, in two runs, and print it.
 
-argv[1] is "first" or "second". argv[2] is the time at which the month ends, which must be near the real one.
+argv[1] is "first" or "second". argv[2] is the Unix time at which the simulated period ends, and
+must be close to the current time.
 """
 
 import asyncio
@@ -45,7 +46,7 @@ async def start():
 
 
 async def settle(hass):
-    """Wait until the recorder has stored all. A purge queues its own next step."""
+    """Wait for the recorder's queue to drain, repeatedly because a purge requeues itself."""
     recorder = get_instance(hass)
     await hass.async_block_till_done()
     for _ in range(5):
@@ -92,7 +93,7 @@ async def main():
     await hass.async_stop()
 
 
-logging.basicConfig(level=logging.WARNING)  # the recorder logs its errors, and goes on
+logging.basicConfig(level=logging.WARNING)  # The recorder logs errors instead of raising them.
 repack = logging.getLogger("homeassistant.components.recorder.repack")
 repack.setLevel(logging.DEBUG)
 asyncio.run(main())

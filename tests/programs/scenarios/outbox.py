@@ -1,6 +1,8 @@
-"""A transactional outbox in SQLAlchemy: outbox.py URL create | add FIRST END | relay | meet WORKERS
+"""A transactional outbox in SQLAlchemy.
 
-A relay ends when the file `stop` exists.
+Usage: outbox.py URL create | add FIRST END | relay | meet WORKERS
+
+A relay exits when a file named `stop` exists.
 """
 
 from __future__ import annotations
@@ -18,7 +20,7 @@ from sqlalchemy_rqlite import run_transaction
 
 
 class Base(DeclarativeBase):
-    """All tables."""
+    """The declarative base."""
 
 
 class Message(Base):
@@ -29,7 +31,7 @@ class Message(Base):
 
 
 class Delivery(Base):
-    """No constraint keeps a message from having two of these: the driver has to."""
+    """`message_id` is deliberately not unique, so only the driver prevents duplicate deliveries."""
 
     __tablename__ = "delivery"
     id: Mapped[int] = mapped_column(primary_key=True)
@@ -37,7 +39,10 @@ class Delivery(Base):
 
 
 def send(number: int) -> None:
-    """If there is a file such as `7.SIGKILL`, the first relay that sends message 7 gets that signal."""
+    """Simulate sending a message.
+
+    If a file such as `7.SIGKILL` exists, the first relay to send message 7 receives that signal.
+    """
     print("sending", number, flush=True)
     for trap in Path().glob(f"{number}.SIG*"):
         trap.unlink()

@@ -1,4 +1,4 @@
-"""Put jobs into a queue of persist-queue, and let four threads work on them."""
+"""Enqueue jobs with persist-queue and process them in four threads."""
 
 from concurrent.futures import ThreadPoolExecutor
 

@@ -1,4 +1,4 @@
-"""`make` gives a Trac project tickets and the version of Trac 1.2; `show` changes and lists them."""
+"""`make` creates tickets and sets Trac 1.2's schema version; `show` updates and lists tickets."""
 
 import sys
 

@@ -1,4 +1,4 @@
-"""A bank. The file "version" says how far it has come."""
+"""Models for a bank. The newer schema is used if a file named "version" exists."""
 
 import os
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""Do the step in argv[1] with the bank."""
+"""Run the step of the banking scenario named in argv[1]."""
 
 import sys
 from asyncio import gather
