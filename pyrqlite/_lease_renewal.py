@@ -73,17 +73,17 @@ def _renew_leases(database: Database[Replica], options: Options) -> None:
     queue = database.locks
     session = EngineSession(database, database.cluster, options, ConnectionState(), Mode())
     known: set[Ticket] = set()
-    had_forgotten, delay = False, HEARTBEAT_SECONDS
+    had_pending_deletes, delay = False, HEARTBEAT_SECONDS
     while not (_monotonic.wait(queue.closed, delay) or queue.retire_renewal(_IDLE_SECONDS)):
         began, before, known = monotonic(), known, {*queue.tickets()}
         try:
-            if before & known or (had_forgotten and queue.has_forgotten):
+            if before & known or (had_pending_deletes and queue.has_pending_deletes):
                 flow = on_one_cluster(session, send_heartbeat(session, before & known))
                 with fail_if_unreachable():
                     run(flow, database.cluster.open_transport().send)
         except Exception as error:  # keep running, because nothing would restart this thread
             logger.debug("could not renew lock leases: %s", error)
-        had_forgotten = queue.has_forgotten
+        had_pending_deletes = queue.has_pending_deletes
         delay = max(began + HEARTBEAT_SECONDS - monotonic(), 0.0)
 
 
@@ -98,8 +98,8 @@ def send_heartbeat(session: Session, known: Set[Ticket]) -> Flow[None]:
         if not ticket.is_alive():
             queue.leave(ticket)
     kept = [each.id for each in known if each.is_renewed and each.first_since is not None]
-    had_forgotten = queue.has_forgotten
-    if not (kept or had_forgotten):
+    had_pending_deletes = queue.has_pending_deletes
+    if not (kept or had_pending_deletes):
         return
     if (
         yield from _send(
@@ -108,7 +108,7 @@ def send_heartbeat(session: Session, known: Set[Ticket]) -> Flow[None]:
     ):
         queue.record_response()
     else:
-        queue.has_forgotten |= had_forgotten
+        queue.has_pending_deletes |= had_pending_deletes
 
 
 def _send(session: Session, wire_statements: Sequence[WireStatement]) -> Flow[bool]:

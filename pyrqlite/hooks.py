@@ -85,7 +85,7 @@ def has_responded_within(connection: BaseConnection[Any], seconds: float) -> boo
 
     The result is False if the transport does not track this, as with a custom HTTP session.
     """
-    check = getattr(connection._session.cluster.transport, "has_answered_within", None)
+    check = getattr(connection._session.cluster.transport, "has_responded_within", None)
     return check is not None and bool(check(seconds))
 
 

@@ -86,8 +86,8 @@ def _compare_with_peers(new: NodeStatus, peers: list[NodeStatus]) -> Verdict:
     if any(map(new.is_same_cluster, peers)):
         return Verdict.SAME
     # Raft elects one leader per term, so a second leader must belong to another cluster.
-    has_rival = any(each.is_leader and each.term == new.term for each in peers)
-    return Verdict.OTHER if new.is_leader and has_rival else Verdict.UNSURE
+    has_competing_leader = any(each.is_leader and each.term == new.term for each in peers)
+    return Verdict.OTHER if new.is_leader and has_competing_leader else Verdict.UNSURE
 
 
 def _compare_with_history(new: NodeStatus, peers: list[NodeStatus]) -> Verdict:

@@ -204,9 +204,9 @@ class PinnedAddresses:
             for each in io_operation.sends
         ]
         results: list[SendResult] = yield io_operation._replace(sends=sends)
-        answered = sum(isinstance(result.outcome, Response) for result in results)
-        self._is_bound |= answered > 0
-        if answered < len(results) or not results:
+        response_count = sum(isinstance(result.outcome, Response) for result in results)
+        self._is_bound |= response_count > 0
+        if response_count < len(results) or not results:
             self._check_soon()
         return [] if self.has_moved else results
 
@@ -304,7 +304,9 @@ class PinnedAddresses:
     ) -> Flow[tuple[dict[ResolvedNode, Verdict], set[Node]]]:
         """Return a verdict for each responding `new` target, and the responding known nodes."""
         found = yield from self._query_peers(new)
-        witnesses = {target: said for target, said in found.items() if target not in new}
+        witnesses = {
+            target: peer_status for target, peer_status in found.items() if target not in new
+        }
         verdicts = {
             target: self._identity.judge(found[target], witnesses.values(), self._nodes.known)
             for target in new

@@ -121,13 +121,15 @@ def classify_response(
     `is_forwarded` means that the node may have forwarded the request to the leader.
     """
     if response.status == 200:
-        said = request_error_text(response.body)
+        server_message = request_error_text(response.body)
         failure = (
             None
-            if said is None
-            else _failure_from_message(said, is_forwarded and not kind.repeatable)
+            if server_message is None
+            else _failure_from_message(server_message, is_forwarded and not kind.repeatable)
         )
-        return None if failure is None else FailedAttempt(failure, f"200 {said}", response)
+        return (
+            None if failure is None else FailedAttempt(failure, f"200 {server_message}", response)
+        )
     text = response.body.decode(errors="replace").strip()
     failure = _failure_of(response.status)
     if response.status in (500, 503) and text == "leader not found":
@@ -158,14 +160,18 @@ def _failure_of(status: int) -> Failure:
 def request_error_text(body: bytes) -> str | None:
     """Return the top-level error message in a 200 response body, or None."""
     with suppress(ValueError, AttributeError):
-        said = json.loads(body).get("error")
-        return said if isinstance(said, str) and said else None
+        server_message = json.loads(body).get("error")
+        return server_message if isinstance(server_message, str) and server_message else None
     return None
 
 
-def _failure_from_message(said: str, forwarded: bool) -> Failure | None:
-    failure = Failure.DISTURBED if _BETWEEN_NODES.search(said) else _FAILURES_BY_MESSAGE.get(said)
-    if failure is None and not is_sqlite_error(said):
+def _failure_from_message(server_message: str, forwarded: bool) -> Failure | None:
+    failure = (
+        Failure.DISTURBED
+        if _BETWEEN_NODES.search(server_message)
+        else _FAILURES_BY_MESSAGE.get(server_message)
+    )
+    if failure is None and not is_sqlite_error(server_message):
         return Failure.UNSURE
     if forwarded and failure not in (None, Failure.TRANSFER):
         return Failure.DISTURBED

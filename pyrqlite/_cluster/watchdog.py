@@ -87,17 +87,17 @@ class Watchdog:
         is_direct = bool(others) and not self._is_forwarded
         # Short rounds notice an election early. The last is long enough for a slow network.
         seconds = SECONDS if is_direct and self._silent_rounds < 2 else _LOST_SECONDS
-        beats = yield from self.health.heartbeats.run(lambda: self._send_heartbeats(seconds))
-        if beats is None:
+        round_result = yield from self.health.heartbeats.run(lambda: self._send_heartbeats(seconds))
+        if round_result is None:
             return True
-        if self._record_silence(beats) >= GRACE_SECONDS and self._silent_rounds > 1:
+        if self._record_silence(round_result) >= GRACE_SECONDS and self._silent_rounds > 1:
             self.is_address_down = True
             return False
         if self._is_lossy():
             return not self._may_give_up(_LOSSY_SECONDS)
         if is_direct:
-            return not (yield from self._is_replaced(others, beats))
-        if beats.is_alive and self._kind is not RequestKind.ANY_NODE:
+            return not (yield from self._is_replaced(others, round_result))
+        if round_result.is_alive and self._kind is not RequestKind.ANY_NODE:
             return not (yield from self._is_leader_gone())
         return True
 
@@ -122,16 +122,16 @@ class Watchdog:
         results: list[SendResult] = yield SendAll(sends, seconds, lambda _: False)
         return results
 
-    def _record_silence(self, beats: Heartbeats) -> float:
+    def _record_silence(self, round_result: Heartbeats) -> float:
         """Record a heartbeat round, and return how many seconds the address has been silent."""
-        if not beats.is_silent:
+        if not round_result.is_silent:
             self._silent_rounds = 0
             return 0.0
         if not self._silent_rounds:
-            self._silent_since, self._silent_rounds = beats.began, 1
-        elif beats.began > self._silent_since:  # don't count a cached round twice
+            self._silent_since, self._silent_rounds = round_result.began, 1
+        elif round_result.began > self._silent_since:  # don't count a cached round twice
             self._silent_rounds += 1
-        return beats.ended - self._silent_since
+        return round_result.ended - self._silent_since
 
     def _is_lossy(self) -> bool:
         """Return whether the address has dropped heartbeats since just before the request."""
@@ -144,14 +144,16 @@ class Watchdog:
         """
         return self._kind.repeatable or time.monotonic() - self.sent_at >= grace
 
-    def _is_replaced(self, others: Sequence[Node], beats: Heartbeats) -> Flow[bool]:
+    def _is_replaced(self, others: Sequence[Node], round_result: Heartbeats) -> Flow[bool]:
         """Return whether to abandon the request because another node can now serve it."""
         cluster = self._cluster
-        if beats.is_alive and (not self._kind.needs_leader or (yield from self._still_leads())):
+        if round_result.is_alive and (
+            not self._kind.needs_leader or (yield from self._still_leads())
+        ):
             return False
-        asked = [self._node, *others] if beats.is_alive else others
+        asked = [self._node, *others] if round_result.is_alive else others
         probe = (yield from cluster.watch.run(lambda: probe_leader(cluster, asked))) or Probe()
-        if beats.is_alive:
+        if round_result.is_alive:
             # A request waiting on the old leader stays stuck, even if this node wins the election.
             if probe.leader == self._node:
                 return self._kind.repeatable and not self._was_leader

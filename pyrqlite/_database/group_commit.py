@@ -333,11 +333,11 @@ def send_in_group(
         if _queues.join(member):
             return send(node, request)
         try:
-            bell = threading.Lock()
-            bell.acquire()
-            member.wake = bell.release
+            wakeup = threading.Lock()
+            wakeup.acquire()
+            member.wake = wakeup.release
             while (seconds := _queues.seconds_to_wait(member)) is not None:
-                if bell.acquire(timeout=seconds):
+                if wakeup.acquire(timeout=seconds):
                     break
         except BaseException as error:
             raise_interruption(_queues, member, error)

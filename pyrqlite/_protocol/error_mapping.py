@@ -207,7 +207,7 @@ _PERMISSIONS = {
 }
 
 
-def _access_denied(said: str, node: str, path: str) -> errors.AccessDeniedError:
+def _access_denied(server_message: str, node: str, path: str) -> errors.AccessDeniedError:
     permission = _PERMISSIONS.get(path)
     if permission is None:
         lacking = "a permission"
@@ -217,7 +217,7 @@ def _access_denied(said: str, node: str, path: str) -> errors.AccessDeniedError:
         lacking = f"the permission {permission} that {path} needs"
     error = errors.AccessDeniedError(
         f"{node} returned HTTP 401"
-        + (f" ({said})" if said else "")
+        + (f" ({server_message})" if server_message else "")
         + f": the credentials are wrong, or the user lacks {lacking}; check user and password, and the node's "
         "credential file"
     )
@@ -227,24 +227,24 @@ def _access_denied(said: str, node: str, path: str) -> errors.AccessDeniedError:
 
 def http_error(status: int, body: str, node: str, path: str = "") -> errors.DatabaseError:
     """Return the exception for an HTTP error response to a request for `path`."""
-    said = body.strip()
+    server_message = body.strip()
     error: errors.DatabaseError
-    if status == 500 and "unsupported value" in said:
+    if status == 500 and "unsupported value" in server_message:
         error = errors.DataError(
             f"{node} cannot send an infinite REAL as JSON; if this was a write, it has been applied. "
             "Read the value as CAST(... AS TEXT)"
         )
     elif status == 401:
-        error = _access_denied(said, node, path)
-    elif status == 400 and "HTTP request to an HTTPS server" in said:
+        error = _access_denied(server_message, node, path)
+    elif status == 400 and "HTTP request to an HTTPS server" in server_message:
         error = errors.OperationalError(f"{node} requires HTTPS: use https:// in its address")
     elif status == 400:
-        error = errors.ProgrammingError(f"{node} refused the request: {said}")
+        error = errors.ProgrammingError(f"{node} refused the request: {server_message}")
     else:
         advice = _STATUS_ADVICE.get(status)
         error = errors.OperationalError(
             f"{node} returned HTTP {status}"
-            + (f" ({said})" if said else "")
+            + (f" ({server_message})" if server_message else "")
             + (f": {advice}" if advice else "")
         )
     error.http_status, error.body, error.node = status, body, node

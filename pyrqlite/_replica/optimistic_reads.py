@@ -50,7 +50,7 @@ from pyrqlite._transport.sans_io import Flow
 
 # Rerunning more queries than this is slower than probing a nearby leader. The other two constants
 # convert VM steps and result bytes into an equivalent number of queries.
-_MAX_QUERIES, _STEPS_OF_QUERY, _BYTES_PER_QUERY = 200, 500, 4096
+_MAX_QUERIES, _STEPS_PER_QUERY, _BYTES_PER_QUERY = 200, 500, 4096
 
 # Limits on deferred reads, because a read-only connection may never commit.
 _MAX_WAITING, _MAX_WAITING_BYTES = 20_000, 16 << 20
@@ -437,7 +437,7 @@ def _remember(
         earlier.reads += reads
         earlier.results += results
         size = sum(map(size_of, results))
-        earlier.cost += len(reads) + vm_steps // _STEPS_OF_QUERY + size // _BYTES_PER_QUERY
+        earlier.cost += len(reads) + vm_steps // _STEPS_PER_QUERY + size // _BYTES_PER_QUERY
         if earlier.cost > _MAX_QUERIES:
             own.stop_revalidating()
 

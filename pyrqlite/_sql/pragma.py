@@ -58,7 +58,7 @@ _WITH_ARGUMENT = {
     "defer_foreign_keys": PragmaKind.TRANSACTION,
 }
 # These PRAGMAs return the current value even when they set it.
-_ANSWERING = words(
+_RETURNS_ROW_WHEN_SET = words(
     "journal_mode journal_size_limit locking_mode mmap_size secure_delete wal_autocheckpoint"
 )
 _SEEING_WRITES = words(
@@ -161,7 +161,7 @@ def busy_timeout(statement: Statement) -> float | None:
 
 def returns_row_when_set(statement: Statement) -> bool:
     """Return whether this PRAGMA produces a result row even when it sets a value."""
-    return pragma_name(statement) in _ANSWERING
+    return pragma_name(statement) in _RETURNS_ROW_WHEN_SET
 
 
 def shows_schema(statement: Statement) -> bool:

@@ -15,7 +15,7 @@ from pyrqlite.errors import PerformanceWarning, warn
 
 # Estimated costs, in units of the time needed to fetch one row.
 _REQUEST_COST, _WRITE_COST = 1000, 20
-_BYTES_FOR_ONE_UNIT = 128  # for data sent through the Raft log
+_BYTES_PER_UNIT = 128  # for data sent through the Raft log
 # Warn after this many dry runs. By then, the workspace has reached its maximum fetch limits.
 _MAX_DRY_RUNS = 100
 
@@ -44,7 +44,7 @@ class DryRunCost:
         """
         for value in values:
             if type(value) is str or type(value) is bytes:
-                self.rows += len(value) // _BYTES_FOR_ONE_UNIT
+                self.rows += len(value) // _BYTES_PER_UNIT
 
     def add(self, writes: Sequence[Write]) -> None:
         """Count a dry run that is about to repeat these writes."""

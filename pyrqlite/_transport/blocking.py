@@ -51,7 +51,7 @@ from pyrqlite._transport.sans_io import (
 from pyrqlite._transport.sockets import close_if_own, identity_of, open_connection, wait_watched
 from pyrqlite.node import Node
 
-_SENT_AT_ONCE = 1 << 18
+_BYTES_PER_SEND = 1 << 18
 # Bodies below this size can be written to an idle socket without blocking.
 _SMALL = 1 << 13
 _MAX_IDLE = 64  # for each node
@@ -179,7 +179,7 @@ class _NodeConnection:
         unsent = memoryview(self._message(request, self._host))
         while unsent:
             try:
-                unsent = unsent[self.sock.send(unsent[:_SENT_AT_ONCE]) :]
+                unsent = unsent[self.sock.send(unsent[:_BYTES_PER_SEND]) :]
             except TimeoutError as error:
                 self._wait(partial(wait_for_write, self.sock), request, error)
             self._expect_timeout(self._timeout)
@@ -215,7 +215,7 @@ class BlockingTransport:
         # Idle connections are reused in LIFO order.
         self._idle = defaultdict[Node, list[_NodeConnection]](list)
         self._closed = False
-        self._answered_at = -math.inf
+        self._responded_at = -math.inf
         # A forked child closes its inherited sockets. This sends nothing, so the parent is
         # unaffected.
         with_lock(self, BlockingTransport._close_idle)
@@ -245,7 +245,7 @@ class BlockingTransport:
             connection.reset()
             raise
         if response.status == 200 and request.body:  # leaderless nodes still respond to probes
-            self._answered_at = _monotonic.now()
+            self._responded_at = _monotonic.now()
         idle = self._idle[node]
         is_needed = not (request.has_own_socket or self._closed) and len(idle) < _MAX_IDLE
         if not (is_needed and response.reusable):
@@ -279,9 +279,9 @@ class BlockingTransport:
                 return True
         return False
 
-    def has_answered_within(self, seconds: float) -> bool:
+    def has_responded_within(self, seconds: float) -> bool:
         """Return whether a node ran SQL in the last `seconds` and a socket is still open."""
-        return _monotonic.now() - self._answered_at < seconds and self.has_idle_socket
+        return _monotonic.now() - self._responded_at < seconds and self.has_idle_socket
 
     def _close_idle(self) -> None:
         idle, self._idle = self._idle, defaultdict(list)

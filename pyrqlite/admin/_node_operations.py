@@ -129,19 +129,19 @@ def step_down(
 
 
 def _step_down_refused(error: OutcomeUnknownError, to: str | None) -> Exception:
-    said = (error.body or "").strip()
-    if "node not found" in said:
+    server_message = (error.body or "").strip()
+    if "node not found" in server_message:
         return with_origin(error, ProgrammingError(f"the cluster has no node with the id {to!r}"))
-    if "cannot step down to the current Leader" in said:
+    if "cannot step down to the current Leader" in server_message:
         return with_origin(error, ProgrammingError(f"{to!r} is the leader already"))
-    if "cannot transfer leadership to itself" in said:
+    if "cannot transfer leadership to itself" in server_message:
         text = f"{to!r} cannot transfer leadership to itself: connect to another node"
         return with_origin(error, OperationalError(text))
-    if "cannot find peer" in said:
+    if "cannot find peer" in server_message:
         text = "the leader cannot step down: there is no other voter to lead; add one first"
         return with_origin(error, OperationalError(text))
     error.args = (
-        f"the outcome of the step-down is unknown ({said or error}): leadership may have changed, "
+        f"the outcome of the step-down is unknown ({server_message or error}): leadership may have changed, "
         "or may change soon. Call leader() before you retry.",
     )
     return error

@@ -505,7 +505,7 @@ class IdempotentWrite:
         try:
             if isinstance(outcome, Error):
                 yield from self._back_off_after(outcome, sent_at)
-                outcome = request.results_in((yield from self.send_until_answered(request.send)))
+                outcome = request.results_in((yield from self.send_until_response(request.send)))
         except OutcomeUnknownError:
             raise
         except Error as error:
@@ -553,9 +553,9 @@ class IdempotentWrite:
             RequestKind.WRITE,
             share,
         )
-        return self.send_until_answered(send)
+        return self.send_until_response(send)
 
-    def send_until_answered(self, send: Callable[[], Flow[BatchResult]]) -> Flow[BatchResult]:
+    def send_until_response(self, send: Callable[[], Flow[BatchResult]]) -> Flow[BatchResult]:
         """Call `send` until a response arrives.
 
         Once a response has been lost, running out of retries raises OutcomeUnknownError.

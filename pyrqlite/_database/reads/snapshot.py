@@ -22,13 +22,13 @@ StatementSender = Callable[[Sequence[WireStatement]], Flow[BatchResult | DryRun]
 class Snapshot:
     """Auxiliary queries that run before a read in the same snapshot, and their results.
 
-    The first query reads the version clock. `answered` holds the (statement, result) pairs of the
+    The first query reads the version clock. `query_results` holds the (statement, result) pairs of the
     read itself.
     """
 
     wire_statements: Sequence[WireStatement] = ()
     results: Sequence[WireResult] = ()
-    answered: Sequence[tuple[WireStatement, WireResult]] = ()
+    query_results: Sequence[tuple[WireStatement, WireResult]] = ()
 
     def send(
         self, send: StatementSender, wire_statements: Sequence[WireStatement]
@@ -37,13 +37,13 @@ class Snapshot:
 
         Store the auxiliary results in `self.results` and return the remaining results.
         """
-        self.answered = ()
+        self.query_results = ()
         results = (yield from send([*self.wire_statements, *wire_statements])).results
         self.results, results = (
             results[: len(self.wire_statements)],
             results[len(self.wire_statements) :],
         )
-        self.answered = [*zip(wire_statements, results, strict=False)]
+        self.query_results = [*zip(wire_statements, results, strict=False)]
         return results
 
     def send_by_key(
@@ -55,11 +55,11 @@ class Snapshot:
         `self.wire_statements` must contain only the clock query.
         """
         text, *values = [query] if isinstance(query, str) else query
-        self.answered = ()
+        self.query_results = ()
         [result] = (yield from send([[f"{version_table.TIME} UNION ALL {text}", *values]])).results
         if result.error is not None:  # a failed read also needs a timestamp
             return (yield from self.send(send, [query]))
         time = result.values.pop(0)
         self.results = [WireResult([], [], [time + result.values[0]], None, 0, None)]
-        self.answered = [(query, result)]
+        self.query_results = [(query, result)]
         return [result]

@@ -110,14 +110,14 @@ class LocalQueue:
         self._tickets = {}
         self._released: list[int] = []
         # Some released tickets may not have been deleted from the server yet.
-        self.has_forgotten = False
+        self.has_pending_deletes = False
         # The monotonic() time of the last release.
         self._left_at = 0.0
         self._is_renewing = False
         # The monotonic() time of the last response, and the total outage time before it.
-        self._answered_at, self._outage_seconds = 0.0, 0.0
+        self._responded_at, self._outage_seconds = 0.0, 0.0
         # Maps the id of a responsive ticket to the monotonic() time until which it is trusted.
-        self.believed: dict[int, float] = {}
+        self.trusted_until: dict[int, float] = {}
         self.closed = threading.Event()
 
     def join(
@@ -169,10 +169,10 @@ class LocalQueue:
             if ticket.id not in self._tickets:
                 return
             _all_tickets.pop(ticket.id, None)
-            if not self.has_forgotten:
+            if not self.has_pending_deletes:
                 del self._released[:-_REMEMBERED_TICKETS]
             self._released.append(ticket.id)
-            self.has_forgotten |= not is_deleted
+            self.has_pending_deletes |= not is_deleted
             self._tickets.pop(ticket.id, None)  # last, so that an interrupted call can be repeated
             self._left_at = monotonic()
             taken: set[str] = set()
@@ -195,16 +195,16 @@ class LocalQueue:
     def forget(self) -> WireStatement:
         """Return the statement that deletes released tickets from the server.
 
-        The caller must set `has_forgotten` again if the statement fails.
+        The caller must set `has_pending_deletes` again if the statement fails.
         """
         with self._lock:
-            self.has_forgotten = False
+            self.has_pending_deletes = False
             return tickets.forget(self._released)
 
     def record_response(self) -> None:
         """Record that the cluster has just responded to a poll or heartbeat."""
         with self._lock:
-            self._outage_seconds, self._answered_at = self.outage_seconds(), monotonic()
+            self._outage_seconds, self._responded_at = self.outage_seconds(), monotonic()
 
     def outage_seconds(self) -> float:
         """Return the cumulative time for which responses have been overdue.
@@ -212,7 +212,7 @@ class LocalQueue:
         Only the difference between two calls during one wait is meaningful.
         """
         with self._lock:
-            overdue = monotonic() - self._answered_at - _RESPONSE_SECONDS
+            overdue = monotonic() - self._responded_at - _RESPONSE_SECONDS
             return self._outage_seconds + max(overdue, 0.0)
 
     def claim_renewal(self) -> bool:

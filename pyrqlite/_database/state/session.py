@@ -297,12 +297,12 @@ def send_statements(
     share: Share | None = None,
     needs_own_writes: bool = True,
     version_bump: WireStatement | None = None,
-    note_index: int = -1,
+    version_bump_index: int = -1,
 ) -> Flow[BatchResult]:
     """Send statements and return their results. `timeout` is in seconds.
 
     A `weak` read sees all of this process's writes unless `needs_own_writes` is false. To support
-    this, a write passes its `version_bump` statement and that statement's index, `note_index`.
+    this, a write passes its `version_bump` statement and that statement's index, `version_bump_index`.
     `share` allows the request to be merged with requests from other threads or tasks.
 
     Request-level errors are raised. Statement errors are returned in the results.
@@ -334,7 +334,7 @@ def send_statements(
                 share,
                 False,
                 version_bump,
-                note_index,
+                version_bump_index,
             )
         )
     version = response.headers.get("x-rqlite-version", "") or ""
@@ -351,7 +351,7 @@ def send_statements(
                 None,
                 False,
                 version_bump,
-                note_index,
+                version_bump_index,
             )
         )
     batch_result = _batch_result_in(response, request, wire_statements)
@@ -368,7 +368,7 @@ def send_statements(
             )
     elif kind in _WRITES and not endpoint.is_queued:
         clock = (
-            version_table.written_time(version_bump, note_index, batch_result.results)
+            version_table.written_time(version_bump, version_bump_index, batch_result.results)
             if version_bump
             else 0
         )
@@ -590,5 +590,5 @@ def send_repeatable(
         timeout,
         RequestKind.REPEATABLE_WRITE,
         version_bump=version_bump,
-        note_index=index,
+        version_bump_index=index,
     )

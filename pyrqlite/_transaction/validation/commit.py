@@ -262,10 +262,10 @@ class Committer:
             asserted = yield from self._asserted(has_waited)
             if session.state.foreign_keys is False and _may_meet_new_keys(log):
                 log.add_pragma(FOREIGN_KEYS_OFF)
-            granted_ticket = lock.ticket_id
+            ticket_id = lock.ticket_id
             endpoint = EXECUTE._replace(pragmas=log.pragmas) if log.pragmas else EXECUTE
             version_bumps = checked_version_bumps(
-                session, log.write_set, assertion(asserted, waits=granted_ticket is None)
+                session, log.write_set, assertion(asserted, waits=ticket_id is None)
             )
             try:
                 return (
@@ -276,7 +276,7 @@ class Committer:
                         timeout,
                         version_bumps,
                         self._form(),
-                        granted_ticket,
+                        ticket_id,
                     )
                 )
             except LockedError:

@@ -232,9 +232,9 @@ def _check_loaded(response: Response, source: SourceFile) -> None:
 
 def _load_error(error: OutcomeUnknownError, source: SourceFile) -> DatabaseError:
     """Return an error that says what may have happened to the database."""
-    said = (error.body or "").strip()
-    if said in _NOT_LOADED:
-        return request_error(said, error.node or "")
+    server_message = (error.body or "").strip()
+    if server_message in _NOT_LOADED:
+        return request_error(server_message, error.node or "")
     what = (
         "the database may have been replaced; the replacement is atomic. The load may also take "
         "effect later and overwrite any writes made in the meantime"
@@ -287,13 +287,13 @@ _BOOT_REFUSALS = {
 def _boot_error(error: OperationalError) -> OperationalError:
     if error.http_status != 503:
         return error
-    said = (error.body or "").strip()
-    reason = _BOOT_REFUSALS.get(said)
+    server_message = (error.body or "").strip()
+    reason = _BOOT_REFUSALS.get(server_message)
     clearer = (
         OperationalError(f"{error.node} {reason}; nothing was applied")
         if reason is not None
         else OutcomeUnknownError(
-            f"{error.node} failed while loading the database ({said}): it may have the old or the "
+            f"{error.node} failed while loading the database ({server_message}): it may have the old or the "
             "new data. Check the data before you continue"
         )
     )

@@ -182,11 +182,11 @@ def _progress(survey: Survey) -> Iterator[Finding]:
             f"{behind(slow)}.",
             "Wait for the node to catch up. If it does not, check its disk, CPU and network.",
         )
-    troubled = [node for node in survey.examined if node.failure and not node.lag]
-    if troubled and not _lacks_leader(survey):
+    failing = [node for node in survey.examined if node.failure and not node.lag]
+    if failing and not _lacks_leader(survey):
         yield Finding(
             "not-ready",
-            f"Not ready: {_nodes(f'{node.name} ({node.failure})' for node in troubled)}.",
+            f"Not ready: {_nodes(f'{node.name} ({node.failure})' for node in failing)}.",
             "Read the node's log. The node must be able to reach the leader and install the "
             "leader's snapshot.",
         )

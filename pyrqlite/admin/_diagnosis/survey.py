@@ -164,10 +164,10 @@ def reason_of(reply: Reply) -> str:
     """Describe a failed or unexpected reply."""
     if isinstance(reply, str):
         return reply
-    said = " ".join(reply.body[:120].decode(errors="replace").split())
+    server_message = " ".join(reply.body[:120].decode(errors="replace").split())
     if reply.status == 200:
-        return f"unexpected response {said!r}"
-    return str(http_error(reply.status, said, "it"))
+        return f"unexpected response {server_message!r}"
+    return str(http_error(reply.status, server_message, "it"))
 
 
 def _get(path: str, parameters: Parameters) -> Request:

@@ -51,14 +51,14 @@ def find_untracked(
     changed = {table: sums ^ before.get(table, sums) for table, sums in _read_all(reader, keys)}
     # A queued write bumps its version slightly after its rows change. A strong read waits for the
     # bump.
-    noted = {name for name, _ in versions ^ _versions(connection, "strong")}
-    if WRITES_ALL in noted:
+    bumped = {name for name, _ in versions ^ _versions(connection, "strong")}
+    if WRITES_ALL in bumped:
         return None
     return [
         table.name
         for table, sums in changed.items()
-        if ConflictRange.unspecified_rows(fold(table.name)) not in noted
-        and any(name not in noted for name, _ in sums)
+        if ConflictRange.unspecified_rows(fold(table.name)) not in bumped
+        and any(name not in bumped for name, _ in sums)
     ]
 
 

@@ -152,7 +152,7 @@ def test_a_forked_process_neither_keeps_nor_ends_the_lock_of_its_parent(one: Con
     assert session.transaction is not None
     if not (child := os.fork()):
         session.transaction.rollback()
-        os._exit(len(session.database.locks.tickets()) + session.database.locks.has_forgotten)
+        os._exit(len(session.database.locks.tickets()) + session.database.locks.has_pending_deletes)
     assert os.waitpid(child, 0)[1] == 0
 
 
