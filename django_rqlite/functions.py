@@ -154,7 +154,7 @@ def reverse_without_loop(longest: int) -> str:
     parts = [f"substr(a,-{place},1)" for place in range(1, longest + 1)]
     while len(parts) > 1:  # SQLite limits the depth of an expression
         parts = [f"({'||'.join(parts[at : at + 16])})" for at in range(0, len(parts), 16)]
-    refusal = _refusal(f"Reverse takes at most {longest} characters here: raise max_length")
+    refusal = _refusal(f"Reverse takes at most {longest} characters here: increase max_length")
     return _with_names("a", f"CASE WHEN length(a)>{longest} THEN {refusal} ELSE {parts[0]} END").sql
 
 

@@ -110,7 +110,7 @@ def retry_on_conflict(
                     return result
             finally:
                 if obstacle := state.obstacle():
-                    attempts.stop(f"The view is not run again because {obstacle}.")
+                    attempts.stop(f"The view was not retried because {obstacle}.")
 
         return attempts.limit(retry or default_retry())(attempt)
 

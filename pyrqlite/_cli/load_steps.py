@@ -133,7 +133,11 @@ def _may_send(connection: Connection, source: SourceFile, options: argparse.Name
             "or add --allow-missing"
         )
     if tables:
-        effect = "The file replaces all of it" if source.is_database else "The SQL may change it"
+        effect = (
+            "Loading the file replaces all of that data"
+            if source.is_database
+            else "The SQL script may change that data"
+        )
         consequence = f"The cluster has data ({abbreviate_names(tables)}). {effect}."
         if not options.dry_run:
             return confirm(options, consequence)

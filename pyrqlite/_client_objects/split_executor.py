@@ -96,7 +96,7 @@ def _split_of(session: EngineSession, statement: Statement) -> Flow[SplitWrite]:
     if RECURSION in session.state.settings:
         schema = with_recursion(schema)
     if schema is None:
-        raise NeedsServer("the user does not have permission to read the schema")
+        raise NeedsServer("the user lacks permission to read the schema")
     sandbox = state_of(session).sandbox
     views = tuple(filter(None, sandbox.temporary.values())) if sandbox else ()
     if not statement.recurs:

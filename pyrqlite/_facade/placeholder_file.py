@@ -184,7 +184,9 @@ def was_refused(route: FileRedirect) -> bool:
 def leave_tombstone(path: str) -> None:
     """Record for the next run that the application deleted its database file."""
     with suppress(OSError), open(f"{path}-deleted", "w") as file:
-        file.write("pyrqlite: a program has deleted its file, but the cluster has kept its data.\n")
+        file.write(
+            "pyrqlite: a program has deleted its redirected file, but the cluster has kept its data.\n"
+        )
 
 
 def take_tombstone(path: str) -> bool:

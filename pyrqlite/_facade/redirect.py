@@ -68,7 +68,7 @@ class Redirection:
             return  # a child may run the same code as its parent
         if self._path in routes or any(route.url == url for route in routes.values()):
             raise InterfaceError(
-                f"{self._path} or its cluster is redirected already: each file needs its own "
+                f"{self._path} or its cluster is already redirected: each file needs its own "
                 "cluster"
             )
         with closing(pyrqlite.connect(given, password=password, autocommit=True)) as connection:
@@ -94,7 +94,7 @@ class Redirection:
         # At exit, report but keep redirecting. Later exit handlers would otherwise write to the
         # local file.
         atexit.register(self._report_in_owner)
-        remark = ", which has tables already" if is_new_here else ""
+        remark = ", which already has tables" if is_new_here else ""
         _print_message(f"{self._path} is redirected to {cluster}{remark}")
 
     def close(self) -> None:

@@ -297,7 +297,7 @@ def read_with_head(
             *last, version, database, clock, mark, count, changed, resets = first.values[0]
             has_gap = count < min(stop, last[0]) - position.seq
             if has_gap or (mark is None and position.last < last[0]):
-                why = "the change log has dropped the changes that follow it"
+                why = "the change log has dropped the next changes"
             elif mark is None or _digest(mark) != position.mark:
                 why = "the database was restored or replaced"
             else:

@@ -99,7 +99,7 @@ class SplitWrite:
     ) -> None:
         write = statement.tree
         if not isinstance(write, tree.Write):
-            raise NeedsServer("the driver cannot parse its syntax")
+            raise NeedsServer("the driver cannot parse the statement")
         self.statement, self.schema, self._write, self._draws = statement, schema, write, draws
         self._views = views
         # The columns that identify an updated or deleted row. The query returns them first.

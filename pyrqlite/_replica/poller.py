@@ -34,7 +34,7 @@ def start_poller(session: Session) -> None:
     if not replica.claim_poller():
         return
     if not start_thread("pyrqlite file", _follow, session.database, replica, session.options):
-        logger.debug("the replica is not kept up to date: no thread can be started")
+        logger.debug("could not start the replica's polling thread")
         replica.retire_poller()
 
 

@@ -74,7 +74,7 @@ class Hooks:
         if any(sources_of(check) & Volatility.CLOCK for check in layout.table.checks):
             # SQLite rejects date('now') in a CHECK, but the sandbox's date functions cannot detect
             # where they are called from.
-            raise NeedsServer(f"a CHECK of {layout.name} reads the clock")
+            raise NeedsServer(f"a CHECK constraint on {layout.name} reads the clock")
         statements = []
         for trigger in layout.table.triggers:  # triggers fire in reverse order of creation
             statements += [

@@ -109,7 +109,7 @@ def check_script(file: BinaryIO, name: str) -> ScriptFile:
     with _mapped(file) as text:
         if text.find(b"\0") >= 0:
             raise ProgrammingError(
-                f"{name} is neither an SQLite file nor SQL: it contains a NUL byte"
+                f"{name} is neither a SQLite file nor SQL: it contains a NUL byte"
             )
         _check_encoding(text, name)
         return _check_statements(text, name)
@@ -152,7 +152,7 @@ def _check_encoding(text: mmap.mmap, name: str) -> None:
         decoder.decode(b"", final=True)
     except UnicodeDecodeError as error:
         raise ProgrammingError(
-            f"{name} is neither an SQLite file nor SQL in UTF-8: {error.reason}"
+            f"{name} is neither a SQLite file nor SQL in UTF-8: {error.reason}"
         ) from None
 
 

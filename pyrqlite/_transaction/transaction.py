@@ -295,7 +295,7 @@ class Transaction:
             sandbox.commit()
         except Error as error:
             partial = OutcomeUnknownError(
-                f"the cluster has committed, but an attached file has not: {error}"
+                f"the commit succeeded on the cluster, but failed in an attached file: {error}"
             )
             partial.applied = True
             raise partial from None

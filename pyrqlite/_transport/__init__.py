@@ -173,7 +173,7 @@ def reason(error: BaseException, awaited: str = "response", seconds: float | Non
     if isinstance(error, ssl.SSLCertVerificationError):
         return f"TLS certificate not accepted ({error.verify_message}): check the host name and `ca_cert`"
     if isinstance(error, ssl.SSLError) and "WRONG_VERSION_NUMBER" in str(error):
-        return "this port does not use TLS, try http://"
+        return "this port does not use TLS: try http://"
     if isinstance(error, OSError) and error.errno and "Connect call failed" in str(error):
         return os.strerror(error.errno)  # asyncio leaves the reason out
     return getattr(error, "strerror", None) or str(error) or type(error).__name__

@@ -183,7 +183,7 @@ class EmbeddedTransport:
                 return _OtherProcess(self._options, error.url, error.password)
             raise OperationalError(
                 f"cannot open the database {self._path} ({reason(error)}): "
-                "it must be an SQLite file in an existing folder, "
+                "it must be a SQLite file in an existing folder, "
                 "and this process needs write access to both"
             ) from error
 

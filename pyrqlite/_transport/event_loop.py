@@ -375,7 +375,7 @@ class _LoopConnection(asyncio.Protocol):
         """
         transport = self._transport
         if transport is None or transport.is_closing():
-            raise NotSent("the node has closed the connection")
+            raise NotSent("the node closed the connection")
         self.parser.download = request.download
         self.waiter = waiter = self._loop.create_future()
         transport.write(memoryview(options.message(request, self._host)))

@@ -133,7 +133,7 @@ def _step_down_refused(error: OutcomeUnknownError, to: str | None) -> Exception:
     if "node not found" in server_message:
         return with_origin(error, ProgrammingError(f"the cluster has no node with the id {to!r}"))
     if "cannot step down to the current Leader" in server_message:
-        return with_origin(error, ProgrammingError(f"{to!r} is the leader already"))
+        return with_origin(error, ProgrammingError(f"{to!r} is already the leader"))
     if "cannot transfer leadership to itself" in server_message:
         text = f"{to!r} cannot transfer leadership to itself: connect to another node"
         return with_origin(error, OperationalError(text))

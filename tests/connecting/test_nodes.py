@@ -82,7 +82,7 @@ class TestWrongAddresses:
     ) -> None:
         plain, secured = rqlited_factory(), rqlited_factory(tls_options(files, verify_client=False))
         for url, text in (
-            (f"https://{plain.http_address}", "this port does not use TLS, try http://"),
+            (f"https://{plain.http_address}", "this port does not use TLS: try http://"),
             (f"http://{secured.http_address}", "requires HTTPS: use https://"),
         ):
             with pytest.raises(OperationalError, match=text):

@@ -153,7 +153,7 @@ def test_a_new_machine_joins(
     with redirect(FILE, filled.url):
         assert FILE.read_bytes().startswith(b"SQLite format 3")
         assert execute() == [(1,)]
-    assert capsys.readouterr().err.endswith("which has tables already\n")
+    assert capsys.readouterr().err.endswith("which already has tables\n")
 
 
 def test_redirect_starts_before_the_directory_and_tables_exist(server: RunningServer) -> None:

@@ -239,7 +239,7 @@ def test_every_name_of_the_file(server: RunningServer, capsys: pytest.CaptureFix
                 if name == "file:a%20b.db?mode=ro":
                     with pytest.raises(sqlite3.OperationalError, match="readonly"):
                         connection.execute("INSERT INTO t VALUES (1)")
-        with pytest.raises(pyrqlite.InterfaceError, match="redirected already"):
+        with pytest.raises(pyrqlite.InterfaceError, match="already redirected"):
             redirect("other.db", server.url)
         with pytest.raises(sqlite3.OperationalError, match="before you import"):
             before[0](path)

@@ -111,4 +111,4 @@ def _snapshot(options: argparse.Namespace) -> None:
         is_new = connection.admin.snapshot(
             trailing_logs=options.trailing_logs, node=_first_node(connection)
         )
-    print("The node has taken a snapshot." if is_new else "The log has nothing new.")
+    print("The node has taken a snapshot." if is_new else "No snapshot needed: no new log entries.")

@@ -22,8 +22,8 @@ StatementSender = Callable[[Sequence[WireStatement]], Flow[BatchResult | DryRun]
 class Snapshot:
     """Auxiliary queries that run before a read in the same snapshot, and their results.
 
-    The first query reads the version clock. `query_results` holds the (statement, result) pairs of the
-    read itself.
+    The first query reads the version clock. `query_results` holds the (statement, result) pairs of
+    the read itself.
     """
 
     wire_statements: Sequence[WireStatement] = ()

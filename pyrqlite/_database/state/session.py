@@ -168,8 +168,8 @@ def _check_names(names: Iterable[str]) -> None:
         if name in known:
             continue
         if name in Options.__dataclass_fields__:
-            raise TypeError(f"a statement has no option {name!r}: pass it to connect()") from None
-        raise TypeError(f"a statement has no option {name!r}. {suggest(name, known)}") from None
+            raise TypeError(f"{name!r} is not a statement option: pass it to connect()") from None
+        raise TypeError(f"unknown statement option {name!r}. {suggest(name, known)}") from None
 
 
 _cached_call_options = lru_cache(32, typed=True)(CallOptions)
@@ -302,8 +302,9 @@ def send_statements(
     """Send statements and return their results. `timeout` is in seconds.
 
     A `weak` read sees all of this process's writes unless `needs_own_writes` is false. To support
-    this, a write passes its `version_bump` statement and that statement's index, `version_bump_index`.
-    `share` allows the request to be merged with requests from other threads or tasks.
+    this, a write passes its `version_bump` statement and that statement's index,
+    `version_bump_index`. `share` allows the request to be merged with requests from other threads
+    or tasks.
 
     Request-level errors are raised. Statement errors are returned in the results.
     """

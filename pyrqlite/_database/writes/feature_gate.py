@@ -66,9 +66,9 @@ def _refusal(statement: Statement, capabilities: Capabilities) -> str | None:
         rqlite, sqlite = feature.since
         needs = f"{feature.name} needs rqlite {version_text(rqlite)} on all nodes"
         if oldest is not None and oldest < rqlite:
-            return f"{needs}, but one runs {version_text(oldest)}: upgrade all nodes first"
+            return f"{needs}, but one node runs {version_text(oldest)}: upgrade all nodes first"
         if (capabilities.sqlite_version or sqlite) < sqlite:
-            return f"{needs}, but one has an older SQLite: upgrade all nodes first"
+            return f"{needs}, but one node has an older SQLite: upgrade all nodes first"
         # Applications must keep working while a node is down, so an unknown version only blocks DDL
         # that uses the newest features.
         is_newest = oldest is None or oldest[0] == rqlite[0]

@@ -34,9 +34,9 @@ from pyrqlite.errors import NotSupportedError
 _Guard = tuple[str, str]  # the SQL before and after an argument
 
 _NOW = "strftime('%Y-%m-%d %H:%M:%fZ')"
-_NO_SUBSEC = refuse_with("a computed time is subsec: write it as a literal, or bind it")
+_NO_SUBSEC = refuse_with("subsec cannot be a computed time value: use a literal or bind it")
 _NO_ZONE = refuse_with(
-    "a computed modifier depends on the time zone of each node: convert the time in the program"
+    "a computed modifier depends on the time zone of each node: convert the time in Python"
 )
 # Like the date functions, printf stops at a NUL. The trailing dot keeps `freeze` from treating
 # these strings as time values.

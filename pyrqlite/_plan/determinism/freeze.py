@@ -256,13 +256,13 @@ def _draw(call: tree.FunctionCall, context: Context) -> int | bytes:
         return -(number & _MAX_INTEGER) if number < 0 else number
     if call.function != "randomblob":
         raise NotSupportedError(
-            f"{call.function}() would give another value on every node: generate the "
+            f"{call.function}() would produce a different value on every node: generate the "
             "value in the application (for example with uuid.uuid4()) and bind it"
         )
     size = blob_size(call)
     if size is None or size > _MAX_BLOB:
         raise NotSupportedError(
-            "randomblob() would give another value on every node, and the driver can "
+            "randomblob() would produce a different value on every node, and the driver can "
             f"replace it only if its size is a literal of at most {_MAX_BLOB}: bind "
             "os.urandom(n) instead"
         )

@@ -25,8 +25,8 @@ from pyrqlite._sql.text_edits import Edit, splice
 from pyrqlite.errors import NotSupportedError
 
 MANY_ROWS = (
-    "for more than one row, a random function or random DEFAULT would give another value on every node: "
-    "make the values in the program and bind them"
+    "in a multi-row write, a random function or random DEFAULT would produce a different value "
+    "on every node: generate the values in the application and bind them"
 )
 
 _Loop = tree.Update | tree.Select  # a construct that evaluates its expressions once per row

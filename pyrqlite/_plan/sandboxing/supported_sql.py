@@ -63,7 +63,7 @@ def check_supported(node: tree.AstNode) -> None:
     for each in node.walk(tree.AstNode):
         match each:
             case tree.Unknown():
-                raise NeedsServer("the driver cannot parse its syntax")
+                raise NeedsServer("the driver cannot parse the statement")
             case tree.FunctionCall(function) if function not in FUNCTIONS:
                 raise NeedsServer(f"it calls {function}()")
             case tree.Like(operator="MATCH" | "REGEXP" as operator):

@@ -157,7 +157,7 @@ class LoggedStatement:
     def conflict(self) -> SerializationError:
         """Build the SerializationError that reports a changed result."""
         return SerializationError(
-            "another client has changed what this transaction has read: run the transaction again. "
+            "another client has changed data that this transaction has read: run the transaction again. "
             f"The statement: {self.statement}",
             self.statement,
             self.rw_sets.wide if self.is_error and not self.is_local else self.rw_sets.read_set,

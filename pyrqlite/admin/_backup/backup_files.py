@@ -167,7 +167,7 @@ class FileUpload:
             chunk = self.source.file.read(min(maximum, self.left))
             if not chunk or (len(chunk) == self.left and self.source.state() != self._state):
                 raise OperationalError(
-                    f"{self.source.name} was changed while it was read: nothing was applied; load it again"
+                    f"{self.source.name} was changed while it was being read: nothing was applied; load it again"
                 )
         self.left -= len(chunk)
         return chunk

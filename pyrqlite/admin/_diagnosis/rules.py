@@ -170,7 +170,7 @@ def _progress(survey: Survey) -> Iterator[Finding]:
     if stuck := [node for node in late if not node.is_moving]:
         yield Finding(
             "stuck",
-            f"Replication has stalled for {survey.wait:g} s. Behind the leader, in log entries: "
+            f"Replication has stalled for {survey.wait:g} s. Log entries behind the leader: "
             f"{behind(stuck)}. Reads at level `none` return stale rows there.",
             "Run the check again, and read the node's log. If the node cannot install the "
             "leader's snapshot, run the same rqlite version on both.",
@@ -178,7 +178,7 @@ def _progress(survey: Survey) -> Iterator[Finding]:
     if slow := [node for node in late if node.is_moving]:
         yield Finding(
             "lag",
-            f"Replication lag exceeds {survey.wait:g} s. Behind the leader, in log entries: "
+            f"Replication lag exceeds {survey.wait:g} s. Log entries behind the leader: "
             f"{behind(slow)}.",
             "Wait for the node to catch up. If it does not, check its disk, CPU and network.",
         )
@@ -290,7 +290,7 @@ def _clocks(survey: Survey) -> Iterator[Finding]:
         )
     causes = schema_causes(survey.schema) if survey.schema else ()
     ties = [" ".join(cause.key[1:]) for cause in causes if cause.key[0] == "stored ties"]
-    nouns = {"check": "a CHECK of", "zone": "the DEFAULT of"}
+    nouns = {"check": "a CHECK constraint on", "zone": "the DEFAULT of"}
     if clocks := [
         f"{nouns.get(kind, kind)} {'.'.join(names)}"
         for kind, *names in (cause.key for cause in causes)

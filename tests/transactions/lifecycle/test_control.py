@@ -176,7 +176,7 @@ class TestSavepoints:
         ids(one)
         one.execute("ROLLBACK TO s")
         insert(other, 1)
-        with pytest.raises(OperationalError, match="changed what this transaction has read"):
+        with pytest.raises(OperationalError, match="changed data that this transaction has read"):
             one.commit()
 
     @pytest.mark.parametrize("look", ["SELECT count(*) FROM t", "UPDATE t SET a = 2 RETURNING a"])

@@ -178,7 +178,7 @@ class TestSources:
             (lambda data: gzip.compress(data)[:-1] + b"\x55", "cannot be decompressed"),
             (lambda data: b"\x1f\x8b" + data, "cannot be decompressed"),
             (lambda data: b"", "empty"),
-            (lambda data: data[100:], "neither an SQLite file nor SQL"),
+            (lambda data: data[100:], "neither a SQLite file nor SQL"),
         ],
     )
     def test_damage(self, database: Path, damage: object, said: str) -> None:
@@ -209,7 +209,7 @@ class TestSources:
             upload.begin()
             upload.read(1000)
             os.utime(database, ns=(1, 1))
-            with pytest.raises(LocalFailure, match="changed while it was read"):
+            with pytest.raises(LocalFailure, match="changed while it was being read"):
                 b"".join(iter(upload.read, b""))
             assert upload.left > 0
 
@@ -217,7 +217,7 @@ class TestSources:
         with open_source(database) as source:
             upload = FileUpload(source, None)
             os.truncate(database, 4096)
-            with pytest.raises(LocalFailure, match="changed while it was read"):
+            with pytest.raises(LocalFailure, match="changed while it was being read"):
                 read_all(upload)
             assert upload.left > 0
 

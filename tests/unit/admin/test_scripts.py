@@ -85,7 +85,7 @@ def test_open_texts(tmp_path: Path, text: str) -> None:
 
 @pytest.mark.parametrize("text", [b"SELECT 1;\0", b"SELECT '\xff';", b"\x1f\x8b\x08 and so on"])
 def test_no_text(tmp_path: Path, text: bytes) -> None:
-    with pytest.raises(ProgrammingError, match="neither an SQLite file nor SQL"):
+    with pytest.raises(ProgrammingError, match="neither a SQLite file nor SQL"):
         check(tmp_path, text)
 
 
