@@ -178,7 +178,7 @@ def test_each_exchange(work: Work, behind: bool, exactly_once: bool, url: str) -
 @pytest.mark.slow
 @both
 @pytest.mark.parametrize("work", [WORKS[0], WORKS[2]], ids=lambda work: work.name)
-def test_each_turn_of_the_loop(work: Work, exactly_once: bool, url: str) -> None:
+def test_cancellation_at_each_loop_iteration(work: Work, exactly_once: bool, url: str) -> None:
     """The task is cancelled behind so and so many turns of the loop, wherever it is by then: connecting, sending,
     waiting, reading."""
 
@@ -248,7 +248,7 @@ def test_cancelled_block_is_rolled_back(url: str) -> None:
 
 
 @pytest.mark.usefixtures("fake_clock")
-def test_unknown_outcome_is_told_by_a_commit_too(url: str) -> None:
+def test_commit_reports_earlier_unknown_outcome(url: str) -> None:
     async def main() -> None:
         connection = await aio.connect(url)
         await connection.execute(COUNT)
@@ -264,7 +264,7 @@ def test_unknown_outcome_is_told_by_a_commit_too(url: str) -> None:
 
 
 @pytest.mark.parametrize("applied", [(True, False), (False, True)])
-def test_writes_of_several_tasks_are_all_found_out(applied: tuple[bool, bool], url: str) -> None:
+def test_each_cancelled_task_learns_its_outcome(applied: tuple[bool, bool], url: str) -> None:
     """Whichever of them was the last."""
 
     async def main() -> None:
@@ -299,7 +299,7 @@ def test_writes_of_several_tasks_are_all_found_out(applied: tuple[bool, bool], u
     asyncio.run(main())
 
 
-def test_settling_can_be_cancelled_itself(url: str) -> None:
+def test_outcome_resolution_can_be_cancelled(url: str) -> None:
     async def main() -> None:
         connection = await aio.connect(url, autocommit=True, exactly_once=True)
         for _ in range(2):  # everything is known then: the next exchange is the write

@@ -38,7 +38,7 @@ async def count(connection: AsyncConnection) -> int:
 
 
 class TestOpening:
-    def test_awaited_it_stays_open(self, url: str) -> None:
+    def test_awaited_connection_stays_open_after_block(self, url: str) -> None:
         async def main() -> None:
             connection = await aio.connect(url)
             async with connection as entered:
@@ -52,7 +52,7 @@ class TestOpening:
 
         asyncio.run(main())
 
-    def test_with_connect_it_is_closed(self, url: str) -> None:
+    def test_async_with_connect_closes_connection(self, url: str) -> None:
         async def main() -> None:
             async with aio.connect(url) as connection:
                 await connection.execute("INSERT INTO t VALUES (2, 2)")
@@ -69,7 +69,7 @@ class TestOpening:
 
         asyncio.run(main())
 
-    def test_that_is_not_awaited(self, url: str) -> None:
+    def test_missing_await_raises_helpful_error(self, url: str) -> None:
         with pytest.raises(AttributeError, match="await connect"):
             aio.connect(url).execute("SELECT 1")  # type: ignore[attr-defined]
 
@@ -95,7 +95,7 @@ class TestOpening:
 
         asyncio.run(main())
 
-    def test_takes_the_options_of_the_other_connect(self) -> None:
+    def test_signature_matches_sync_connect(self) -> None:
         ours, theirs = inspect.signature(aio.connect), inspect.signature(pyrqlite.connect)
         assert ours.parameters == theirs.parameters
         with pytest.raises(InterfaceError):
@@ -202,7 +202,7 @@ class TestUse:
 
         asyncio.run(main())
 
-    def test_a_transaction_is_one_tasks(self, url: str) -> None:
+    def test_concurrent_use_of_transaction_is_rejected(self, url: str) -> None:
         async def main() -> None:
             async with aio.connect(url) as connection:
                 first, second = await asyncio.gather(
@@ -275,7 +275,7 @@ class TestLoops:
             thread.join()
         assert found == [1] * 80
 
-    def test_connection_serves_each(self, url: str) -> None:
+    def test_connection_works_in_several_loops(self, url: str) -> None:
         loop = asyncio.new_event_loop()
 
         async def connect() -> AsyncConnection:
@@ -358,7 +358,7 @@ class TestSharing:
             asyncio.run(main(f"http://127.0.0.1:{server.port}?{ONE_REQUEST}"))
             assert server.opened == 1
 
-    def test_what_is_known_is_shared_with_the_other_io_mode(self, url: str) -> None:
+    def test_cluster_state_is_shared_with_sync_connections(self, url: str) -> None:
         async def main() -> None:
             async with aio.connect(url) as connection:
                 assert connection._session.cluster is blocking._session.cluster

@@ -131,7 +131,7 @@ def test_each_gets_the_rows_of_sqlite(run: Callable[[Test], None], wire: Wire) -
     run(test)
 
 
-def test_what_may_be_slow_goes_alone(run: Callable[[Test], None], wire: Wire) -> None:
+def test_potentially_slow_queries_are_not_merged(run: Callable[[Test], None], wire: Wire) -> None:
     async def test(connection: aio.AsyncConnection) -> None:
         for condition in (
             "size = ?",

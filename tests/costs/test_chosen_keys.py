@@ -99,7 +99,7 @@ def test_later_key_was_taken_before_it_was_chosen(url: str, other: Connection, l
 
 
 @pytest.mark.parametrize("is_pipelined", [False, True])
-def test_own_reservation_spares_an_undone_insert(
+def test_own_reservation_does_not_conflict_with_undone_insert(
     one: Connection, other: Connection, is_pipelined: bool
 ) -> None:
     with other.transaction():

@@ -96,7 +96,7 @@ def test_a_rebuild_needs_a_dry_run_only_for_its_copy(one: Connection) -> None:
 
 
 @pytest.mark.parametrize("name", PROGRAMS)
-def test_results_and_errors_are_those_of_sqlite(one: Connection, name: str) -> None:
+def test_results_and_errors_match_sqlite(one: Connection, name: str) -> None:
     program = ["BEGIN", *PROGRAMS[name], RECORD, *STATE, "COMMIT", *STATE]
     [(has_keys,)] = one.execute("PRAGMA foreign_keys")
     with closing(sqlite3.connect(":memory:", isolation_level=None)) as oracle:

@@ -29,7 +29,7 @@ def _large_table(url: str, monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.parametrize("change", ["data = data", "data = '1'", "name = 'new'"])
 @pytest.mark.slow
-def test_each_turn_handles_a_part_of_the_rows(
+def test_large_fetch_is_spread_over_loop_iterations(
     url: str, change: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     turns = [Counter[str]()]

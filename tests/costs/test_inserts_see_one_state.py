@@ -43,7 +43,7 @@ def each_way(request: pytest.FixtureRequest) -> None:
 
 
 @pytest.mark.usefixtures("each_way")
-def test_a_new_row_does_not_get_the_children_of_its_twin(
+def test_new_row_does_not_see_children_of_concurrent_duplicate(
     one: Connection, other: Connection
 ) -> None:
     one.execute("INSERT INTO person VALUES ('ada', NULL)")
@@ -53,7 +53,7 @@ def test_a_new_row_does_not_get_the_children_of_its_twin(
         query(one, "SELECT * FROM note WHERE about = 'ada'")
 
 
-def test_the_same_for_a_reserved_key(one: Connection, other: Connection) -> None:
+def test_concurrent_use_of_reserved_key_conflicts(one: Connection, other: Connection) -> None:
     key = one.execute("INSERT INTO team (n) VALUES (1)").lastrowid
     other.execute("INSERT INTO team VALUES (?, 2)", (key,))
     other.execute("INSERT INTO note VALUES (?)", (key,))
@@ -64,7 +64,7 @@ def test_the_same_for_a_reserved_key(one: Connection, other: Connection) -> None
 @pytest.mark.parametrize("table", ["team", "task"])
 @pytest.mark.parametrize("level", ["SERIALIZABLE", "DEFERRED"])
 @pytest.mark.usefixtures("each_way")
-def test_the_same_for_any_key_that_the_driver_has_chosen(
+def test_concurrent_use_of_generated_key_conflicts(
     url: str, other: Connection, table: str, level: str
 ) -> None:
     with closing(pyrqlite.connect(url, isolation_level=level)) as one:
@@ -101,7 +101,7 @@ def test_a_new_row_keeps_its_parent(one: Connection, other: Connection) -> None:
             query(one, "SELECT * FROM team")
 
 
-def test_other_writes_cost_at_most_one_look(one: Connection, other: Connection) -> None:
+def test_unrelated_writes_cost_at_most_one_revalidation(one: Connection, other: Connection) -> None:
     key = one.execute("INSERT INTO team (n) VALUES (1)").lastrowid or 0
     one.execute("INSERT INTO person VALUES ('ada', 1)")
     query(one, "SELECT * FROM note")
@@ -118,7 +118,9 @@ def test_other_writes_cost_at_most_one_look(one: Connection, other: Connection) 
 
 
 @pytest.mark.usefixtures("without_sandbox")
-def test_a_dry_run_is_not_repeated_for_its_own_premise(one: Connection, other: Connection) -> None:
+def test_dry_run_is_not_repeated_for_own_constraint_check(
+    one: Connection, other: Connection
+) -> None:
     one.execute("INSERT INTO person VALUES ('ada', NULL)")
     sent = counting(one)
     for name in "bcd":

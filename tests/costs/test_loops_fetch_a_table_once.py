@@ -72,14 +72,14 @@ def begin_with_copy(connection: Connection) -> None:
 
 
 @pytest.mark.parametrize("name", LOOPS)
-def test_reads_end(url: str, connection: Connection, name: str) -> None:
+def test_loop_needs_few_reads(url: str, connection: Connection, name: str) -> None:
     catalog.create(url, "document", 1)
     connection.executescript(f"DELETE FROM document; {LINES}")
     with connection.transaction():
         assert loop(connection, *LOOPS[name], last=200) < 50
 
 
-def test_integer_keys_may_be_given_as_texts(connection: Connection) -> None:
+def test_integer_keys_may_be_strings(connection: Connection) -> None:
     def work() -> None:
         for n in range(1, 201):
             assert connection.execute(RAISE, (str(n),)).rowcount == 1
@@ -138,7 +138,7 @@ def test_success_is_validated(connection: Connection, other: Writer) -> None:
 
 
 @pytest.mark.parametrize("cause", ["age", "lock"])
-def test_copy_ends(
+def test_table_cache_is_dropped_on_expiry_or_lock(
     connection: Connection, other: Writer, fake_clock: FakeClock, cause: str
 ) -> None:
     with connection.transaction():

@@ -137,7 +137,7 @@ def test_the_commit_finds_a_change_of_one_of_many_rows(
         pytest.param("UPDATE customer SET field_1 = 'x'", marks=pytest.mark.slow),
     ],
 )
-def test_a_reader_of_one_row_meets_a_short_write_set(
+def test_compacted_write_set_conflicts_with_point_read(
     one: Connection, other: Connection, write: str
 ) -> None:
     add_customers(other, "INTEGER")
@@ -162,7 +162,7 @@ def test_a_reader_of_one_row_meets_a_short_write_set(
         ),
     ],
 )
-def test_a_short_read_set_says_that_many_rows_exist(
+def test_compacted_read_set_checks_row_existence(
     one: Connection, other: Connection, write: str, conflicts: bool
 ) -> None:
     keys = [[key] for key in add_customers(other, "INTEGER")[:600]]

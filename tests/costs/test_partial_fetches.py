@@ -197,7 +197,7 @@ FIFTY = tuple(range(50))
     ],
     ids=["long_lists", "outer_order", "common_table", "dropped_index"],
 )
-def test_first_rows_do_not_stand_for_others(
+def test_partial_fetch_does_not_hide_other_rows(
     own: pyrqlite.Connection, script: str, statements: list[str]
 ) -> None:
     with closing(apsw.Connection(":memory:")) as plain:

@@ -119,7 +119,7 @@ def test_a_large_copy_stays_one_statement(connection: Connection, fill: str) -> 
     assert measure(work).bytes < 20_000
 
 
-def test_a_text_that_cannot_travel_is_copied_by_the_server(connection: Connection) -> None:
+def test_invalid_utf8_is_copied_on_server(connection: Connection) -> None:
     connection.executescript("UPDATE job SET owner = CAST(x'ff' AS TEXT)")
     connection.execute("INSERT INTO line SELECT id, 9, owner FROM job")
     connection.commit()

@@ -102,7 +102,7 @@ class TestClocksOfOthers:
         assert differing_tables(clocked) == {"clocked"}
         return clocked
 
-    def test_transactions_that_read_them_are_kept(self, filled: RqlitedCluster) -> None:
+    def test_transactions_reading_timestamps_survive_replay(self, filled: RqlitedCluster) -> None:
         def body(connection: Connection) -> None:
             for query in self.READS:
                 read_then_write(query)(connection)
@@ -112,7 +112,7 @@ class TestClocksOfOthers:
         assert fate.kept
 
     @pytest.mark.parametrize("query", READS)
-    def test_changes_of_them_are_noticed(self, filled: RqlitedCluster, query: str) -> None:
+    def test_changed_timestamp_conflicts(self, filled: RqlitedCluster, query: str) -> None:
         with connected(filled) as connection, connected(filled, autocommit=True) as other:
             read_then_write(query)(connection)
             other.execute("UPDATE clocked SET exact = 'z' WHERE id IN (1, 3)")
@@ -150,6 +150,6 @@ class TestTriggersAndChecks:
         assert fate.kept
         assert differing_tables(watched) == {"trail"}
 
-    def test_warned_of(self, watched: RqlitedCluster) -> None:
+    def test_write_emits_determinism_warning(self, watched: RqlitedCluster) -> None:
         with connected(watched) as connection, pytest.warns(pyrqlite.DeterminismWarning):
             connection.execute(self.WRITE, (1,))

@@ -147,7 +147,7 @@ def test_a_node_that_is_down_stops_no_application(cluster: Cluster) -> None:
     assert connection.execute("SELECT doc FROM t").fetchall() == [("[1]",)]
 
 
-def test_one_warning_for_texts_of_floats(cluster: Cluster) -> None:
+def test_float_to_text_conversion_warns_once(cluster: Cluster) -> None:
     connection, update = cluster.connection, "UPDATE t SET doc = json_set(doc, '$[0]', ?)"
     connection.execute(update, [1 / 3])
     cluster.becomes(OLD)

@@ -152,7 +152,9 @@ class TestWrites:
         assert differing_tables(planned) == set()
 
     @CASES
-    def test_warned_of(self, planned: RqlitedCluster, write: str, look: str, table: str) -> None:
+    def test_plan_dependent_write_warns(
+        self, planned: RqlitedCluster, write: str, look: str, table: str
+    ) -> None:
         with (
             connected(planned, autocommit=True) as connection,
             pytest.warns(pyrqlite.DeterminismWarning),
@@ -213,7 +215,7 @@ class TestSteps:
         return uneven
 
     @pytest.mark.filterwarnings("ignore::pyrqlite.DeterminismWarning")
-    def test_such_a_step_is_lost_on_one_node(self, stepwise: RqlitedCluster) -> None:
+    def test_unsplit_update_is_lost_on_one_node(self, stepwise: RqlitedCluster) -> None:
         def body(connection: Connection) -> None:
             with connection.pipeline():
                 connection.execute(self.MOVE)

@@ -116,7 +116,7 @@ def test_a_node_that_applies_a_refused_write_has_that_row_alone(uneven: RqlitedC
     ]
 
 
-def test_who_was_refused_goes_on(uneven: RqlitedCluster) -> None:
+def test_client_can_commit_after_refused_write(uneven: RqlitedCluster) -> None:
     """A transaction that reads the table of the refused write, before anybody has written anything else."""
     forget(uneven, f"total_changes() >= {MANY}")
     with connected(uneven) as connection:
@@ -129,7 +129,7 @@ def test_who_was_refused_goes_on(uneven: RqlitedCluster) -> None:
     assert held(uneven) == [{0, 1}] * 3
 
 
-def test_what_a_node_lacks_is_not_overwritten(uneven: RqlitedCluster) -> None:
+def test_read_from_diverged_node_conflicts(uneven: RqlitedCluster) -> None:
     """A transaction reads from the node that has refused a write, and so an old row."""
     node = forget(uneven, "0")
     execute(

@@ -55,7 +55,7 @@ def replay_a_follower(cluster: RqlitedCluster) -> None:
     replay(cluster, cluster.followers()[:1])
 
 
-def test_the_driver_makes_them_equal(events: RqlitedCluster) -> None:
+def test_nodes_agree_with_driver(events: RqlitedCluster) -> None:
     with connected(events, autocommit=True) as connection:
         shown = write(connection)
     replay_a_follower(events)
@@ -71,7 +71,7 @@ def test_the_driver_makes_them_equal(events: RqlitedCluster) -> None:
         assert stored == shown
 
 
-def test_plain_requests_make_them_differ(events: RqlitedCluster) -> None:
+def test_nodes_diverge_with_plain_http(events: RqlitedCluster) -> None:
     execute(events, *([INSERT, n] for n in range(PLAIN)))
     execute(events, [OLD, -1], TOUCH, TRIM)
     replay_a_follower(events)

@@ -65,7 +65,7 @@ class TestCounts:
         "VALUES (last_insert_rowid(), changes(), total_changes())"
     )
 
-    def test_frozen_to_those_of_the_connection(self, stated: RqlitedCluster) -> None:
+    def test_frozen_to_connection_counters(self, stated: RqlitedCluster) -> None:
         with connected(stated, autocommit=True) as connection:
             connection.execute("INSERT INTO t VALUES (90, 'Bert', 1)")
             snapshot_all(stated)
@@ -122,7 +122,7 @@ class TestPragmas:
     @pytest.mark.parametrize(
         "pragma", ["case_sensitive_like", "ignore_check_constraints", "recursive_triggers"]
     )
-    def test_the_driver_sends_none(
+    def test_pragma_never_reaches_raft_log(
         self, stated: RqlitedCluster, pragma: str, autocommit: bool
     ) -> None:
         before = stated.leader().status("store.raft.applied_index")
@@ -151,7 +151,9 @@ class TestTemporaryTables:
         assert fate.kept
 
     @pytest.mark.parametrize("autocommit", [True, False])
-    def test_the_driver_makes_none(self, stated: RqlitedCluster, autocommit: bool) -> None:
+    def test_temp_table_is_not_created_on_server(
+        self, stated: RqlitedCluster, autocommit: bool
+    ) -> None:
         with connected(stated, autocommit=autocommit) as connection:
             connection.execute("CREATE TEMP TABLE mine(v)")
             connection.commit()

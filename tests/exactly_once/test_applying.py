@@ -247,7 +247,7 @@ class TestLostResponses:
     @pytest.mark.parametrize(
         "batch_result", [results({"error": "no such table"}), invalidated(None)]
     )
-    def test_table_that_was_dropped_meanwhile(self, batch_result: Reply) -> None:
+    def test_dropped_key_table_leaves_outcome_unknown(self, batch_result: Reply) -> None:
         """Even if another client has made it again: the id of what the first attempt has done is gone."""
         gone = results({"error": f"no such table: {IDEMPOTENCY_KEYS}"})
         with pytest.raises(OutcomeUnknownError, match="no such table"):
@@ -256,7 +256,7 @@ class TestLostResponses:
     def test_duplicated_on_the_way(self) -> None:
         assert counts_of(play(Nodes(TAKEN, invalidated("[1,4]")))) == [(1, 4)]
 
-    def test_taken_but_restored_meanwhile(self) -> None:
+    def test_restore_during_retry_leaves_outcome_unknown(self) -> None:
         with pytest.raises(OutcomeUnknownError, match="replaced"):
             play(Nodes(LOST, TAKEN, invalidated(None)))
 
@@ -285,7 +285,7 @@ class TestLostResponses:
         assert counts_of(play(Nodes(LOST, reply, applied(CHANGED)))) == [(1, 9)]
 
     @pytest.mark.parametrize("last", [LOST, NotSent("refused"), Reply(401, b"")])
-    def test_used_up_policy_leaves_it_unknown(self, last: Answering) -> None:
+    def test_exhausted_retries_leave_outcome_unknown(self, last: Answering) -> None:
         nodes = Nodes(LOST, LOST, last)
         with pytest.raises(OutcomeUnknownError, match="outcome of a write is unknown") as caught:
             play(nodes)
@@ -294,7 +294,7 @@ class TestLostResponses:
 
 
 class TestInvalidation:
-    def test_failure_after_a_lost_response_is_told_when_the_key_is_invalid(self) -> None:
+    def test_failure_after_lost_response_is_reported_after_invalidation(self) -> None:
         nodes = Nodes(LOST, REFUSED, invalidated(None))
         batch_result = play(nodes)
         assert [result.error for result in batch_result.results] == [
@@ -314,7 +314,7 @@ class TestInvalidation:
     def test_first_attempt_was_applied_between_retry_and_invalidation(self) -> None:
         assert counts_of(play(Nodes(LOST, REFUSED, invalidated("[2,null]")))) == [(2, None)]
 
-    def test_the_same_after_a_failure_of_the_whole_call(self) -> None:
+    def test_applied_first_attempt_is_found_after_request_failure(self) -> None:
         nodes = Nodes(
             LOST, failed_request("FOREIGN KEY constraint failed"), invalidated("[2,null]")
         )
@@ -344,7 +344,7 @@ class TestInvalidation:
         ],
     )
     @pytest.mark.parametrize("before", [REFUSED, Reply(400, b""), TAKEN])
-    def test_invalidation_that_fails_tells_nothing(
+    def test_failed_invalidation_leaves_outcome_unknown(
         self, before: Reply, broken: Reply, said: str
     ) -> None:
         with pytest.raises(OutcomeUnknownError, match=said):
@@ -368,7 +368,7 @@ class TestCommits:
         made.pipelines = 0
         nodes.play(commit_open(made))
 
-    def test_lost_and_found(self) -> None:
+    def test_commit_is_confirmed_after_lost_response(self) -> None:
         self.written(LOST, TAKEN, invalidated("[-1,null]"))
 
     def test_failure_of_the_drivers_own_statement_is_no_conflict(self) -> None:

@@ -21,7 +21,7 @@ def test_conflict_with_a_queued_write_raises(server: RunningServer) -> None:
         assert connection.execute("SELECT last_insert_rowid(), changes()").fetchone() == (2, 1)
 
 
-def test_it_may_need_a_transaction_of_its_own(server: RunningServer) -> None:
+def test_awaited_write_with_returning_expression(server: RunningServer) -> None:
     with closing(pyrqlite.connect(server.url, autocommit=True)) as connection:
         connection.execute("CREATE TABLE tag (name TEXT PRIMARY KEY)")
         insert = "INSERT INTO tag VALUES ('a') RETURNING upper(name)"

@@ -50,7 +50,7 @@ def increment(connection: Connection) -> None:
 
 
 @pytest.mark.parametrize("transactions", [False, True])
-def test_counter_is_what_the_clients_were_told(bank: Bank, transactions: bool) -> None:
+def test_counter_matches_acknowledged_writes(bank: Bank, transactions: bool) -> None:
     faulty = sometimes(random.Random(1), FAULTS)
     proxy = bank.proxy({step: [faulty] * 10_000 for step in STEPS})
 

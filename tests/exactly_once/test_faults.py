@@ -151,12 +151,12 @@ class TestExactlyOnce:
 
     @few_works
     @faults(drop_request, drop_response)
-    def test_again_and_again(self, bank: Bank, work: Work, fault: Act) -> None:
+    def test_repeated_faults(self, bank: Bank, work: Work, fault: Act) -> None:
         self.succeed(bank, work, {APPLY: [fault] * 3}, 30.0)
 
     @few_works
     @faults(*QUICK, duplicate)
-    def test_looking_what_became_of_it(self, bank: Bank, work: Work, fault: Act) -> None:
+    def test_fault_while_resolving_outcome(self, bank: Bank, work: Work, fault: Act) -> None:
         self.succeed(bank, work, {APPLY: [drop_response], INVALIDATE: twice(fault)}, 30.0)
 
     @faults(*QUICK, duplicate)

@@ -129,7 +129,7 @@ def test_every_point(work: str, exactly_once: bool) -> None:
     assert number > 100
 
 
-def test_telling_is_interrupted_itself() -> None:
+def test_interrupt_while_reporting_outcome() -> None:
     """It is told by the statement after that."""
     with closing(connect(exactly_once=True)) as connection:
         for _ in range(2):

@@ -97,7 +97,7 @@ def test_arrived_between_the_retry_and_the_invalidation(bank: Bank) -> None:
     assert bank.rows() == [(1, 0), (2, 20)]
 
 
-def test_without_it_the_driver_says_that_it_may_come_late(bank: Bank) -> None:
+def test_without_exactly_once_error_says_write_may_still_apply(bank: Bank) -> None:
     proxy = bank.proxy({APPLY: [hold]})
     connection = bank.connect(proxy, timeout=SECONDS, exactly_once=False)
     with pytest.raises(OutcomeUnknownError, match="may still be"):

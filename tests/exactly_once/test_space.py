@@ -117,7 +117,7 @@ def test_the_rows_of_ended_processes_go(counter: Counter) -> None:
     assert counter.keys() == KEPT_GENERATIONS
 
 
-def test_a_clock_from_the_future_does_not_keep_them_for_ever(counter: Counter) -> None:
+def test_keys_with_future_timestamps_still_expire(counter: Counter) -> None:
     counter.add_in_new_processes(1, 100 * MONTH)
     counter.now -= 100 * MONTH
     counter.run(f"UPDATE {GENERATION} SET renewals = {MAX_RENEWALS}")
@@ -163,7 +163,7 @@ def test_a_key_that_expires_before_the_retry(counter: Counter, act: Act, applied
     assert counter.value() == applied + KEPT_GENERATIONS + 1
 
 
-def test_a_late_request_meets_a_copy_without_the_keys(counter: Counter) -> None:
+def test_late_request_after_restore_without_keys(counter: Counter) -> None:
     with Proxy(counter.url) as proxy:
         counter.add(proxy.url)
         counter.move_out_and_in()
@@ -176,7 +176,7 @@ def test_a_late_request_meets_a_copy_without_the_keys(counter: Counter) -> None:
     assert (counter.value(), counter.keys()) == (4, 2)
 
 
-def test_a_retry_meets_a_copy_without_the_keys(counter: Counter) -> None:
+def test_retry_after_restore_without_keys(counter: Counter) -> None:
     with Proxy(
         counter.url, {APPLY: [around(bool, drop_response, counter.move_out_and_in)]}
     ) as proxy:

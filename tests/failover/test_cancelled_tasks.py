@@ -173,7 +173,7 @@ async def _turn(tasks: Sequence[asyncio.Future[None]]) -> None:
 @pytest.mark.parametrize(
     ("fault", "exactly_once"), [(kill, False), (stop, True), (step_down, True)]
 )
-def test_what_is_told_is_what_is_stored(
+def test_reported_outcomes_match_stored_data(
     cluster: RqlitedCluster, fault: Fault, exactly_once: bool
 ) -> None:
     tally = asyncio.run(_suffer(cluster, fault, exactly_once))

@@ -102,7 +102,7 @@ def test_a_removed_node_is_not_read_from(cluster_factory: ClusterFactory) -> Non
         }
 
 
-def test_an_address_that_is_of_another_cluster_by_now(cluster_factory: ClusterFactory) -> None:
+def test_address_reused_by_another_cluster(cluster_factory: ClusterFactory) -> None:
     """One of a single node, which leads itself, and has been elected more often than the leader of the others."""
     cluster = cluster_factory(3)
     hosts = [node.http_address for node in cluster.nodes]

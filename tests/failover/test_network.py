@@ -149,7 +149,7 @@ class TestAddressesOfNoUse:
         with closing(connecting([hidden.leader().http_address])()) as other:
             assert other.execute("SELECT count(*) FROM t").fetchone() == (6,)
 
-    def test_looking_around_harms_nothing(self, hidden: RqlitedCluster) -> None:
+    def test_discovery_keeps_working_address(self, hidden: RqlitedCluster) -> None:
         leader = hidden.leader()
         with closing(connecting([leader.http_address])()) as connection:
             known = connection._session.cluster

@@ -232,7 +232,7 @@ def was_refused(clients: Clients) -> bool:
 
 
 @pytest.mark.parametrize("fault", LONELY_LEADERS)
-def test_what_a_leader_says_that_has_no_majority(
+def test_reads_from_leader_without_quorum(
     cluster: RqlitedCluster, net: Network, fault: Fault
 ) -> None:
     """Clients reach it alone: they are told the truth, or nothing, but at the level none."""

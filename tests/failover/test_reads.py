@@ -100,7 +100,7 @@ def test_reads_at_none_need_no_leader(cluster: RqlitedCluster) -> None:
         assert caught.value.attempts
 
 
-def test_nor_does_a_view_with_case_sensitive_like(cluster: RqlitedCluster) -> None:
+def test_view_with_case_sensitive_like_needs_no_leader(cluster: RqlitedCluster) -> None:
     _, *others = cluster.nodes
     with closing(connecting(hosts_of(cluster), timeout=0.9, deadline=2.0)()) as connection:
         connection.execute("CREATE VIEW answer AS SELECT 42")

@@ -13,7 +13,7 @@ from tests.support.rqlited import RqlitedCluster
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 
-def test_they_survive_a_failover(cluster: RqlitedCluster) -> None:
+def test_temp_tables_survive_failover(cluster: RqlitedCluster) -> None:
     with closing(pyrqlite.connect(host=",".join(hosts_of(cluster)))) as connection:
         connection.executescript(
             "DROP TABLE IF EXISTS page; CREATE TABLE page (id INT PRIMARY KEY);"

@@ -246,7 +246,7 @@ def test_the_position_of_a_quiet_table_moves_on(url: str, connection: Connection
     assert [change.key for change in consumer.read()] == [(1,)]
 
 
-def test_an_untracked_table_is_no_silence(url: str, consumer: Consumer) -> None:
+def test_untracking_a_table_is_reported(url: str, consumer: Consumer) -> None:
     begin(url, consumer, TABLE, ROWS, "CREATE TABLE u (a PRIMARY KEY)")
     named = Consumer(consumer.connection, ["t"])
     named.read()

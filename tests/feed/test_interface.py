@@ -45,7 +45,9 @@ def test_a_change(url: str) -> None:
 
 
 @pytest.mark.parametrize("ending", ["write", "feed", "connection"])
-def test_it_waits(url: str, connection: Connection, ending: str) -> None:
+def test_iterator_blocks_until_change_or_close(
+    url: str, connection: Connection, ending: str
+) -> None:
     outside(url, TABLE)
     feed, has_asked = connection.changes(tables=["article"]), Event()
     next(feed)
@@ -84,7 +86,7 @@ def test_asyncio(url: str, is_in_process: bool) -> None:
     assert asyncio.run(follow()) == [(1,)]
 
 
-def test_it_begins_now_and_polls(url: str, connection: Connection) -> None:
+def test_start_at_now_and_poll(url: str, connection: Connection) -> None:
     outside(url, TABLE, ROW)
     feed = connection.changes(after="now", tables=["article"])
     outside(url, "INSERT INTO article (id) VALUES (2)")
@@ -98,7 +100,7 @@ def test_it_begins_now_and_polls(url: str, connection: Connection) -> None:
         feed.poll(-1)
 
 
-def test_it_begins_now_and_polls_with_asyncio(url: str) -> None:
+def test_start_at_now_and_poll_with_asyncio(url: str) -> None:
     async def follow() -> list[object]:
         async with (
             aio.connect(url, autocommit=True) as connection,

@@ -32,7 +32,7 @@ OWN_OBJECTS = "SELECT name FROM sqlite_schema WHERE type = 'trigger' OR name = '
 
 
 @pytest.mark.parametrize("isolation_level", [None, "DEFERRED"])
-def test_counts_are_those_of_sqlite(url: str, connection: Connection, isolation_level: Any) -> None:
+def test_counts_match_sqlite(url: str, connection: Connection, isolation_level: Any) -> None:
     def counts(database: Any) -> list[object]:
         found: list[object] = []
         with closing(database):

@@ -152,7 +152,7 @@ def test_nothing_of_a_commit_stays_if_one_of_its_writes_fails(
 @pytest.mark.parametrize(
     "write", ["UPDATE t SET n = 7 WHERE id = 1", "INSERT INTO t (n) VALUES (7)"]
 )
-def test_an_open_transaction_sees_the_note_of_a_member(site: Site, write: str) -> None:
+def test_open_transaction_sees_member_version_bump(site: Site, write: str) -> None:
     site.create(f"{TABLE}; INSERT INTO t VALUES (1, 10)")
     reader = site.connect(autocommit=False)
     for key in (1, 2):
@@ -166,7 +166,7 @@ def test_an_open_transaction_sees_the_note_of_a_member(site: Site, write: str) -
 
 
 @blocking
-def test_a_note_is_committed_with_the_rows_of_its_member(site: Site) -> None:
+def test_version_bump_commits_with_member_rows(site: Site) -> None:
     site.create(TABLE)
     site.proxy.script(APPLY, drop_request)
     together(inserts(site, 1, 2, 3, exactly_once=False))
@@ -336,7 +336,7 @@ def test_a_deadline_ends_only_its_member(site: Site) -> None:
 
 
 @blocking
-def test_what_goes_alone_waits_for_no_group(site: Site) -> None:
+def test_ungroupable_writes_do_not_wait_for_group(site: Site) -> None:
     site.create(f"""
         {TABLE};
         CREATE TABLE notes (body);

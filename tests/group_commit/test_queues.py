@@ -150,7 +150,7 @@ def answered(sent: Sent) -> bytes | None:
     return sent.body
 
 
-def test_those_that_arrive_meanwhile_go_in_the_next_request(callers: Callers) -> None:
+def test_late_arrivals_join_next_request(callers: Callers) -> None:
     first, waiting = callers.behind_one(b"a", b"b", b"c")
     assert answered(first) == b"first"
     second = callers.next()
@@ -188,7 +188,9 @@ def test_some_requests_wait_for_nobody(callers: Callers, fields: dict[str, Any])
     first.respond()
 
 
-def test_a_slow_request_loses_the_turn(callers: Callers, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_slow_request_does_not_block_queue(
+    callers: Callers, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(group_commit._Queue, "is_slow", IS_SLOW)
     stuck, [waiting] = callers.behind_one(b"a")
     assert answered(callers.next()) == waiting.result(SECONDS) == b"a"
@@ -225,7 +227,7 @@ def test_a_deadline_ends_only_its_member(callers: Callers, monkeypatch: pytest.M
 
 
 @only_threads
-def test_the_watch_of_a_member_decides_for_its_group(callers: Callers) -> None:
+def test_group_uses_member_watchdog(callers: Callers) -> None:
     def watch() -> Flow[bool]:
         yield from ()
         return False
@@ -294,7 +296,7 @@ def test_a_signal_handler_does_not_wait_for_the_request_that_it_interrupts(
 
 
 @only_threads
-def test_ctrl_c_in_the_sender_passes_the_turn_on(callers: Callers) -> None:
+def test_interrupted_sender_hands_over_queue(callers: Callers) -> None:
     waiting: list[Future[bytes]] = []
 
     def send(node: Node, request: Request) -> Response:

@@ -96,7 +96,7 @@ def test_trigger_refuses_a_pipeline_that_is_replayed(checker: Checker) -> None:
     assert checker.difference(program) is None
 
 
-def test_changes_outlives_a_commit_like_that_of_sqlite3(checker: Checker) -> None:
+def test_changes_survives_commit_in_sqlite3_mode(checker: Checker) -> None:
     insert = Step(0, "execute", "INSERT INTO t VALUES (changes())")
     steps = (insert, Step(0, "commit")) * 2
     assert checker.difference(Program(("CREATE TABLE t (n)",), steps, ("sqlite3",))) is None
@@ -124,7 +124,7 @@ def test_returning_all_columns_of_a_dry_run_after_outside_ddl(checker: Checker) 
     assert checker.difference(program) is None
 
 
-def test_a_rowid_fits_the_earlier_results(checker: Checker) -> None:
+def test_rowid_is_consistent_with_earlier_results(checker: Checker) -> None:
     steps = (
         Step(0, "begin"),
         Step(0, "execute", "INSERT INTO t VALUES ('a')"),
@@ -140,7 +140,7 @@ def test_a_rowid_fits_the_earlier_results(checker: Checker) -> None:
     "checker", ["embedded", pytest.param("rqlited", marks=pytest.mark.rqlited)], indirect=True
 )
 @pytest.mark.parametrize("mode", ["serializable", "read committed"])
-def test_a_reservation_moves_the_key_that_a_dry_run_has_told(checker: Checker, mode: Mode) -> None:
+def test_reservation_moves_key_reported_by_dry_run(checker: Checker, mode: Mode) -> None:
     def insert(client: int, tag: int) -> Step:
         keys = NewKeys("t", (tag,), f"INSERT INTO t VALUES (new_key(0), {tag})")
         return Step(client, "execute", f"INSERT INTO t (tag) VALUES ({tag})", (), keys, True)
@@ -154,7 +154,7 @@ def test_a_reservation_moves_the_key_that_a_dry_run_has_told(checker: Checker, m
     assert checker.difference(Program(setup, steps, (mode, mode))) is None
 
 
-def test_ddl_fits_the_earlier_results(checker: Checker) -> None:
+def test_ddl_is_consistent_with_earlier_results(checker: Checker) -> None:
     steps = (
         Step(0, "begin"),
         Step(0, "execute", "SELECT name FROM t WHERE id = 2"),
@@ -171,7 +171,7 @@ def test_ddl_fits_the_earlier_results(checker: Checker) -> None:
 @pytest.mark.parametrize("earlier_inserts", [0, 2], ids=["new range", "old range"])
 @pytest.mark.parametrize("removal", [Step(1, "execute", "DELETE FROM t"), Step(0, "restore")])
 @pytest.mark.parametrize("mode", ["serializable", "sqlite3"])
-def test_a_new_key_is_not_that_of_a_row_which_was_read(
+def test_new_key_does_not_collide_with_row_already_read(
     checker: Checker, mode: Mode, removal: Step, earlier_inserts: int
 ) -> None:
     def insert(tag: int) -> Step:
@@ -209,7 +209,7 @@ def test_a_transaction_sees_one_set_of_columns(
     assert checker.difference(Program(setup, steps, ("serializable", "autocommit"))) is None
 
 
-def test_the_next_key_of_a_dry_run_fits_the_earlier_results(checker: Checker) -> None:
+def test_dry_run_key_is_consistent_with_earlier_results(checker: Checker) -> None:
     keys = NewKeys("t", (9,), "INSERT INTO t VALUES (new_key(0), 9)")
     steps = (
         Step(1, "execute", "INSERT INTO t VALUES (1, 1)"),

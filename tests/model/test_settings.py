@@ -13,7 +13,7 @@ from tests.model.search import Checker
 
 
 @pytest.mark.parametrize(("pause", "looks"), [(0.0, False), (0.05, True)])
-def test_pauses_decide_on_the_last_look(
+def test_delay_determines_whether_commit_rechecks_reads(
     checker: Checker, monkeypatch: pytest.MonkeyPatch, pause: float, looks: bool
 ) -> None:
     repeated: list[Any] = []
@@ -37,7 +37,7 @@ def test_pauses_decide_on_the_last_look(
     assert bool(repeated) == looks
 
 
-def test_seed_gives_the_pauses() -> None:
+def test_seed_determines_delays() -> None:
     programs = [random_program(seed) for seed in range(8)]
     assert programs == [random_program(seed) for seed in range(8)]
     commits = [step for each in programs for step in each.steps if step.call == "commit"]

@@ -97,7 +97,7 @@ def result_of(connection: Connection, sql: str) -> tuple[Any, ...]:
         connection.rollback()
 
 
-def test_answers_are_those_of_the_server(site: Site) -> None:
+def test_results_match_server(site: Site) -> None:
     site.writer.executescript(TABLES)
     connection, _ = site.warm()
     site.writer.executescript(CHANGES)

@@ -77,7 +77,7 @@ def test_a_known_query_with_a_value_that_is_sent_in_another_form(
     assert [query(connection, sql, size) for size in (3, 3, float("inf"))] == [[(1,)]] * 3
 
 
-def test_the_file_has_to_reach_an_own_write(connect: Connect, path: str) -> None:
+def test_own_write_advances_required_clock(connect: Connect, path: str) -> None:
     connection = connect(replica=path)
     for _ in range(2):
         connection.execute("INSERT INTO t (name) VALUES ('a')")
@@ -96,7 +96,7 @@ VALUES = st.one_of(
 
 
 @given(row=st.tuples(VALUES, VALUES, VALUES, VALUES, VALUES))
-def test_values_are_those_of_the_server(connect: Connect, path: str, row: tuple[Any, ...]) -> None:
+def test_values_match_server(connect: Connect, path: str, row: tuple[Any, ...]) -> None:
     over_http, local = connect(), connect(replica=path)
     over_http.execute("REPLACE INTO t VALUES (1, ?, ?, ?, ?, ?)", row)
     local.execute("UPDATE line SET n = n WHERE 0")
@@ -160,7 +160,7 @@ def test_a_leader_that_is_late_is_asked_again(connect: Connect, path: str) -> No
     assert ["level=linearizable" in request.target for request in sent.requests] == [False, True]
 
 
-def test_after_the_file_is_lost(connect: Connect, path: str) -> None:
+def test_read_is_linearizable_after_replica_is_lost(connect: Connect, path: str) -> None:
     """Nobody knows the latest time that it has shown."""
     connection = connect(replica=path)
     connection.execute("INSERT INTO t (id) VALUES (1)")

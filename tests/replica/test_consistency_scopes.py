@@ -50,7 +50,7 @@ def test_the_first_read_waits_for_one_poll(
         connection.commit()
 
 
-def test_units_share_a_poll(site: Site) -> None:
+def test_scopes_share_a_poll(site: Site) -> None:
     _, sent = site.warm()
     for connection in [site.connect() for _ in range(8)]:
         assert query(connection, ROWS) == [(1, 0)]
@@ -66,7 +66,7 @@ def test_a_poll_that_began_earlier_does_not_count(any_site: Site) -> None:
     assert sent.paths == ["/db/query"] * 2
 
 
-def test_another_unit_does_not_stall_a_page(any_site: Site) -> None:
+def test_new_scope_does_not_stall_existing_scope(any_site: Site) -> None:
     connection, sent = any_site.warm()
     any_site.connect()
     query(connection, ROWS)

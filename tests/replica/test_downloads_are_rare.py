@@ -68,7 +68,7 @@ def test_a_run_of_migrations(site: Site, monkeypatch: pytest.MonkeyPatch, is_new
     assert downloads(sent) == 1
 
 
-def test_timeout_does_not_end_it(any_site: Site) -> None:
+def test_connection_timeout_does_not_limit_download(any_site: Site) -> None:
     connection = any_site.connect(timeout=20)
     sent = counting(connection)
     from_replica(connection)
@@ -130,7 +130,7 @@ def test_triggers_of_a_newer_release(any_site: Site) -> None:
     assert not any("level=strong" in each.target for each in sent.requests)
 
 
-def test_the_first_one_is_no_fault(
+def test_first_download_is_logged_as_info(
     any_site: Site, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     monkeypatch.setattr(log_applier, "STABLE_SCHEMA_SECONDS", 1e6)
@@ -140,7 +140,7 @@ def test_the_first_one_is_no_fault(
     assert [each.levelname for each in caplog.records if "replica" in each.message] == ["INFO"]
 
 
-def test_an_untracked_table_leaves_nothing_in_the_file(site: Site) -> None:
+def test_untracked_table_is_purged_from_replica(site: Site) -> None:
     site.writer.executescript("""
         CREATE TABLE upload (name TEXT PRIMARY KEY, body);
         CREATE TABLE loose (n);
@@ -158,7 +158,9 @@ def test_an_untracked_table_leaves_nothing_in_the_file(site: Site) -> None:
     assert not content.count(b"left out")
 
 
-def test_nor_if_a_kept_table_needs_an_extension(any_site: Site, tmp_path: Path) -> None:
+def test_untracked_table_is_purged_despite_unknown_collation(
+    any_site: Site, tmp_path: Path
+) -> None:
     with closing(apsw.Connection(str(tmp_path / "source.db"))) as source:
         source.create_collation("of_server", lambda *_: 0)
         source.execute("""

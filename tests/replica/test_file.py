@@ -186,7 +186,7 @@ def test_a_full_disk(
 
 
 @pytest.mark.slow
-def test_the_pause_after_a_failed_download_is_no_news(
+def test_download_backoff_does_not_warn_again(
     any_site: Site, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     monkeypatch.setattr(log_applier, "_FIRST_DELAY_SECONDS", 1e6)
@@ -249,7 +249,7 @@ def test_the_level_none_needs_no_node(tmp_path: Path, options: dict[str, Any]) -
 
 
 @pytest.mark.slow
-def test_what_was_read_without_a_node_is_validated(any_site: Site) -> None:
+def test_offline_reads_are_validated(any_site: Site) -> None:
     def refuse(_: Request) -> None:
         raise pyrqlite.UnreachableError("no node answers")
 

@@ -135,7 +135,9 @@ def test_only_the_clock_of_the_own_cluster_counts(
 
 @pytest.mark.parametrize("read", [READ, "UPDATE t SET size = 1 WHERE id = 1 RETURNING name"])
 @pytest.mark.parametrize("is_explicit", [False, True])
-def test_the_clock_of_a_file_proves_nothing(late: Connection, read: str, is_explicit: bool) -> None:
+def test_replica_clock_does_not_replace_validation(
+    late: Connection, read: str, is_explicit: bool
+) -> None:
     def append() -> None:
         if is_explicit:
             late.execute("BEGIN")
@@ -169,7 +171,9 @@ def test_the_leader_answers_under_a_lock(late: Connection, begin: str) -> None:
     late.commit()
 
 
-def test_a_file_that_moves_needs_no_versions(late: Connection, copy: apsw.Connection) -> None:
+def test_advancing_replica_revalidates_without_versions(
+    late: Connection, copy: apsw.Connection
+) -> None:
     move = "DELETE FROM _pyrqlite_versions WHERE name NOT IN ('', 'database');"
     move += "UPDATE _pyrqlite_versions SET n = n + 1 WHERE name = ''"
     late.execute("BEGIN")

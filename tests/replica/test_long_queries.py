@@ -70,7 +70,7 @@ def test_at_the_level_none_it_waits_for_a_poll_each_time(site: Site) -> None:
     assert without_polls(sent) == []
 
 
-def test_a_deadline_stops_it(site: Site) -> None:
+def test_deadline_stops_query(site: Site) -> None:
     site.warm()
     connection = site.connect(level="none", deadline=0.2)
     with pytest.raises(OperationalError, match="deadline"):
@@ -78,7 +78,7 @@ def test_a_deadline_stops_it(site: Site) -> None:
     wait_until(lambda: not is_running(), what="the query stops")
 
 
-def test_the_loop_goes_on_and_can_cancel_it(site: Site) -> None:
+def test_query_is_cancellable_and_does_not_block_loop(site: Site) -> None:
     async def main() -> None:
         async with aio.connect(site.url, replica=site.path, autocommit=True) as connection:
             await connection.execute("BEGIN")

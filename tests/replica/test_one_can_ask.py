@@ -22,7 +22,7 @@ def status_of(connection: Connection) -> ReplicaStatus:
     return connection.replica
 
 
-def test_after_the_wait_the_file_answers(site: Site, io_mode: IOMode) -> None:
+def test_replica_serves_reads_after_wait(site: Site, io_mode: IOMode) -> None:
     connection = site.connect(io_mode.connect)
     status = status_of(connection)
     for row in [(1, 0), (1, 0, None)]:
@@ -34,14 +34,14 @@ def test_after_the_wait_the_file_answers(site: Site, io_mode: IOMode) -> None:
         site.writer.execute(f"ALTER TABLE t ADD COLUMN c{len(row)}")
 
 
-def test_a_question_starts_the_download(any_site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_checking_status_starts_download(any_site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     status = status_of(any_site.connect())
     wait_until(lambda: status.is_ready, what="the file answers")
     monkeypatch.setattr(freshness, "wall_clock", lambda: time.time() + 500)
     assert 499 < (status.age or 0) < 600
 
 
-def test_it_says_why_not(any_site: Site, io_mode: IOMode) -> None:
+def test_problem_explains_why_replica_is_not_ready(any_site: Site, io_mode: IOMode) -> None:
     status = status_of(any_site.connect(io_mode.connect))
     any_site.path.write_bytes(b"something else" * 100)
     wait_until(lambda: "move or delete" in (status.problem or ""), what="it names the problem")

@@ -172,7 +172,7 @@ def test_the_last_poll_of_another_process_is_enough(site: Site) -> None:
 
 
 @pytest.mark.slow
-def test_a_forked_process_shares_the_file(any_site: Site) -> None:
+def test_forked_process_shares_replica(any_site: Site) -> None:
     connection, sent = any_site.warm()
     if not (child := os.fork()):
         try:
@@ -231,7 +231,7 @@ def test_eight_processes_share_one_download_and_one_poll(
 
 
 @pytest.mark.slow
-def test_a_later_start_continues_the_file(any_site: Site) -> None:
+def test_restart_reuses_replica(any_site: Site) -> None:
     any_site.warm()
     any_site.stop()
     any_site.without_driver("UPDATE t SET n = 1")

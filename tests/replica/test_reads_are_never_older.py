@@ -87,7 +87,7 @@ def test_a_poll_maps_a_new_lock_file(any_site: Site) -> None:
 
 
 @pytest.mark.parametrize("autocommit", [True, False])
-def test_the_file_answers_although_others_write_during_each_poll(
+def test_replica_serves_reads_despite_writes_during_every_poll(
     any_site: Site, autocommit: bool
 ) -> None:
     _, sent = any_site.warm()
@@ -114,7 +114,7 @@ def test_a_change_that_a_feed_has_delivered(site: Site, is_own_feed: bool) -> No
 @pytest.mark.parametrize("autocommit", [True, False])
 @pytest.mark.parametrize("has_slept", [True, False])
 @pytest.mark.parametrize(("option", "seconds"), [(None, 1e6), ("1h", 3600), (1e8, 1e8)])
-def test_an_old_file_does_not_answer(
+def test_stale_replica_serves_no_reads(
     any_site: Site,
     monkeypatch: pytest.MonkeyPatch,
     suspend: Callable[[float], None],
@@ -160,7 +160,7 @@ def test_a_freshness_below_the_time_of_a_poll(any_site: Site) -> None:
     assert (sent.paths, without_polls(sent)) == (["/db/query"], [])
 
 
-def test_a_read_of_a_young_file_starts_the_poller_again(
+def test_read_of_fresh_replica_restarts_poller(
     any_site: Site, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(log_applier, "POLL_SECONDS", 0.01)

@@ -46,7 +46,7 @@ def report(site: Site, io_mode: IOMode, change: Change) -> Connection:
     return connection
 
 
-def test_it_sees_one_state_and_commits_without_a_request(
+def test_snapshot_is_stable_and_commits_without_a_request(
     report: Connection, change: Change
 ) -> None:
     change()
@@ -61,7 +61,9 @@ def test_it_sees_one_state_and_commits_without_a_request(
         assert query(report, N) == [(1,)]
 
 
-def test_each_has_its_own(site: Site, report: Connection, change: Change) -> None:
+def test_each_transaction_has_its_own_snapshot(
+    site: Site, report: Connection, change: Change
+) -> None:
     change()
     second = site.connect(discovery=True)  # with other options it has a poller of its own
     with second.transaction():
@@ -74,7 +76,7 @@ def test_each_has_its_own(site: Site, report: Connection, change: Change) -> Non
 @pytest.mark.parametrize(
     "sql", ["INSERT INTO t VALUES (2, 0)", f"{N} FOR UPDATE", "SELECT sqlite_version() FROM t"]
 )
-def test_after_more_than_the_file_it_is_validated(
+def test_transaction_is_validated_after_leaving_snapshot(
     report: Connection, change: Change, sql: str, is_changed: bool
 ) -> None:
     def go_on() -> None:
@@ -94,14 +96,14 @@ def test_after_more_than_the_file_it_is_validated(
 @pytest.mark.parametrize(
     "end", [lambda it: it.rollback(), lambda it: it.close(), lambda it: it.lock("name")]
 )
-def test_calls_that_end_it(report: Connection, end: Callable[[Connection], None]) -> None:
+def test_calls_that_end_snapshot(report: Connection, end: Callable[[Connection], None]) -> None:
     reader = replica_of(report).reader
     assert reader.has_snapshots()
     end(report)
     assert not reader.has_snapshots()
 
 
-def test_a_download_ends_it(site: Site, report: Connection, change: Change) -> None:
+def test_download_ends_snapshot(site: Site, report: Connection, change: Change) -> None:
     site.writer.execute("CREATE TABLE other (id INTEGER PRIMARY KEY)")
     from_replica(site.connect(), "SELECT * FROM other")
     assert not replica_of(report).reader.has_snapshots()
@@ -111,7 +113,7 @@ def test_a_download_ends_it(site: Site, report: Connection, change: Change) -> N
         query(report, N)
 
 
-def test_a_large_wal_ends_it(
+def test_large_wal_ends_snapshot(
     site: Site, report: Connection, change: Change, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(replica_snapshot, "MAX_WAL_BYTES", 100_000)
@@ -125,7 +127,7 @@ def test_a_large_wal_ends_it(
         query(report, N)
 
 
-def test_a_fork_ends_it(report: Connection, change: Change) -> None:
+def test_fork_ends_snapshot(report: Connection, change: Change) -> None:
     reader = replica_of(report).reader
     if not (child := os.fork()):
         os._exit(reader.has_snapshots())
@@ -155,7 +157,7 @@ def test_a_block_validates_the_reads_that_it_adopts(site: Site, change: Change) 
         connection.execute("INSERT INTO t VALUES (2, 7)")
 
 
-def test_it_is_at_least_as_new_as_a_read_asks_for(site: Site, report: Connection) -> None:
+def test_snapshot_respects_at_least(site: Site, report: Connection) -> None:
     site.writer.execute("INSERT INTO t VALUES (2, 7)")
     at_least, sent = site.writer.last_write(), counting(report)
     assert report.execute("SELECT n FROM t WHERE id = 2", at_least=at_least).fetchall() == [(7,)]

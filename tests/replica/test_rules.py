@@ -40,7 +40,7 @@ from tests.transactions.clients import counting, query
     ids=["column", "table", "vacuum", "reset", "trimmed"],
 )
 @pytest.mark.slow
-def test_what_the_log_cannot_tell_means_a_download(site: Site, statements: list[str]) -> None:
+def test_unlogged_change_triggers_download(site: Site, statements: list[str]) -> None:
     site.writer.executescript("CREATE TABLE loose (n); INSERT INTO loose VALUES (1), (2), (3)")
     connection, sent = site.warm()
     site.without_driver(*statements)
@@ -209,7 +209,7 @@ def test_the_server_answers_during_a_download(site: Site) -> None:
 
 
 @pytest.mark.slow
-def test_pauses_between_downloads_grow(any_site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_download_backoff_grows(any_site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(log_applier, "_FIRST_DELAY_SECONDS", 0.001)
     monkeypatch.setattr(log_applier, "_QUIET_SECONDS", 1e6)
     connection, sent = any_site.warm()

@@ -34,7 +34,7 @@ def test_reads_and_one_change_are_two_requests(local: Connection) -> None:
     assert without_polls(sent) == ["/db/query", "/db/execute"] * 3
 
 
-def test_they_are_validated(local: Connection, connect: Connect) -> None:
+def test_replica_reads_are_validated(local: Connection, connect: Connect) -> None:
     other = connect()
     assert query(local, BY_KEY, 1) == [("a",)]
     other.execute("UPDATE t SET name = 'b' WHERE id = 1")
@@ -83,7 +83,7 @@ def test_joins_are_validated_by_their_rows(local: Connection, connect: Connect) 
         local._session.retry_hints.has_conflicted = False  # else the leader is asked
 
 
-def test_a_write_that_the_file_has_missed(local: Connection, connect: Connect) -> None:
+def test_write_missed_by_replica_conflicts(local: Connection, connect: Connect) -> None:
     """The clock of the file is as late as the leader's, but the name of the row is older in it."""
     assert query(local, BY_KEY, 1) == [("a",)]
     transaction = local._session.transaction
@@ -149,7 +149,9 @@ def test_many_reads_and_writes_are_two_requests(local: Connection) -> None:
 
 
 @pytest.mark.parametrize("changed", [1, 3])
-def test_reads_of_two_times(local: Connection, connect: Connect, changed: int) -> None:
+def test_reads_from_different_snapshots_are_validated(
+    local: Connection, connect: Connect, changed: int
+) -> None:
     other = connect()
     query(local, BY_KEY, 1)
     other.execute("UPDATE t SET name = 'b' WHERE id = ?", (changed,))

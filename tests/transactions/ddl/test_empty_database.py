@@ -35,7 +35,7 @@ def test_tables_of_the_driver_are_no_conflict(connect: Connect, level: str) -> N
     assert query(connection, "SELECT * FROM t") == [(1, 7)]
 
 
-def test_table_of_another_program_is_one(connect: Connect, server: RunningServer) -> None:
+def test_table_created_by_another_client_conflicts(connect: Connect, server: RunningServer) -> None:
     connection = connect()
     assert query(connection, COUNT) == [(0,)]
     connection.execute("CREATE TABLE t (n)")

@@ -64,7 +64,7 @@ def outcome(connection: Connection | sqlite3.Connection, sql: str) -> Any:
 @pytest.mark.parametrize("begin", ["", "BEGIN; SAVEPOINT s"], ids=["implicit", "explicit"])
 @pytest.mark.parametrize("change", CHANGES.values(), ids=CHANGES)
 @pytest.mark.parametrize(("table", "first"), FIRST)
-def test_the_first_statement_meets_the_new_schema(
+def test_first_statement_uses_new_schema(
     server: RunningServer,
     one: Connection,
     oracle: sqlite3.Connection,
@@ -84,7 +84,7 @@ def test_the_first_statement_meets_the_new_schema(
 
 
 @pytest.mark.parametrize("change", CHANGES.values(), ids=CHANGES)
-def test_a_pipeline_meets_the_new_schema(
+def test_pipeline_uses_new_schema(
     connect: Connect, one: Connection, oracle: sqlite3.Connection, change: str
 ) -> None:
     write = "INSERT INTO line (n) VALUES (1); INSERT INTO line (n) VALUES (5)"
@@ -104,7 +104,7 @@ def test_a_pipeline_meets_the_new_schema(
     [{"level": "none"}, {"isolation_level": "READ COMMITTED"}, {"isolation_level": "DEFERRED"}],
     ids=str,
 )
-def test_the_same_after_a_migration_of_another_process(
+def test_new_schema_is_used_after_migration_by_another_process(
     connect: Connect, options: dict[str, Any]
 ) -> None:
     worker = connect(**options)
@@ -125,9 +125,7 @@ def test_a_table_may_change_until_the_transaction_reads_it(
 
 
 @pytest.mark.usefixtures("oracle")
-def test_a_write_that_raises_in_the_look_at_the_schema_is_not_committed(
-    one: Connection, other: Connection
-) -> None:
+def test_write_is_not_committed_if_schema_check_fails(one: Connection, other: Connection) -> None:
     def fail(_: Request) -> None:
         carried.before = lambda _: None
         raise OperationalError("no node answers")

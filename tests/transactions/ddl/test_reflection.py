@@ -69,7 +69,7 @@ def migrate(connection: Connection) -> None:
     answers(connection, FROM_COPY)
 
 
-def test_the_responses_are_those_of_the_server(one: Connection, other: Connection) -> None:
+def test_reflection_matches_server(one: Connection, other: Connection) -> None:
     migrate(one)
     assert measure(lambda: answers(one, FROM_COPY)).requests == []
     found = answers(one, FROM_COPY + FROM_SERVER)
@@ -89,7 +89,7 @@ def test_the_responses_follow_ddl_and_savepoints(one: Connection) -> None:
     one.commit()
 
 
-def test_the_commit_validates_them(one: Connection, other: Connection) -> None:
+def test_commit_validates_reflection_results(one: Connection, other: Connection) -> None:
     migrate(one)
     assert one.execute("PRAGMA index_list(t)").fetchall() == []
     other.execute("CREATE INDEX late ON t (a)")

@@ -42,7 +42,7 @@ def test_older_database_that_another_program_loads(
     assert query(other, "SELECT * FROM t") == [(1, 1)]
 
 
-def test_definition_after_another_process_has_changed_the_schema(
+def test_ddl_with_stale_schema_cache(
     server: RunningServer, one: Connection, other: Connection
 ) -> None:
     query(one, "SELECT * FROM t")
@@ -60,7 +60,7 @@ def test_definition_after_another_process_has_changed_the_schema(
 @pytest.mark.parametrize(
     "definition", ["a, b DEFAULT CURRENT_TIMESTAMP", "a DATE, b, c", "a UNIQUE, b"]
 )
-def test_write_to_a_table_that_another_process_has_made_anew(
+def test_write_to_table_recreated_by_another_process(
     one: Connection, other: Connection, definition: str
 ) -> None:
     other.execute("CREATE TABLE made (a, b)")
@@ -86,7 +86,7 @@ def test_locks_are_gone_with_the_database(server: RunningServer, one: Connection
 
 
 class TestOwnDDL:
-    def test_are_seen_by_oneself_alone(self, one: Connection, other: Connection) -> None:
+    def test_invisible_to_others_until_commit(self, one: Connection, other: Connection) -> None:
         one.execute("CREATE TABLE made (id INTEGER PRIMARY KEY, v TEXT NOT NULL DEFAULT 'd')")
         assert query(one, "INSERT INTO made DEFAULT VALUES RETURNING *") == [(1, "d")]
         assert query(one, "SELECT * FROM made") == [(1, "d")]
@@ -104,7 +104,7 @@ class TestOwnDDL:
             with pytest.raises(ProgrammingError, match="no such table"):
                 query(connection, "SELECT * FROM made")
 
-    def test_and_back_to_a_savepoint(self, one: Connection, other: Connection) -> None:
+    def test_rollback_to_savepoint(self, one: Connection, other: Connection) -> None:
         one.execute("CREATE TABLE made (a)")
         one.execute("SAVEPOINT s")
         one.execute("ALTER TABLE made ADD COLUMN b")
@@ -144,7 +144,7 @@ class TestOwnDDL:
         assert query(one, "SELECT * FROM made4") == [(7,)]
         one.commit()
 
-    def test_look_at_nothing_again(self, one: Connection, other: Connection) -> None:
+    def test_commit_needs_no_revalidation(self, one: Connection, other: Connection) -> None:
         """Else a migration would not end while others write."""
         other.execute("INSERT INTO t(a) VALUES (1)")
         one.execute("ALTER TABLE t ADD COLUMN c DEFAULT 5")
@@ -155,7 +155,7 @@ class TestOwnDDL:
         assert transport.paths == ["/db/execute"]
         assert query(other, "SELECT a, c FROM t") == [(1, 5), (2, 5)]
 
-    def test_warn_of_clocks(self, one: Connection) -> None:
+    def test_clock_in_ddl_warns(self, one: Connection) -> None:
         one.execute("CREATE TABLE made (a)")
         with pytest.warns(DeterminismWarning, match="CHECK constraint on clocked"):
             one.execute("CREATE TABLE clocked (a CHECK (a < datetime('now')))")
@@ -164,7 +164,7 @@ class TestOwnDDL:
                 "CREATE TRIGGER ticks AFTER INSERT ON made BEGIN UPDATE made SET a = datetime('now'); END"
             )
 
-    def test_reflection_sees_them(self, one: Connection, other: Connection) -> None:
+    def test_visible_to_reflection(self, one: Connection, other: Connection) -> None:
         one.execute("CREATE TABLE made (id INTEGER PRIMARY KEY, u INTEGER REFERENCES u(id))")
         one.execute("CREATE UNIQUE INDEX made_u ON made(u)")
         one.execute("CREATE VIEW seen AS SELECT id FROM made")
@@ -181,7 +181,7 @@ class TestOwnDDL:
         one.commit()
         assert len(query(other, "PRAGMA table_info(made)")) == 2
 
-    def test_and_data_before_and_behind(self, one: Connection, other: Connection) -> None:
+    def test_data_access_before_and_after_ddl(self, one: Connection, other: Connection) -> None:
         other.execute("INSERT INTO t VALUES (1, 10, 'x')")
         assert query(one, "SELECT * FROM t") == [(1, 10, "x")]
         one.execute("ALTER TABLE t ADD COLUMN c DEFAULT 7")
@@ -191,7 +191,7 @@ class TestOwnDDL:
         one.commit()
         assert query(other, "SELECT c FROM t WHERE id = 1") == [(8,)]
 
-    def test_reads_after_them_are_still_validated(self, one: Connection, other: Connection) -> None:
+    def test_later_reads_are_validated(self, one: Connection, other: Connection) -> None:
         one.execute("CREATE INDEX t_a ON t(a)")
         assert query(one, "SELECT count(*) FROM t") == [(0,)]
         other.execute("INSERT INTO t(a) VALUES (1)")
@@ -213,7 +213,9 @@ class TestOthersDDL:
             one.commit()
         assert query(other, "SELECT * FROM plain") == []
 
-    def test_new_column_of_another_table_is_none(self, one: Connection, other: Connection) -> None:
+    def test_new_column_in_unread_table_does_not_conflict(
+        self, one: Connection, other: Connection
+    ) -> None:
         query(one, "SELECT a FROM t")
         one.execute("INSERT INTO plain VALUES (1, 1)")
         other.execute("ALTER TABLE u ADD COLUMN c")
@@ -243,7 +245,7 @@ class TestOthersDDL:
             query(one, "SELECT * FROM plain")
         one.rollback()
 
-    def test_unrelated_ones_are_no_conflict(self, one: Connection, other: Connection) -> None:
+    def test_unrelated_ddl_does_not_conflict(self, one: Connection, other: Connection) -> None:
         query(one, "SELECT * FROM t")
         one.execute("INSERT INTO plain VALUES (1, 1)")
         other.execute("CREATE TABLE made (a)")
@@ -311,7 +313,7 @@ class TestTriggers:
         assert query(other, "SELECT name FROM u") == [("b",)]
 
 
-def test_a_trigger_that_comes_meanwhile_is_a_conflict(one: Connection, other: Connection) -> None:
+def test_concurrently_created_trigger_conflicts(one: Connection, other: Connection) -> None:
     """By it the transaction writes more than it knows."""
     one.execute("INSERT INTO t(id) VALUES (2)")
     other.execute(

@@ -209,7 +209,9 @@ def interfering(one: Connection, other: Connection, change: str) -> None:
         ("SELECT 1 FROM t LIMIT 1", "DELETE FROM t"),
     ],
 )
-def test_commit_leaves_no_moment(one: Connection, other: Connection, sql: str, change: str) -> None:
+def test_change_just_before_commit_is_detected(
+    one: Connection, other: Connection, sql: str, change: str
+) -> None:
     query(one, sql)
     one.execute("INSERT INTO plain VALUES ('done', 1)")
     interfering(one, other, change)
@@ -251,9 +253,7 @@ def test_one_of_many_writes_that_contradicts_what_was_seen(
 
 
 @pytest.mark.parametrize("reads_both", [False, True])
-def test_one_query_does_not_mix_rows_of_two_times(
-    one: Connection, other: Connection, reads_both: bool
-) -> None:
+def test_query_does_not_mix_snapshots(one: Connection, other: Connection, reads_both: bool) -> None:
     other.execute("UPDATE t SET a = 100")
     query(one, "SELECT b FROM t WHERE id = 1")
     other.execute("UPDATE t SET a = a + iif(id = 1, -5, 5)")

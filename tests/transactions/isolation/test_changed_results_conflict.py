@@ -294,7 +294,7 @@ class TestObservation:
         case.look(one)
         one.execute("INSERT INTO plain VALUES ('done', 1)")
 
-    def test_that_another_client_changes_is_a_conflict(
+    def test_changed_result_conflicts(
         self, case: Case, one: Connection, filled: Connection
     ) -> None:
         self.look(case, one)
@@ -310,7 +310,7 @@ class TestObservation:
         one.commit()
         assert query(filled, "SELECT x FROM plain") == [("again",)]
 
-    def test_that_nobody_changes_commits(
+    def test_unchanged_result_commits(
         self, case: Case, one: Connection, filled: Connection
     ) -> None:
         self.look(case, one)
@@ -342,7 +342,7 @@ class TestObservation:
         ("SELECT max(a) FROM t", "INSERT INTO t VALUES (9, 30, 'another')"),
     ],
 )
-def test_what_changes_nothing_that_was_seen_is_no_conflict(
+def test_unobserved_change_does_not_conflict(
     sql: str, change: str, one: Connection, filled: Connection
 ) -> None:
     query(one, sql)
@@ -396,7 +396,7 @@ def test_a_query_without_tables_has_nothing_to_lock(one: Connection) -> None:
     assert query(one, "SELECT 1 FOR UPDATE") == [(1,)]
 
 
-def test_what_a_trigger_has_read_counts_once_it_is_seen(one: Connection, other: Connection) -> None:
+def test_trigger_reads_are_validated_once_observed(one: Connection, other: Connection) -> None:
     """The row count of the INSERT is certain; what its trigger has written is not."""
     other.execute("INSERT INTO k VALUES ('a', 1)")
     other.execute(
@@ -434,7 +434,7 @@ def test_a_read_by_key_and_the_clock_are_one_statement(one: Connection, other: C
     assert [len(json.loads(request.body or b"")) for request in sent.requests] == [1, 1]
 
 
-def test_random_queries_need_no_luck(one: Connection, fake_clock: FakeClock) -> None:
+def test_random_values_in_query_do_not_conflict(one: Connection, fake_clock: FakeClock) -> None:
     fake_clock.be_slow()
     query(one, "SELECT key, random() FROM k UNION ALL SELECT 'a', random()")
     one.execute("INSERT INTO plain VALUES ('done', 1)")

@@ -59,7 +59,7 @@ def test_a_lone_client_saves_any_row(
 
 
 @pytest.mark.parametrize("value", ["Ren\ufffd", "x" * 1_200_000], ids=["replacement", "long"])
-def test_a_row_that_grows_meanwhile_can_still_be_counted_up(
+def test_increment_succeeds_if_row_grows_concurrently(
     one: Connection, other: Connection, fake_clock: FakeClock, value: str
 ) -> None:
     fill(other, ["short"])
@@ -83,7 +83,7 @@ def test_a_change_of_such_a_row_is_still_a_conflict(
 
 
 @pytest.mark.parametrize("name", ["replacement character", "very wide"])
-def test_such_rows_need_no_dry_run(one: Connection, other: Connection, name: str) -> None:
+def test_unusual_rows_need_no_dry_run(one: Connection, other: Connection, name: str) -> None:
     fill(other, ROWS[name])
     query(one, "SELECT 1 FROM guest")
     carried = counting(one)

@@ -96,7 +96,7 @@ class TestValues:
         one.commit()
         assert query(other, "SELECT id FROM t") == [(1,)]
 
-    def test_that_an_adapter_would_change(
+    def test_adapters_do_not_affect_validation(
         self, one: Connection, other: Connection, monkeypatch: pytest.MonkeyPatch
     ) -> None:
         other.execute("INSERT INTO t VALUES (1, 2, 'ab'), (2, 3, 'b')")
@@ -123,7 +123,7 @@ class TestValues:
         one.commit()
         assert query(other, "SELECT * FROM k") == again == shown
 
-    def test_that_are_no_text(self, one: Connection, other: Connection) -> None:
+    def test_replacement_character(self, one: Connection, other: Connection) -> None:
         other.execute("INSERT INTO plain VALUES (1, '\ufffd'), (2, 'good')")
         assert query(one, "SELECT y FROM plain WHERE x = 1") == [("\ufffd",)]
         assert query(one, "SELECT y FROM plain WHERE y = '\ufffd'") == [("\ufffd",)]
@@ -136,7 +136,7 @@ class TestValues:
             one.commit()
 
     @pytest.mark.parametrize("sql", ["ORDER BY x", "ORDER BY y", "WHERE x < 2"])
-    def test_that_are_no_text_do_not_bring_more_rows_than_a_limit(
+    def test_invalid_utf8_does_not_break_limit(
         self, sql: str, one: Connection, other: Connection
     ) -> None:
         other.execute("INSERT INTO plain VALUES (2, 'good'), (1, '\ufffd'), (3, '\ufffd')")

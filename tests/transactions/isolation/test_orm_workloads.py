@@ -151,9 +151,7 @@ def test_inserts_into_tables_without_integer_keys_do_not_conflict(
     assert query(library, "SELECT count(*) FROM tag") == [(8,)]
 
 
-def test_inserts_with_keys_of_ones_own_do_not_conflict(
-    library: Connection, connect: Connect
-) -> None:
+def test_inserts_with_explicit_keys_do_not_conflict(library: Connection, connect: Connect) -> None:
     one, another = connect(), connect()
     for connection, key in ((one, 500), (another, 600)):
         sql = "INSERT INTO book (id, title, version_id) VALUES (?, 'x', 1)"

@@ -147,7 +147,9 @@ def test_a_dropped_table_is_missed_and_made_again(
     assert query(one, "SELECT z FROM plain") == []
 
 
-def test_a_dropped_default_is_not_the_programs_mistake(one: Connection, shell: PlainClient) -> None:
+def test_insert_succeeds_after_column_with_default_is_dropped(
+    one: Connection, shell: PlainClient
+) -> None:
     run(shell, "CREATE TABLE new (x CHECK (x), y DEFAULT CURRENT_DATE)")
     insert = "INSERT INTO new (x) VALUES (1)"
     run_transaction(one, lambda connection: connection.execute(insert))

@@ -140,7 +140,7 @@ def test_half_a_transfer_is_never_shown(
         one.execute(sql)
 
 
-def test_reads_that_began_by_themselves_do_not_fail(one: Connection, other: Connection) -> None:
+def test_reads_in_implicit_transaction_do_not_fail(one: Connection, other: Connection) -> None:
     query(one, BALANCE, 1)
     other.execute(TRANSFER)
     assert query(one, BALANCE, 2) == [(80,)]

@@ -57,9 +57,7 @@ def test_are_seen_in_tracked_tables(
     assert query(other, "SELECT * FROM plain") == [(1, 1)]
 
 
-def test_the_drivers_own_writes_do_not_pass_for_those_of_others(
-    one: Connection, other: Connection
-) -> None:
+def test_driver_writes_are_not_treated_as_external(one: Connection, other: Connection) -> None:
     other.executemany("INSERT INTO t VALUES (?, 1, 'x')", [(1,), (2,)])
     other.admin.track("t")
     query(one, "SELECT a FROM t WHERE id = 1")
@@ -70,7 +68,7 @@ def test_the_drivers_own_writes_do_not_pass_for_those_of_others(
     one.commit()
 
 
-def test_can_be_tracked_no_longer(other: Connection) -> None:
+def test_track_is_idempotent_and_untrack_drops_triggers(other: Connection) -> None:
     other.admin.track("t")
     triggers = query(other, "SELECT name FROM sqlite_schema WHERE type = 'trigger'")
     other.admin.track("t")
@@ -79,7 +77,7 @@ def test_can_be_tracked_no_longer(other: Connection) -> None:
     assert query(other, "SELECT name FROM sqlite_schema WHERE type = 'trigger'") == []
 
 
-def test_old_ones_are_looked_for(
+def test_long_transaction_detects_untracked_write(
     one: Connection, other: Connection, outsider: Execute, fake_clock: FakeClock
 ) -> None:
     """Without triggers a change is seen if it is not younger than some milliseconds."""

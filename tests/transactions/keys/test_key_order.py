@@ -96,7 +96,7 @@ def test_queued_rows_cannot_fail_on_a_key(
     assert query(other, "SELECT n FROM outbox ORDER BY id") == [(n,) for n in range(7)]
 
 
-def test_scripts_and_pipelines_keep_off_reserved_keys(
+def test_scripts_and_pipelines_avoid_reserved_keys(
     outbox: str, one: Connection, independent_client: Connection, other: Connection
 ) -> None:
     one.execute(ADD, (0,))
@@ -155,9 +155,7 @@ def test_the_sequence_is_never_taken_for_another_key(outbox: str, one: Connectio
     assert add(one, 2) == last + 1
 
 
-def test_keys_under_the_database_lock_are_those_of_sqlite(
-    outbox: str, server: RunningServer
-) -> None:
+def test_keys_under_database_lock_match_sqlite(outbox: str, server: RunningServer) -> None:
     statements = [
         *["INSERT INTO outbox (n) VALUES (NULL)"] * 6,
         "INSERT INTO outbox (n) VALUES (NULL), (NULL)",

@@ -40,7 +40,7 @@ def test_inserts_after_other_writes_do_not_conflict(
     assert keys[0] != keys[1]
 
 
-def test_values_that_are_none(connect: Connect, other: Connection) -> None:
+def test_none_as_key_generates_a_key(connect: Connect, other: Connection) -> None:
     one, another = connect(), connect()
     keys = [
         connection.execute("INSERT INTO t(id, a) VALUES (?, ?)", (None, 7)).lastrowid
@@ -58,9 +58,7 @@ def test_values_that_are_none(connect: Connect, other: Connection) -> None:
 
 
 @pytest.mark.parametrize("verb", ["INSERT", "INSERT OR IGNORE"])
-def test_many_rows_of_another_client_keep_off_reserved_keys(
-    verb: str, one: Connection, other: Connection
-) -> None:
+def test_bulk_insert_avoids_reserved_keys(verb: str, one: Connection, other: Connection) -> None:
     other.execute("CREATE TABLE s (id INTEGER PRIMARY KEY, v UNIQUE)")
     other.execute("INSERT INTO s(v) VALUES (0)")
     key = one.execute("INSERT INTO s(v) VALUES (-1)").lastrowid
@@ -73,7 +71,7 @@ def test_many_rows_of_another_client_keep_off_reserved_keys(
 
 
 @pytest.mark.parametrize(("value", "queue"), [("(SELECT ?)", False), ("?", True)])
-def test_rows_that_are_sent_one_by_one_keep_off_reserved_keys(
+def test_unpacked_rows_avoid_reserved_keys(
     value: str, queue: bool, one: Connection, other: Connection
 ) -> None:
     one.execute("INSERT INTO t(a) VALUES (0)")
@@ -84,9 +82,7 @@ def test_rows_that_are_sent_one_by_one_keep_off_reserved_keys(
     assert query(other, "SELECT id, a FROM t") == [(1, 0), (2, 1), (3, 2)]
 
 
-def test_values_that_cannot_be_packed_keep_off_reserved_keys(
-    one: Connection, other: Connection
-) -> None:
+def test_unpackable_values_avoid_reserved_keys(one: Connection, other: Connection) -> None:
     one.execute("INSERT INTO t(a) VALUES (0)")
     values = ["a\0b", b"1", float("inf")]
     other.executemany("INSERT INTO t(a) VALUES (?)", [(value,) for value in values])
@@ -101,7 +97,7 @@ def test_a_single_client_counts_from_one(one: Connection) -> None:
     one.commit()
 
 
-def test_keys_follow_those_of_the_transaction_itself(one: Connection, other: Connection) -> None:
+def test_generated_keys_follow_own_explicit_keys(one: Connection, other: Connection) -> None:
     one.execute("INSERT INTO t(id) VALUES (50)")
     assert one.execute("INSERT INTO t(a) VALUES (1)").lastrowid == 51
     one.executemany("INSERT INTO t(id) VALUES (?)", [(70,), (60,)])
@@ -113,7 +109,7 @@ def test_keys_follow_those_of_the_transaction_itself(one: Connection, other: Con
 
 
 @pytest.mark.parametrize("verb", ["INSERT", "INSERT OR IGNORE", "REPLACE"])
-def test_key_that_another_client_gives_itself_is_a_conflict_once(
+def test_concurrent_explicit_key_conflicts_once(
     verb: str, one: Connection, other: Connection
 ) -> None:
     key = one.execute(f"{verb} INTO t(a) VALUES (1)").lastrowid
@@ -143,7 +139,7 @@ def test_a_taken_key_of_a_later_row_is_a_conflict(
 @pytest.mark.parametrize(
     "sql", ["INSERT INTO t(a) VALUES (abs(?))", "INSERT OR IGNORE INTO t(a) VALUES (?)"]
 )
-def test_reserved_keys_that_another_client_gives_itself_are_left_out(
+def test_reserved_keys_used_by_another_client_are_skipped(
     one: Connection, other: Connection, sql: str, autocommit: bool
 ) -> None:
     """An error would be about a value that the application does not know."""
@@ -166,9 +162,7 @@ def test_reserved_keys_that_another_client_gives_itself_are_left_out(
     assert query(other, "SELECT count(a), count(*) FROM t") == [(10, 18)]
 
 
-def test_row_of_another_client_is_never_taken_for_ones_own(
-    one: Connection, other: Connection
-) -> None:
+def test_concurrent_row_is_not_mistaken_for_own_insert(one: Connection, other: Connection) -> None:
     """SQLite makes the key here, and makes another one as soon as it is taken."""
     key = one.execute("INSERT INTO t(a) SELECT 1").lastrowid
     other.execute("INSERT INTO t(id, a) VALUES (?, 2)", (key,))
@@ -203,7 +197,7 @@ def test_sequences_of_autoincrement(connect: Connect, other: Connection) -> None
 @pytest.mark.parametrize("sql", ["REPLACE INTO u(name) VALUES ('a')", "INSERT OR REPLACE INTO u(name) VALUES ('a')",
                                  "INSERT INTO u(name) VALUES ('a') ON CONFLICT DO UPDATE SET n = 5",
                                  "INSERT INTO u(name) SELECT 'a' WHERE true ON CONFLICT DO NOTHING"])  # fmt: skip
-def test_what_resolves_conflicts_leaves_other_rows_alone(
+def test_conflict_clause_leaves_other_rows_alone(
     sql: str, one: Connection, other: Connection
 ) -> None:
     other.execute("INSERT INTO u(id, name) VALUES (5, 'a'), (1, 'first')")
@@ -223,7 +217,7 @@ def test_what_resolves_conflicts_leaves_other_rows_alone(
         "INSERT INTO u(name) VALUES (?) ON CONFLICT (name) DO UPDATE SET n = n + 1 RETURNING id",
     ],
 )
-def test_what_resolves_conflicts_does_not_conflict_with_inserts(
+def test_concurrent_inserts_with_conflict_clause_all_commit(
     sql: str, connect: Connect, other: Connection
 ) -> None:
     one, another, third = connect(), connect(), connect()
@@ -245,7 +239,7 @@ def test_copied_rows_do_not_conflict_with_inserts(one: Connection, other: Connec
 
 
 @pytest.mark.parametrize("body", ["INSERT INTO plain VALUES (new.id, 1)", "UPDATE k SET value = 1"])
-def test_inserts_with_triggers_look_at_nothing_again(
+def test_inserts_with_triggers_need_no_revalidation(
     body: str, connect: Connect, other: Connection
 ) -> None:
     other.execute(f"CREATE TRIGGER g AFTER INSERT ON t BEGIN {body}; END")
@@ -269,7 +263,7 @@ def test_returned_rowid_is_validated(shown: str, one: Connection, other: Connect
         one.commit()
 
 
-def test_new_table_begins_anew(one: Connection, other: Connection) -> None:
+def test_recreated_table_restarts_keys(one: Connection, other: Connection) -> None:
     assert one.execute("INSERT INTO t(a) VALUES (1)").lastrowid == 1
     one.commit()
     other.execute("DROP TABLE t")

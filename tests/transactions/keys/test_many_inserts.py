@@ -36,7 +36,7 @@ def test_rows_with_keys_of_their_own_need_not_follow_each_other(
     assert query(other, "SELECT id FROM t WHERE a = 3") == [(9,)]
 
 
-def test_tables_that_are_filled_in_turn(one: Connection, other: Connection) -> None:
+def test_interleaved_inserts_into_several_tables(one: Connection, other: Connection) -> None:
     other.execute("CREATE TABLE of_t (id INTEGER PRIMARY KEY, t INTEGER REFERENCES t)")
     for number in range(1, 21):
         one.execute("UPDATE u SET n = 1 WHERE id = ?", (number,))
@@ -60,7 +60,7 @@ def test_row_never_comes_before_what_it_refers_to(one: Connection, other: Connec
     one.rollback()
 
 
-def test_write_that_did_nothing_is_an_early_conflict_at_once_and_a_late_one_later(
+def test_update_of_missing_row_conflicts_with_concurrent_insert(
     one: Connection, other: Connection
 ) -> None:
     one.execute("UPDATE t SET a = 1 WHERE id = 1")

@@ -67,7 +67,7 @@ def tables(connect: Connect) -> None:
 
 
 @pytest.mark.parametrize("autocommit", [True, False])
-def test_functions_are_those_of_sqlite(
+def test_counter_functions_match_sqlite(
     autocommit: bool, connect: Connect, other: Connection
 ) -> None:
     sqlite, connection = apsw.Connection(":memory:"), connect(autocommit=autocommit)
@@ -165,7 +165,7 @@ def test_rowids_are_free_after_the_commit(one: Connection, other: Connection) ->
 
 
 @pytest.mark.parametrize("sql", ["INSERT INTO doc VALUES (?, 1)", "INSERT INTO words VALUES (?)"])
-def test_rowid_that_was_told_is_validated(
+def test_observed_rowid_is_validated(
     sql: str, one: Connection, other: Connection, io_mode: IOMode
 ) -> None:
     cursor = one.execute(sql, ("a",))

@@ -35,7 +35,7 @@ def ids(connection: Connection) -> list[int]:
 
 
 class TestOwnWrites:
-    def test_are_seen_by_oneself_alone(self, one: Connection, other: Connection) -> None:
+    def test_invisible_to_others_until_commit(self, one: Connection, other: Connection) -> None:
         assert one.execute("INSERT INTO t VALUES (1, 10, 'x')").lastrowid == 1
         assert one.execute("UPDATE t SET a = a + 1").rowcount == 1
         assert query(one, "SELECT * FROM t") == [(1, 11, "x")]
@@ -219,13 +219,13 @@ class TestModes:
         assert query(one, "SELECT n FROM u WHERE name = 'b'") == [(5,)]
         one.commit()
 
-    def test_lost_writes_of_one_who_never_committed_are_warned_of(self, connect: Connect) -> None:
+    def test_close_warns_about_uncommitted_writes(self, connect: Connect) -> None:
         unaware = connect()
         unaware.execute("INSERT INTO t(id) VALUES (1)")
         with pytest.warns(UncommittedWarning, match="1 uncommitted write"):
             unaware.close()
 
-    def test_lost_writes_of_one_who_has_committed_too(self, connect: Connect) -> None:
+    def test_close_warns_even_after_earlier_commits(self, connect: Connect) -> None:
         aware = connect()
         aware.commit()
         aware.execute("INSERT INTO t(id) VALUES (1)")
@@ -434,7 +434,7 @@ class TestPipeline:
         assert query(other, "SELECT count(*), count(b) FROM t") == [(20, 2)]
 
     @pytest.mark.usefixtures("fake_clock")  # slow transactions look again before they commit
-    def test_every_statement_costs_one_without_it(self, one: Connection) -> None:
+    def test_without_pipeline_each_statement_costs_a_request(self, one: Connection) -> None:
         query(one, "SELECT 1 FROM u")
         one.commit()
         carried = counting(one)
@@ -485,7 +485,7 @@ class TestPipeline:
         with pytest.raises(SerializationError, match="max"):
             one.commit()
 
-    def test_errors_come_with_the_next_look(self, one: Connection) -> None:
+    def test_errors_surface_at_next_read(self, one: Connection) -> None:
         with one.pipeline():
             one.execute("INSERT INTO u(name) VALUES ('a'), ('a')")
         with pytest.raises(IntegrityError, match="in a pipeline"):
@@ -543,7 +543,7 @@ class TestForeignKeys:
             one.executescript("PRAGMA defer_foreign_keys = 1; DELETE FROM p; DELETE FROM c")
             assert query(one, "SELECT count(*) FROM p") == [(0,)]
 
-    def test_deferred_ones_fail_at_the_commit(self, fk_server: str) -> None:
+    def test_deferred_violation_fails_at_commit(self, fk_server: str) -> None:
         with pyrqlite.connect(fk_server, autocommit=False) as one:
             one.execute("CREATE TABLE p (id INTEGER PRIMARY KEY)")
             one.execute("CREATE TABLE c (p INTEGER REFERENCES p(id) DEFERRABLE INITIALLY DEFERRED)")
@@ -565,7 +565,7 @@ class TestForeignKeys:
         one.close()
 
 
-def test_returning_exactly_once_waits_for_its_turn_after_a_conflict(
+def test_exactly_once_returning_takes_lock_after_conflict(
     connect: Connect, other: Connection
 ) -> None:
     sql = "UPDATE t SET a = a + 1 WHERE id = 1 RETURNING a + 0"  # an expression needs a transaction

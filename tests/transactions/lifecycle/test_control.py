@@ -137,7 +137,7 @@ class TestSavepoints:
             one.execute("RELEASE s2")
         assert ids(one) == [1]
 
-    def test_of_the_same_name_hide_each_other(self, one: Connection) -> None:
+    def test_duplicate_name_shadows_outer_savepoint(self, one: Connection) -> None:
         for number in (1, 2, 3):
             one.execute("SAVEPOINT s")
             insert(one, number)
@@ -150,7 +150,7 @@ class TestSavepoints:
         one.execute("ROLLBACK TO s")
         assert ids(one) == []
 
-    def test_outside_of_a_transaction_opens_one(self, one: Connection, other: Connection) -> None:
+    def test_savepoint_opens_transaction(self, one: Connection, other: Connection) -> None:
         other.execute("SAVEPOINT s")
         insert(other, 1)
         other.execute("SAVEPOINT s")
@@ -180,7 +180,7 @@ class TestSavepoints:
             one.commit()
 
     @pytest.mark.parametrize("look", ["SELECT count(*) FROM t", "UPDATE t SET a = 2 RETURNING a"])
-    def test_what_was_seen_and_undone_is_not_forgotten(
+    def test_rolled_back_read_is_still_validated(
         self, look: str, one: Connection, other: Connection
     ) -> None:
         for change in ("", "INSERT INTO t(a) VALUES (1)"):
@@ -197,7 +197,7 @@ class TestSavepoints:
                 one.commit()
         assert query(other, "SELECT name FROM u") == []
 
-    def test_one_read_and_one_undone_are_two(self, one: Connection, other: Connection) -> None:
+    def test_rollback_to_does_not_clear_conflict(self, one: Connection, other: Connection) -> None:
         assert query(one, "SELECT count(*) FROM k") == [(0,)]
         other.execute("INSERT INTO k VALUES ('a', 1)")
         insert(other, 1)
@@ -208,7 +208,9 @@ class TestSavepoints:
         with pytest.raises(SerializationError, match="FROM k"):
             one.commit()
 
-    def test_read_committed_forgets_it(self, connect: Connect, other: Connection) -> None:
+    def test_read_committed_does_not_validate_undone_write(
+        self, connect: Connect, other: Connection
+    ) -> None:
         one = connect(isolation_level="READ COMMITTED")
         one.execute("SAVEPOINT s")
         one.execute("UPDATE t SET a = 1")
@@ -218,7 +220,7 @@ class TestSavepoints:
         one.commit()
         assert query(other, "SELECT * FROM plain") == [(1, 1)]
 
-    def test_without_one_nothing_can_be_released(self, one: Connection, other: Connection) -> None:
+    def test_unknown_savepoint_raises(self, one: Connection, other: Connection) -> None:
         for connection in (one, other):
             for sql in ("RELEASE s", "ROLLBACK TO s"):
                 with pytest.raises(ProgrammingError, match="no such savepoint"):
@@ -275,7 +277,7 @@ SMUGGLED = [
 
 
 @pytest.mark.parametrize("after", ["", "CREATE TABLE made (a)"])
-def test_a_setting_may_be_asked_for_that_is_so_already(after: str, one: Connection) -> None:
+def test_setting_pragma_to_current_value_is_allowed(after: str, one: Connection) -> None:
     if after:
         one.execute(after)
     for sql in ("PRAGMA journal_mode=WAL", "pragma main.journal_mode = 'wal'"):
@@ -404,7 +406,7 @@ def prepared(one: Connection, other: Connection) -> Connection:
 
 
 @pytest.mark.parametrize("sql", SMUGGLED)
-def test_smuggled_words_commit_no_dry_run(
+def test_hidden_transaction_control_cannot_commit_dry_run(
     sql: str, prepared: Connection, other: Connection
 ) -> None:
     """Whatever the text does, what stands before it in the transaction is not applied."""
@@ -419,7 +421,7 @@ def test_smuggled_words_commit_no_dry_run(
 
 
 @pytest.mark.parametrize("sql", SMUGGLED)
-def test_smuggled_words_end_no_commit_early(
+def test_hidden_transaction_control_cannot_split_commit(
     sql: str, prepared: Connection, other: Connection
 ) -> None:
     """In a pipeline nothing is looked at before the commit: all is applied, or nothing."""

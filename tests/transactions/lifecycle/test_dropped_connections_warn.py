@@ -83,7 +83,7 @@ def test_nothing_is_lost(url: str) -> None:
         ("ends.append(connection.commit); start_daemon()", 0),
     ],
 )
-def test_end_of_the_program(url: str, end: str, warnings: int) -> None:
+def test_warning_at_interpreter_exit(url: str, end: str, warnings: int) -> None:
     program = f"""if True:
         import atexit, os, sys, threading
         start_daemon = threading.Thread(target=lambda: threading.Event().wait(), daemon=True).start

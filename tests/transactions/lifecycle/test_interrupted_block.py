@@ -75,7 +75,7 @@ def next_receive_raises(error: BaseException) -> AbstractContextManager[object]:
     return mock.patch.object(socket.socket, "recv", receive)
 
 
-def test_a_time_limit_of_the_program_is_not_that_of_the_socket(server: RunningServer) -> None:
+def test_application_timeout_is_not_mistaken_for_socket_timeout(server: RunningServer) -> None:
     alarm = TimeoutError("timed out")
     with closing(pyrqlite.connect(server.url, autocommit=True)) as connection:
         connection.execute("SELECT 1")
@@ -85,7 +85,7 @@ def test_a_time_limit_of_the_program_is_not_that_of_the_socket(server: RunningSe
         assert connection.execute("SELECT 3").fetchall() == [(3,)]
 
 
-def test_the_same_with_a_frozen_clock(server: RunningServer) -> None:
+def test_socket_timeout_is_recognized_with_frozen_clock(server: RunningServer) -> None:
     """Tests of applications stop the clocks. The time-out of the socket must not look early then."""
     with closing(pyrqlite.connect(server.url, autocommit=True)) as connection:
         connection.execute("SELECT 1")

@@ -176,7 +176,9 @@ def test_writers_wait_until_the_timeout(one: Connection, connect: Connect) -> No
 
 
 @pytest.mark.parametrize("level", LEVELS)
-def test_waiting_by_repeating(level: str, one: Connection, connect: Connect) -> None:
+def test_begin_can_be_retried_after_lock_timeout(
+    level: str, one: Connection, connect: Connect
+) -> None:
     impatient = connect(isolation_level=level, lock_timeout=0)
     one.execute("INSERT INTO t(id) VALUES (1)")
     for _ in range(2):
@@ -266,7 +268,7 @@ def test_a_write_after_an_old_read_takes_no_lock(
     independent_client.commit()
 
 
-def test_a_lock_that_was_taken_anew_is_not_overtaken(connect: Connect, clock: Clock) -> None:
+def test_reacquired_lock_is_not_evicted(connect: Connect, clock: Clock) -> None:
     """Its ticket has the same number and counter as the one that the waiter has watched."""
     one = connect(isolation_level="IMMEDIATE", max_redirects=7)
     two = connect(isolation_level="IMMEDIATE", lock_timeout=0, max_redirects=8)

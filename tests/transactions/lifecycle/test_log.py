@@ -61,7 +61,7 @@ def test_endless_reads_are_bounded_and_still_validated(
 
 
 @pytest.mark.usefixtures("without_sandbox")
-def test_sqlite_repeats_the_steps_with_what_was_told(one: Connection, other: Connection) -> None:
+def test_statement_log_replays_with_same_results(one: Connection, other: Connection) -> None:
     fill(other, 0)
     program = [
         "INSERT INTO item (stock) VALUES (1)",

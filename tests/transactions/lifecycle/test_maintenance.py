@@ -57,7 +57,7 @@ def test_as_in_sqlite(statements: list[str], one: Connection) -> None:
     ]
 
 
-def test_it_needs_no_commit(one: Connection, other: Connection) -> None:
+def test_analyze_needs_no_commit(one: Connection, other: Connection) -> None:
     other.execute("INSERT INTO u(name) VALUES ('a')")
     one.execute("ANALYZE u")
     assert not one.in_transaction

@@ -84,7 +84,7 @@ def test_as_in_sqlite(own: list[str], other: Connection) -> None:
 
 @pytest.mark.usefixtures("seats")
 class TestTriggers:
-    def test_every_way_in(self, other: Connection) -> None:
+    def test_integrity_error_on_every_write_path(self, other: Connection) -> None:
         with pytest.raises(IntegrityError) as raised:
             other.execute("DELETE FROM seat RETURNING id")
         assert raised.value.sqlite_errorname == "SQLITE_CONSTRAINT_TRIGGER"

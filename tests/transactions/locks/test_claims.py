@@ -138,7 +138,7 @@ def test_a_join_locks_one_table(
     assert query(two, sql) == [(2, 1), (2, 2)]
 
 
-def test_of_leaves_the_other_tables_free(one: Connection, two: Connection) -> None:
+def test_for_update_of_leaves_other_tables_unlocked(one: Connection, two: Connection) -> None:
     query(one, "SELECT * FROM t, job FOR UPDATE OF t")
     assert query(two, f"{ROW} NOWAIT", 1) == [(1,)]
     with pytest.raises(ProgrammingError, match="OF t: FROM has no such"):
@@ -165,7 +165,7 @@ def test_a_refusal_is_no_raft_entry(one: Connection, two: Connection) -> None:
     assert two.lock("report", wait=False)
 
 
-def test_a_take_that_is_sent_twice_takes_once(one: Connection, other: Connection) -> None:
+def test_lock_request_is_idempotent(one: Connection, other: Connection) -> None:
     one.lock("b")
     for _ in range(2):
         wire_statements = lock_tickets.take_free(5, ["lock b", "lock c", "lock a"], 1, ())
@@ -196,7 +196,9 @@ def test_a_silent_worker_loses_its_job(
         frozen.commit()
 
 
-def test_nowait_and_a_name_evict_the_dead(one: Connection, two: Connection, clock: Clock) -> None:
+def test_non_blocking_locks_evict_dead_holders(
+    one: Connection, two: Connection, clock: Clock
+) -> None:
     one.lock("report")
     query(one, ROW, 1)
     clock.now += 2
@@ -204,7 +206,7 @@ def test_nowait_and_a_name_evict_the_dead(one: Connection, two: Connection, cloc
     assert query(two, f"{ROW} NOWAIT", 1) == [(1,)]
 
 
-def test_a_worker_with_a_wrong_clock_is_believed(
+def test_clock_skew_does_not_evict_live_worker(
     one: Connection, two: Connection, clock: Clock
 ) -> None:
     def answer() -> None:
@@ -227,7 +229,7 @@ def test_a_job_that_was_just_finished_is_replaced(
     assert query(two, f"{NEW} LIMIT 1 FOR UPDATE {policy}") == [(2,)]
 
 
-def test_of_two_that_saw_a_free_job_one_gets_it(one: Connection, two: Connection) -> None:
+def test_only_one_racing_worker_gets_the_job(one: Connection, two: Connection) -> None:
     before_the_take(two, lambda: query(one, NEXT))
     assert query(two, NEXT) == [(2,)]
 
@@ -247,7 +249,7 @@ def test_nowait_notices_a_new_row_at_the_commit(one: Connection, other: Connecti
         one.commit()
 
 
-def test_it_looks_past_thousands_of_held_rows(
+def test_claim_skips_thousands_of_locked_rows(
     one: Connection, two: Connection, other: Connection
 ) -> None:
     other.executemany("REPLACE INTO job VALUES (?, 'new', 7)", [(n,) for n in range(2001)])
@@ -255,7 +257,7 @@ def test_it_looks_past_thousands_of_held_rows(
     assert query(two, NEXT) == [(2000,)]
 
 
-def test_it_sees_its_own_writes(one: Connection, other: Connection) -> None:
+def test_claim_sees_own_writes(one: Connection, other: Connection) -> None:
     one.execute("INSERT INTO job (id, state) VALUES (0, 'new')")
     for key in (0, 1, 2, 1025):
         assert query(one, NEXT) == query(one, NEXT) == [(key,)]
@@ -314,7 +316,7 @@ def test_a_table_that_is_locked_in_full_is_skipped(
     assert clock.now == 0
 
 
-def test_it_does_not_wait_for_itself(one: Connection, clock: Clock) -> None:
+def test_claim_does_not_wait_for_own_locks(one: Connection, clock: Clock) -> None:
     for sql in (NEXT, f"{NEW} FOR UPDATE", f"{NEW} FOR UPDATE NOWAIT"):
         assert query(one, sql)
     assert clock.now == 0
@@ -352,7 +354,7 @@ def test_without_keys_it_waits_and_warns_once(
 
 
 @pytest.mark.parametrize("sql", ["SELECT * FROM missing", "SELECT missing FROM job"])
-def test_errors_are_those_of_the_query(sql: str, one: Connection) -> None:
+def test_query_errors_propagate(sql: str, one: Connection) -> None:
     with pytest.raises(OperationalError, match=r"no such \w+: missing"):
         query(one, f"{sql} FOR UPDATE SKIP LOCKED")
 

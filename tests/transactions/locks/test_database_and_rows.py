@@ -72,7 +72,7 @@ def test_a_second_row_waits_for_the_database_too(
 
 
 @PROCESSES
-def test_it_has_the_database_again_after_it_has_waited_for_a_row(
+def test_database_lock_is_reacquired_after_row_wait(
     process: int, one: Connection, connect: Connect, clock: Clock
 ) -> None:
     double(one, 1)
@@ -86,7 +86,7 @@ def test_it_has_the_database_again_after_it_has_waited_for_a_row(
 
 
 @PROCESSES
-def test_after_a_read_it_keeps_the_database_and_the_holder_of_the_row_loses(
+def test_database_lock_holder_that_has_read_overrides_row_lock(
     process: int, one: Connection, connect: Connect, clock: Clock
 ) -> None:
     double(one, 1)

@@ -89,9 +89,7 @@ def test_ddl_waits(sql: str, holder: Connection, other: Connection, clock: Clock
     assert query(other, f"SELECT * FROM {QUEUE}") == []
 
 
-def test_what_changes_nothing_does_not_wait(
-    holder: Connection, other: Connection, clock: Clock
-) -> None:
+def test_no_op_statements_do_not_wait(holder: Connection, other: Connection, clock: Clock) -> None:
     other.execute("CREATE TABLE IF NOT EXISTS t (a)")
     other.executescript("SELECT 1; SELECT 2")
     assert clock.now == 0
@@ -204,7 +202,7 @@ def test_a_node_that_refuses_the_commit_opens_the_lock_counter_too(
     assert query(other, f"SELECT is_leaving FROM {QUEUE}") == [(1,)]
 
 
-def test_a_refused_commit_is_first_again(holder: Connection, other: Connection) -> None:
+def test_retried_commit_keeps_queue_position(holder: Connection, other: Connection) -> None:
     other._run(send_repeatable(other._session, [lock_tickets.take(7, lock_tickets.WHOLE_DATABASE)]))
     sent = counting(holder)
 
@@ -234,17 +232,13 @@ def test_an_evicted_transaction_waits_for_the_one_that_has_the_lock_now(
     assert query(second, "SELECT a FROM t") == [(101,)]
 
 
-def test_a_commit_goes_on_if_a_restore_has_taken_the_queue(
-    holder: Connection, other: Connection
-) -> None:
+def test_commit_survives_missing_lock_table(holder: Connection, other: Connection) -> None:
     other._run(send_repeatable(other._session, [f"DROP TABLE {QUEUE}"]))
     holder.commit()
     assert (query(other, "SELECT a FROM t"), lock_counter(other)) == ([(90,)], 0)
 
 
-def test_the_queue_of_an_earlier_driver_is_not_in_the_way(
-    one: Connection, other: Connection
-) -> None:
+def test_old_lock_table_is_ignored(one: Connection, other: Connection) -> None:
     other.execute(
         "CREATE TABLE _pyrqlite_queue (ticket INTEGER PRIMARY KEY, name TEXT NOT NULL, holder TEXT NOT NULL)"
     )

@@ -80,7 +80,7 @@ def test_a_waiter_of_another_process_backs_off(
     assert len(sent.requests) <= 20
 
 
-def test_only_those_are_woken_whose_turn_it_is() -> None:
+def test_only_unblocked_waiters_are_woken() -> None:
     queue = LocalQueue()
     holder = queue.join(frozenset("ab"))
     wakeups = [queue.join(frozenset(name)).wakeup for name in "aab"]

@@ -51,7 +51,7 @@ def test_a_living_holder_keeps_its_lock(
 
 
 @pytest.mark.parametrize("level", ["IMMEDIATE", None, "AUTOCOMMIT"])
-def test_a_waiter_gives_up_only_after_a_sign_of_life(
+def test_waiter_times_out_only_after_seeing_a_heartbeat(
     level: str | None, connect: Connect, clock: Clock
 ) -> None:
     """Else writers that each wait only for a moment would never evict the dead."""
@@ -68,7 +68,7 @@ def test_a_waiter_gives_up_only_after_a_sign_of_life(
 
 
 @pytest.mark.parametrize("level", ["", "AUTOCOMMIT"])
-def test_many_dead_are_evicted_together(
+def test_dead_holders_are_evicted_together(
     level: str, one: Connection, connect: Connect, clock: Clock
 ) -> None:
     one.lock("report")
@@ -104,7 +104,7 @@ def test_a_waiter_that_was_overtaken_waits_again(
         waiter.lock("report")
 
 
-def test_a_beat_that_comes_just_before_the_eviction_counts(connect: Connect, clock: Clock) -> None:
+def test_last_moment_heartbeat_prevents_eviction(connect: Connect, clock: Clock) -> None:
     holder = connect(isolation_level="")
     waiter = connect(isolation_level="", lock_timeout=4, max_redirects=8)
     holder.execute(INSERT)
@@ -157,9 +157,7 @@ def test_a_forked_process_neither_keeps_nor_ends_the_lock_of_its_parent(one: Con
 
 
 @PROCESSES
-def test_the_lock_after_a_conflict_keeps_nobody_waiting_for_long(
-    process: int, connect: Connect, clock: Clock
-) -> None:
+def test_idle_retry_lock_expires_quickly(process: int, connect: Connect, clock: Clock) -> None:
     idle, waiter = connect(), connect(max_redirects=process)
     clock.each_round = lambda: keep(idle)
     idle._session.retry_hints.contended_names = lock_tickets.named_lock("report")
@@ -169,7 +167,7 @@ def test_the_lock_after_a_conflict_keeps_nobody_waiting_for_long(
 
 
 @PROCESSES
-def test_the_lock_after_a_conflict_is_not_worth_a_long_wait(
+def test_wait_for_retry_lock_is_short(
     process: int, connect: Connect, other: Connection, clock: Clock
 ) -> None:
     holder, reader = connect(), connect(max_redirects=process)
@@ -183,9 +181,7 @@ def test_the_lock_after_a_conflict_is_not_worth_a_long_wait(
     assert query(other, f"SELECT ticket, number FROM {QUEUE}") == before
 
 
-def test_a_write_makes_the_lock_after_a_conflict_one_to_keep(
-    connect: Connect, clock: Clock
-) -> None:
+def test_write_upgrades_retry_lock(connect: Connect, clock: Clock) -> None:
     holder = connect(isolation_level="")
     holder._session.retry_hints.has_conflicted = True
     holder.execute("BEGIN")
@@ -196,7 +192,7 @@ def test_a_write_makes_the_lock_after_a_conflict_one_to_keep(
 
 
 @PROCESSES
-def test_a_write_waits_if_the_lock_after_a_conflict_was_overtaken(
+def test_write_waits_after_retry_lock_is_evicted(
     process: int, connect: Connect, clock: Clock
 ) -> None:
     idle = connect(isolation_level="", lock_timeout=5)
@@ -210,7 +206,7 @@ def test_a_write_waits_if_the_lock_after_a_conflict_was_overtaken(
         idle.execute(INSERT)
 
 
-def test_an_old_lock_after_a_conflict_is_kept_if_nobody_has_overtaken_it(
+def test_old_retry_lock_is_kept_unless_evicted(
     connect: Connect, other: Connection, clock: Clock
 ) -> None:
     holder = connect(isolation_level="")
@@ -223,9 +219,7 @@ def test_an_old_lock_after_a_conflict_is_kept_if_nobody_has_overtaken_it(
     assert query(other, f"SELECT ticket, number FROM {QUEUE}") == before
 
 
-def test_the_lock_after_a_conflict_does_not_replace_a_named_one(
-    connect: Connect, clock: Clock
-) -> None:
+def test_retry_lock_does_not_replace_named_lock(connect: Connect, clock: Clock) -> None:
     holder, waiter = connect(), connect(lock_timeout=1)
     holder.lock("report")
     waiter._session.retry_hints.contended_names = lock_tickets.named_lock("another")
@@ -234,7 +228,7 @@ def test_the_lock_after_a_conflict_does_not_replace_a_named_one(
         waiter.lock("report")
 
 
-def test_a_beat_deletes_the_forgotten_tickets_of_its_process_only(
+def test_heartbeat_deletes_only_own_orphaned_tickets(
     one: Connection, other: Connection, clock: Clock
 ) -> None:
     one.lock("old")
@@ -253,7 +247,7 @@ def test_a_beat_deletes_the_forgotten_tickets_of_its_process_only(
     assert clock.now == 0
 
 
-def test_a_late_beat_deletes_no_later_ticket(one: Connection, other: Connection) -> None:
+def test_delayed_heartbeat_keeps_newer_tickets(one: Connection, other: Connection) -> None:
     late = one._session.database.locks.forget()
     one.lock("report")
     other._run(send_repeatable(other._session, [late]))
@@ -274,7 +268,7 @@ def keepers(monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[[], list[threa
     wait_until(lambda: not running(), what="the end of the threads")
 
 
-def test_one_thread_beats_for_all_transactions(
+def test_one_thread_renews_all_leases(
     connect: Connect, other: Connection, keepers: Callable[[], list[threading.Thread]]
 ) -> None:
     holder = connect(max_redirects=11)

@@ -100,7 +100,7 @@ def test_the_first_migration_of_a_database_has_the_lock_too(
     assert clock.now == 12
 
 
-def test_it_has_all_rows(connect: Connect) -> None:
+def test_migration_lock_covers_all_rows(connect: Connect) -> None:
     migration, writer = connect(lock_timeout=0), connect(lock_timeout=0)
     fill(migration)
     with pytest.raises(OperationalError, match="database is locked"):
@@ -134,7 +134,7 @@ def test_a_commit_that_waits_beyond_its_deadline_stays_failed(
     one.rollback()
 
 
-def test_a_waiting_write_is_not_sent_again_and_again(
+def test_blocked_write_is_resent_only_once(
     one: Connection, connect: Connect, clock: Clock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     writer = connect(autocommit=True, max_redirects=8)
@@ -152,7 +152,7 @@ def test_a_waiting_write_is_not_sent_again_and_again(
     assert sum(b"a large value" in body for body in bodies) == 2
 
 
-def test_a_commit_looks_for_writes_of_other_programs_after_its_wait(
+def test_commit_rechecks_reads_after_lock_wait(
     one: Connection, connect: Connect, clock: Clock, fake_clock: FakeClock
 ) -> None:
     fake_clock.be_slow()
@@ -210,7 +210,7 @@ def test_after_an_empty_block_a_missing_table_begins_no_transaction(connect: Con
     assert not migration.in_transaction
 
 
-def test_a_migration_does_not_take_its_own_lock_for_a_rival(one: Connection) -> None:
+def test_migration_does_not_count_own_lock_as_contention(one: Connection) -> None:
     for name in ("c", "d", "e"):
         with one.migration():
             one.execute(f"ALTER TABLE t ADD COLUMN {name}")

@@ -33,7 +33,7 @@ def test_the_wait_is_extended_by_up_to_30_seconds(
         assert seconds <= clock.now - began <= seconds + 0.5
 
 
-def test_a_holder_that_was_asked_before_it_may_answer_after_it(
+def test_holder_may_answer_heartbeat_request_after_outage(
     one: Connection, connect: Connect, clock: Clock
 ) -> None:
     def stall(_: Request) -> None:

@@ -28,7 +28,7 @@ def lock(connection: Connection, what: str) -> None:
     ("first", "second"),
     [("a", "b"), (ROW.format(1), "b"), ("BEGIN IMMEDIATE", "b"), (ROW.format(2), ROW.format(1))],
 )
-def test_it_waits_and_then_has_both(
+def test_transaction_holds_both_locks_after_waiting(
     first: str, second: str, process: int, one: Connection, connect: Connect, clock: Clock
 ) -> None:
     two = connect(max_redirects=process, lock_timeout=6)

@@ -33,7 +33,7 @@ def line_up(connection: Connection, count: int) -> None:
     send(connection, *(lock_tickets.take(each, ["lock report"]) for each in range(count)))
 
 
-def test_it_writes_nothing_while_the_holder_beats(
+def test_waiter_does_not_write_while_holder_sends_heartbeats(
     one: Connection, other: Connection, connect: Connect, clock: Clock
 ) -> None:
     one.lock("report")
@@ -52,7 +52,7 @@ def test_it_writes_nothing_while_the_holder_beats(
     assert sum(path != "/db/query" for path in sent.paths) == 1
 
 
-def test_nobody_is_asked_while_the_queue_moves(
+def test_no_heartbeat_is_requested_while_queue_moves(
     one: Connection, connect: Connect, clock: Clock
 ) -> None:
     """Each ticket has long been silent when it becomes the first."""
@@ -76,7 +76,7 @@ def test_only_the_next_in_line_asks_a_slow_holder(
     assert sum(path != "/db/query" for path in sent.paths) == 1 + questions
 
 
-def test_it_answers_a_question(
+def test_waiter_answers_heartbeat_request(
     one: Connection, other: Connection, connect: Connect, clock: Clock
 ) -> None:
     one.lock("report")
@@ -96,7 +96,7 @@ def test_it_answers_a_question(
 
 
 @pytest.mark.parametrize("stamp", [0, 2**50], ids=["a clock behind", "a clock ahead"])
-def test_only_those_who_do_not_answer_are_evicted(
+def test_only_unresponsive_tickets_are_evicted(
     stamp: int,
     one: Connection,
     other: Connection,

@@ -107,7 +107,7 @@ def test_programs_get_the_responses_of_sqlite(connection: Connection, name: str)
             assert result_of(connection, sql) == result_of(oracle, sql), sql
 
 
-def test_an_error_applies_nothing_and_leaves_them_on(connection: Connection) -> None:
+def test_failed_script_applies_nothing_and_restores_foreign_keys(connection: Connection) -> None:
     for wrong in ("INSERT INTO child VALUES (1)", "INSERT OR ROLLBACK INTO child VALUES (1)"):
         with pytest.raises(IntegrityError):
             connection.executescript(f"DELETE FROM parent; {wrong}; DELETE FROM child")
@@ -188,7 +188,7 @@ def test_a_script_that_may_cascade_is_no_dump(rest: str) -> None:
         assert result_of(connection, "SELECT * FROM b WHERE a = 1") == []
 
 
-def test_a_server_without_fk_keeps_them_off() -> None:
+def test_server_without_fk_keeps_foreign_keys_off() -> None:
     """A node replays its log with the flags that it has now."""
     with closing(sqlite3.connect(":memory:", isolation_level=None)) as node:
         for wire_statement in KEYS_OFF.wire_statements([["CREATE TABLE t (a)"]]):
@@ -200,7 +200,7 @@ def test_a_server_without_fk_keeps_them_off() -> None:
         ) == [("t", 0)]
 
 
-def test_the_embedded_server_turns_them_on_after_a_timeout() -> None:
+def test_embedded_server_restores_foreign_keys_after_timeout() -> None:
     endless = "WITH n(i) AS (SELECT 1 UNION ALL SELECT i FROM n) SELECT count(*) FROM n"
     with (
         EmbeddedServer(None, options=Options(fk=True)) as server,
@@ -216,7 +216,7 @@ def test_the_embedded_server_turns_them_on_after_a_timeout() -> None:
             connection.execute("INSERT INTO child VALUES (99)")
 
 
-def test_they_are_off_by_default_in_sqlite3() -> None:
+def test_foreign_keys_default_to_off_in_sqlite3_mode() -> None:
     with closing(
         pyrqlite.connect(":memory:", embedded={"fk": True}, isolation_level=None)
     ) as connection:
@@ -228,7 +228,7 @@ def test_they_are_off_by_default_in_sqlite3() -> None:
 
 
 @pytest.mark.parametrize("before", ["PRAGMA foreign_keys = OFF", "SELECT 1"])
-def test_they_are_not_turned_on_inside_of_a_transaction(url: str, before: str) -> None:
+def test_enabling_foreign_keys_in_transaction_has_no_effect(url: str, before: str) -> None:
     """Airflow's migrations try that. In SQLite it has no effect, so the next rebuild deletes no child."""
     steps = [FAMILY, before, "BEGIN", "PRAGMA foreign_keys = ON", "COMMIT", *STEPS]
     with (

@@ -127,7 +127,9 @@ def test_a_write_that_fails_leaves_it_off(connection: sqlite3.Connection, fk_ser
     assert not is_on_at_server(fk_server)
 
 
-def test_a_script_meets_its_own_triggers(connection: sqlite3.Connection, oracle: Any) -> None:
+def test_setting_applies_to_triggers_created_in_script(
+    connection: sqlite3.Connection, oracle: Any
+) -> None:
     script = f"""
         CREATE TRIGGER late AFTER DELETE ON plain BEGIN DELETE FROM folder WHERE id = old.a; END;
         REPLACE INTO plain VALUES ('x'), ('x'); {REPLACE}; PRAGMA recursive_triggers = OFF
@@ -159,7 +161,9 @@ def test_a_transaction_has_one_setting(
     assert connection.execute("SELECT count(*) FROM bin").fetchall() == [(first == "ON",)]
 
 
-def test_such_a_write_cannot_be_queued(connection: sqlite3.Connection, fk_server: str) -> None:
+def test_write_with_recursive_triggers_cannot_be_queued(
+    connection: sqlite3.Connection, fk_server: str
+) -> None:
     with closing(pyrqlite.connect(fk_server, autocommit=True)) as other:
         other.execute("PRAGMA recursive_triggers = ON")
         with pytest.raises(pyrqlite.NotSupportedError, match="recursive_triggers = OFF"):

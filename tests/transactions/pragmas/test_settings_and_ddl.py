@@ -35,7 +35,7 @@ def connection(other: Connection) -> Connection:
         "CREATE VIEW v AS SELECT * FROM t WHERE b LIKE 'a%'; CREATE TABLE c AS SELECT * FROM v",
     ],
 )
-def test_a_script_meets_its_own_definitions(connection: Connection, script: str) -> None:
+def test_script_is_checked_against_its_own_ddl(connection: Connection, script: str) -> None:
     with pytest.raises(NotSupportedError, match="= OFF"):
         connection.executescript(script)
     assert query(connection, "SELECT b FROM t ORDER BY id") == [("Ann",), ("ann",)]
@@ -92,7 +92,7 @@ def test_a_like_that_the_statement_does_not_reach(connection: Connection, one: C
             connection.execute(sql)
 
 
-def test_only_a_view_costs_a_look_at_the_schema(connection: Connection) -> None:
+def test_only_views_need_a_schema_check(connection: Connection) -> None:
     connection.execute("SELECT b FROM t")
     sent = counting(connection)
     connection.execute(
@@ -101,7 +101,7 @@ def test_only_a_view_costs_a_look_at_the_schema(connection: Connection) -> None:
     assert len(sent.requests) == 1
 
 
-def test_at_none_that_look_is_one_query_of_the_same_level(connection: Connection) -> None:
+def test_schema_check_at_level_none_is_one_local_query(connection: Connection) -> None:
     connection.execute("CREATE VIEW v AS SELECT b FROM t")
     connection.execute("SELECT b FROM v")
     sent = counting(connection)
@@ -123,7 +123,7 @@ def test_the_schema_of_that_node_is_kept(connection: Connection) -> None:
 
 
 @pytest.mark.parametrize("options", [{"level": "none", "at_least": 1}, {"level": "auto"}])
-def test_a_read_that_may_go_on_to_the_leader_needs_its_schema(
+def test_read_that_may_reach_leader_checks_leader_schema(
     connection: Connection, options: Any
 ) -> None:
     connection.execute("SELECT b FROM t")
@@ -140,7 +140,7 @@ def test_a_column_may_have_the_name_of_a_view(connection: Connection) -> None:
 
 
 @pytest.mark.parametrize("level", ["weak", "none"])
-def test_another_program_has_just_defined_it(
+def test_view_just_created_by_another_client_is_detected(
     connection: Connection, server: RunningServer, level: Any
 ) -> None:
     connection.execute("UPDATE t SET a = 1")  # the schema is cached now

@@ -32,7 +32,7 @@ def result(connection: Connection, sql: str) -> int | str:
         "UPDATE OR REPLACE team SET id = 'a' WHERE id = 'b'",
     ],
 )
-def test_the_same_in_a_transaction_as_outside(fk_server: str, sql: str) -> None:
+def test_transaction_matches_autocommit(fk_server: str, sql: str) -> None:
     with closing(pyrqlite.connect(fk_server, autocommit=True)) as connection:
         connection.executescript(SCHEMA)
         connection.execute("BEGIN")

@@ -90,7 +90,7 @@ def outcome(connection: Connection | sqlite3.Connection, sql: str) -> Any:
 
 
 @pytest.mark.parametrize("program", PROGRAMS.values(), ids=PROGRAMS)
-def test_answers_are_those_of_sqlite(connection: Connection, program: str) -> None:
+def test_results_match_sqlite(connection: Connection, program: str) -> None:
     accepts = SchemaCopy.accepts
     with (
         closing(sqlite3.connect(":memory:", isolation_level=None)) as oracle,

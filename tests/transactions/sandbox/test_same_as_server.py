@@ -69,7 +69,7 @@ def part(other: Connection) -> None:
     other.executescript(RESET)
 
 
-def test_what_differs_comes_from_the_server(one: Connection, other: Connection) -> None:
+def test_transaction_results_match_server(one: Connection, other: Connection) -> None:
     wrong = []
     for sql in DIFFERENT + ALWAYS_ON_SERVER + ORDINARY:
         told = result(one, sql)

@@ -25,7 +25,7 @@ INCOMPLETE = [
 
 
 @pytest.mark.parametrize("autocommit", [False, True])
-def test_the_error_is_that_of_sqlite(autocommit: bool, one: Connection) -> None:
+def test_incomplete_statement_raises_sqlite_error(autocommit: bool, one: Connection) -> None:
     one.executescript(
         "CREATE TABLE dated (id INTEGER PRIMARY KEY, at NOT NULL DEFAULT CURRENT_TIME)"
     )

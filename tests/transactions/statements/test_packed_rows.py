@@ -51,7 +51,7 @@ def test_same_as_row_by_row(server: RunningServer, case: str) -> None:
         assert connection.execute(query).fetchall() == model.execute(query).fetchall()
 
 
-def test_the_same_for_a_user_who_may_not_read_the_schema(tmp_path: Path) -> None:
+def test_matches_row_by_row_without_schema_permission(tmp_path: Path) -> None:
     users = [
         {"username": "owner", "password": "o", "perms": ["all"]},
         {"username": "writer", "password": "w", "perms": ["execute"]},

@@ -75,7 +75,7 @@ def test_functions_of_spatialite(autocommit: bool) -> None:
         assert connection.execute(table).fetchall() == [(1,)]
 
 
-def test_a_function_of_the_program_may_have_such_a_name() -> None:
+def test_user_function_may_share_name_with_writing_function() -> None:
     with closing(pyrqlite.sqlite3.connect(":memory:")) as connection:
         connection.create_function("RenameColumn", 1, str.upper)
         assert connection.execute("SELECT RenameColumn('a')").fetchall() == [("A",)]

@@ -186,7 +186,7 @@ def test_a_temporary_view_may_show_the_changes_too(connect: Connect) -> None:
     assert contents(connection) == before
 
 
-def test_each_run_sees_the_earlier_ones_and_all_fail_together(connect: Connect) -> None:
+def test_executemany_is_sequential_and_atomic(connect: Connect) -> None:
     connection = connect()
     sql = "UPDATE t SET u = u + ? WHERE id = 1"
     assert split(connection, sql, (1,), (2,)).rowcount == 2
@@ -205,7 +205,7 @@ def test_the_commit_validates_the_query(connect: Connect, level: str) -> None:
         connection.commit()
 
 
-def test_outside_of_a_transaction_it_runs_again_and_then_takes_the_lock(connect: Connect) -> None:
+def test_autocommit_split_write_retries_then_locks(connect: Connect) -> None:
     connection, other = connect(autocommit=True), connect(autocommit=True, lock_timeout=0.01)
     added = []
 
@@ -230,6 +230,6 @@ def test_a_level_of_sqlite3_takes_the_lock_before_the_query(connect: Connect) ->
     assert connection.in_transaction
 
 
-def test_it_cannot_be_queued(connect: Connect) -> None:
+def test_split_write_cannot_be_queued(connect: Connect) -> None:
     with pytest.raises(pyrqlite.NotSupportedError, match="queue"):
         split(connect(autocommit=True), "DELETE FROM t", options=CallOptions(queue=True))

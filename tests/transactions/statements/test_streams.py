@@ -100,7 +100,7 @@ def stream(connection: Connection, query: str, parameters: Any = ()) -> pyrqlite
 
 
 @pytest.mark.slow
-def test_rows_and_columns_are_those_of_a_plain_read(one: Connection, other: Connection) -> None:
+def test_rows_and_columns_match_ordinary_query(one: Connection, other: Connection) -> None:
     def is_paged(connection: Connection, query: str, parameters: Any = ()) -> bool:
         plain, cursor = connection.execute(query, parameters), connection.cursor()
         rows = cursor.stream(query, parameters, size=5)
@@ -124,7 +124,7 @@ def test_values_are_exact(other: Connection, last: str) -> None:
     assert repr(rows) == repr([*zip(values, values[::-1], strict=True)])
 
 
-def test_errors_are_those_of_a_plain_read(one: Connection) -> None:
+def test_errors_match_ordinary_query(one: Connection) -> None:
     for query in (
         "SELECT a_column_that_the_table_does_not_have FROM t",
         "SELECT a FROM t ORDER BY id, missing",
@@ -149,7 +149,7 @@ def test_converters_and_row_factories(connect: Connect, monkeypatch: pytest.Monk
 
 @both_ways
 @pytest.mark.usefixtures("without_sandbox")
-def test_it_sees_earlier_writes_of_its_transaction(one: Connection, query: str) -> None:
+def test_stream_sees_own_earlier_writes(one: Connection, query: str) -> None:
     one.execute("UPDATE t SET a = 9 WHERE id = 40")
     rows: list[Any] = []
     assert measure(lambda: rows.extend(stream(one, query))).entries == 1
@@ -158,7 +158,7 @@ def test_it_sees_earlier_writes_of_its_transaction(one: Connection, query: str) 
 
 
 @pytest.mark.parametrize("autocommit", [False, True])
-def test_it_does_not_see_later_writes_of_its_connection(one: Connection, autocommit: bool) -> None:
+def test_stream_does_not_see_own_later_writes(one: Connection, autocommit: bool) -> None:
     one.autocommit = autocommit
     rows = []
     for row in stream(one, PAGED):
@@ -173,7 +173,9 @@ def test_it_does_not_see_later_writes_of_its_connection(one: Connection, autocom
 @pytest.mark.parametrize(
     "change", ["UPDATE t SET a = 7 WHERE id = 22", "INSERT INTO t (a) VALUES (7)"]
 )
-def test_a_commit_validates_it(one: Connection, other: Connection, query: str, change: str) -> None:
+def test_commit_validates_stream(
+    one: Connection, other: Connection, query: str, change: str
+) -> None:
     def commit_beside(write: str) -> None:
         one.execute("INSERT INTO plain VALUES (?, 0)", (sum(a for _, a in stream(one, query)),))
         other.execute(write)
@@ -208,7 +210,7 @@ def test_pages_of_a_busy_table_are_not_validated_each_time(
     assert sum(asked) == 3
 
 
-def test_it_ends_although_others_insert(one: Connection, other: Connection) -> None:
+def test_stream_ends_despite_concurrent_inserts(one: Connection, other: Connection) -> None:
     for count, _ in enumerate(stream(one, PAGED)):
         if count % 5 == 0:
             other.execute("INSERT INTO t (a) SELECT a FROM t ORDER BY id LIMIT 5")
@@ -250,7 +252,7 @@ def test_early_close_and_reuse_of_the_cursor(one: Connection) -> None:
         list(rows)
 
 
-def test_no_room_for_the_file(
+def test_unusable_temporary_directory(
     one: Connection, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     monkeypatch.setattr("tempfile.tempdir", str(tmp_path / "missing"))
@@ -283,7 +285,7 @@ def test_answers_that_break_off_are_read_again(one: Connection, query: str) -> N
 
 @pytest.mark.cluster
 @pytest.mark.slow
-def test_streams_go_on_after_the_leader_has_died(cluster_factory: ClusterFactory) -> None:
+def test_streams_survive_failover(cluster_factory: ClusterFactory) -> None:
     cluster = cluster_factory()
     url = "http://" + ",".join(node.url.removeprefix("http://") for node in cluster.nodes)
     with ExitStack() as stack:

@@ -48,7 +48,9 @@ def posts(other: Connection) -> None:
         ("INSERT INTO t (a) VALUES (1)", "SELECT y FROM plain"),
     ],
 )
-def test_to_show_one_warns(one: Connection, other: Connection, then: str, read: str) -> None:
+def test_reading_provisional_value_warns(
+    one: Connection, other: Connection, then: str, read: str
+) -> None:
     other.execute("""
         CREATE TRIGGER copy AFTER INSERT ON t BEGIN
             INSERT INTO plain SELECT 1, z FROM (SELECT updated_at AS z FROM post);

@@ -46,7 +46,9 @@ def test_each_row_has_its_own_value(
     assert not any(b"random()" in body or b"randomblob(16" in body for body in logged)
 
 
-def test_each_run_of_executemany_draws_anew(one: Connection, other: Connection) -> None:
+def test_executemany_generates_new_values_per_parameter_set(
+    one: Connection, other: Connection
+) -> None:
     other.execute(FILL)
     for connection in (one, other):
         sql = "UPDATE t SET b = hex(randomblob(?)) WHERE a = ?"

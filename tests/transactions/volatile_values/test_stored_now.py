@@ -45,7 +45,7 @@ def filled(connect: Connect, request: pytest.FixtureRequest) -> Connection:
         ("REPLACE INTO event SELECT id, at, date(max(at)) FROM event GROUP BY id ORDER BY id", ()),
     ],
 )
-def test_it_is_the_time_of_the_client(
+def test_stored_now_uses_client_clock(
     filled: Connection, sql: str, parameters: Any, is_many: bool
 ) -> None:
     if is_many:
@@ -65,7 +65,7 @@ def test_expressions_of_indexes_and_names_of_columns_stay(filled: Connection) ->
     filled.commit()
 
 
-def test_named_values_of_many_rows_beside_a_clock(filled: Connection) -> None:
+def test_executemany_with_named_parameters_and_clock(filled: Connection) -> None:
     filled.executemany("UPDATE event SET day = date('now') WHERE id = :id", [{"id": 1}])
     filled.executemany("INSERT INTO event VALUES (:id, :at, date())", [{"id": 20, "at": 1}])
     filled.executemany("UPDATE event SET at = :2, day = date() WHERE id = :1", [(2, 3)])
