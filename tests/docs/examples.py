@@ -1,6 +1,6 @@
-"""Run the examples of a page: python tests/docs/examples.py README.md
+"""Run a page's Python examples: python tests/docs/examples.py README.md
 
-Needs nothing but the driver, so that an installed wheel can be tried with it.
+This script needs only the driver, so it can also test an installed wheel.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ def blocks(page: Path) -> list[str]:
 
 
 def run(page: Path) -> None:
-    """Run the examples of a page in their order, as one program."""
+    """Run a page's examples in order, in a shared namespace."""
     namespace: dict[str, object] = {"__name__": "__example__"}
     for number, block in enumerate(blocks(page), 1):
         code = compile(block, f"{page.name}, example {number}", "exec", dont_inherit=True)

@@ -1,17 +1,17 @@
-"""Follow a page as its reader does: write its files, run its commands, compare what they print.
+"""Follow a documentation page: write its files, run its commands and check their output.
 
-What a block is for can be read from the page itself:
+A code block's language and the preceding paragraph determine how it is handled:
 
-- The paragraph before a block names its file: "Save this as `app.py`:" writes it, "Add this to the end of ..."
-  appends to it, and "In `app.py`, change the line ..." replaces the last line that begins with the same name.
-- `sh` is run. A server runs until the end of the page, or until another one takes its port.
-- `text` directly after that is what was printed.
-- `python` without a file is run; all of these blocks are one program.
-- `bash` is left to test_commands.py, which runs it or says why not; but `pyrqlite cluster` in it
+- "Save this as `app.py`:" writes a file, and "Add this to the end of ..." appends to it. "In
+  `app.py`, change the line ..." replaces the last assignment to the same name.
+- An `sh` block is run. A server keeps running until the page ends or another server needs its port.
+- A `text` block directly after an `sh` block is the expected output.
+- `python` blocks without a file name are run in a shared namespace.
+- `bash` blocks are covered by test_commands.py. Here, only `pyrqlite cluster` has an effect: it
   starts three nodes.
-- If the paragraph before a block says "kill the leader", the leader is killed.
+- The phrase "kill the leader" kills the leader before the block is handled.
 
-The ports of a page are replaced by free ones.
+Port numbers in the page are replaced with free ports.
 """
 
 from __future__ import annotations
@@ -74,7 +74,7 @@ def steps(page: Path) -> list[Step]:
 
 @dataclass
 class Reader:
-    """Follows pages in one folder."""
+    """A simulated user who follows documentation pages in a working directory."""
 
     folder: Path
     stack: contextlib.ExitStack
@@ -86,7 +86,7 @@ class Reader:
     stdin: int | None = None
 
     def follow(self, step: Step) -> None:
-        """Do what one block asks for."""
+        """Run, save or check one code block."""
         text = _PORT.sub(lambda found: self._port(found[0]), step.text)
         if "kill the leader" in step.before.lower():
             assert self.cluster is not None
@@ -106,7 +106,7 @@ class Reader:
             exec(compile(text, step.before, "exec", dont_inherit=True), self.namespace)
 
     def start_cluster(self, size: int, *flags: str) -> None:
-        """Start nodes in place of those at the ports 4001, 4003 and 4005."""
+        """Start a cluster, and map the documented ports 4001, 4003 and 4005 to its nodes."""
         self.cluster = self.stack.enter_context(LocalCluster(size, flags=flags))
         for written, node in zip(("4001", "4003", "4005"), self.cluster.nodes, strict=False):
             self.ports[written] = node.url.rpartition(":")[2]
@@ -122,7 +122,7 @@ class Reader:
         elif re.search("change the (first )?line", before):
             start = text.partition("=")[0] + "="
             lines = file.read_text().splitlines(keepends=True)
-            # A first line that is an import has no name: it takes the place of the first line.
+            # If no assignment matches, as with an import, replace the first line.
             places = [n for n, line in enumerate(lines) if line.startswith(start)] or [0]
             lines[places[-1]] = text
             text = "".join(lines)
@@ -166,7 +166,7 @@ class Reader:
 
 @contextlib.contextmanager
 def reader(folder: Path) -> Iterator[Reader]:
-    """Give a reader whose servers stop at the end."""
+    """Yield a `Reader`, and stop its servers on exit."""
     with contextlib.ExitStack() as stack:
         yield Reader(folder, stack)
 
@@ -184,7 +184,7 @@ def _listens(port: int) -> bool:
 
 
 def _stop(server: subprocess.Popen[bytes]) -> None:
-    """Do what Ctrl-C does: it reaches the server's own processes, too."""
+    """Send SIGINT to the server's process group, as Ctrl-C does."""
     with contextlib.suppress(ProcessLookupError):
         os.killpg(server.pid, signal.SIGINT)
     server.wait(30)

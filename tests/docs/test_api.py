@@ -1,4 +1,4 @@
-"""The API page has every public name, and no other."""
+"""The API reference lists exactly the public names."""
 
 from __future__ import annotations
 

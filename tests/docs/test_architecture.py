@@ -1,4 +1,4 @@
-"""The page about the architecture is true: its picture, and the files that it names."""
+"""The architecture page's diagram and file names match the code."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The configuration files in the guides: they parse, rqlited knows their flags, and their nodes find each other."""
+"""The guides' configuration files parse, use valid rqlited flags, and form a cluster."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The shell commands that test_examples.py does not follow, and the proof that no block is left out."""
+"""Run the shell commands that test_examples.py skips, and check that every block is covered."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The table of test folders is complete, and pytest looks into each of them."""
+"""The contributor documentation lists every test folder and framework patch."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The page about errors has each class, with its bases."""
+"""The error reference lists every exception class with its base classes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The programs in examples/ do what they say."""
+"""Run the programs in examples/ and check their results."""
 
 from __future__ import annotations
 

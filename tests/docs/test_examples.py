@@ -1,4 +1,4 @@
-"""The examples of the documentation run, and its table of options is the driver's."""
+"""Run the documentation's examples, and check its options table against the driver."""
 
 from __future__ import annotations
 

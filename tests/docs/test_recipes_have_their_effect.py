@@ -1,4 +1,4 @@
-"""Examples that have to do more than run without an error."""
+"""Check that selected documentation examples have the effect they describe."""
 
 from __future__ import annotations
 

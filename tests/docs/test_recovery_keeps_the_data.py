@@ -1,4 +1,4 @@
-"""The guide for the loss of two nodes, on nodes with the options of the systemd unit."""
+"""Follow the recovery guide after losing two nodes, using the systemd unit's rqlited flags."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The section "What the driver stores" of administration.md."""
+"""Check the "What the driver stores" section of administration.md."""
 
 from __future__ import annotations
 

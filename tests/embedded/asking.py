@@ -1,4 +1,4 @@
-"""Asking a server in the two ways there are: in the process, and over HTTP."""
+"""Send test requests to the embedded server, in-process or over HTTP."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tests.support.plain_http import PlainClient
 
 @dataclass(frozen=True)
 class Reply:
-    """Status, headers by their names in lower case, body."""
+    """An HTTP response with lowercase header names."""
 
     status: int
     headers: Mapping[str, str]
@@ -43,7 +43,7 @@ Send = Callable[[str, str, bytes, Mapping[str, str]], Reply]
 
 
 class Ask:
-    """Short forms of the requests that tests send most."""
+    """A test client with shortcuts for common requests."""
 
     def __init__(self, send: Send) -> None:
         self._send = send
@@ -68,14 +68,14 @@ class Ask:
         return self("POST", f"/db/request?{q}", list(statements))
 
     def column(self, sql: str) -> list[Any]:
-        """The first column of a query."""
+        """Run a query and return the values in its first column."""
         (result,) = self.query(sql).results
         assert "error" not in result, result
         return [row[0] for row in result.get("values", [])]
 
 
 def in_process(handler: Handler) -> Ask:
-    """Ask a handler."""
+    """Return a test client that calls `handler` directly."""
 
     def send(method: str, target: str, body: bytes, headers: Mapping[str, str]) -> Reply:
         status, received, content = handler.handle(method, target, headers, body)
@@ -85,7 +85,7 @@ def in_process(handler: Handler) -> Ask:
 
 
 def over_http(client: PlainClient) -> Ask:
-    """Ask a server."""
+    """Return a test client that sends requests over HTTP."""
 
     def send(method: str, target: str, body: bytes, headers: Mapping[str, str]) -> Reply:
         response = client.send(method, target, body or None, headers)

@@ -1,4 +1,4 @@
-"""A database behind each of the two ways in."""
+"""Fixtures for in-process and HTTP access to the embedded server."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tests.support.plain_http import PlainClient
 
 @pytest.fixture
 def local() -> Iterator[Ask]:
-    """An empty database in this process."""
+    """An in-process client for an empty database."""
     with open_database() as handler:
         yield in_process(handler)
 
@@ -27,13 +27,13 @@ def served() -> Iterator[EmbeddedServer]:
 
 @pytest.fixture
 def remote(served: EmbeddedServer) -> Iterator[Ask]:
-    """An empty database over HTTP."""
+    """An HTTP client for an empty database."""
     with PlainClient(served.url) as client:
         yield over_http(client)
 
 
 @pytest.fixture(params=["local", "remote"])
 def ask(request: pytest.FixtureRequest) -> Ask:
-    """An empty database, each way in in turn."""
+    """A client for an empty database, parametrized over in-process and HTTP access."""
     fixture: Ask = request.getfixturevalue(request.param)
     return fixture

@@ -1,7 +1,7 @@
-"""`python -m tests.embedded.fuzzer`: hostile clients against the embedded server.
+"""Fuzz the embedded server: `python -m tests.embedded.fuzzer`.
 
-Clients send broken HTTP, odd JSON and random SQL. Meanwhile a normal client reads, in turn, from this server and
-from another one that has no other clients. The difference is what the hostile clients cause.
+Hostile clients send malformed HTTP, unusual JSON and random SQL. To measure their effect on
+latency, a normal client alternates reads between the fuzzed server and an idle server.
 """
 
 from __future__ import annotations
@@ -128,7 +128,7 @@ class Attacker:
         self._random = random.Random(seed)
 
     def run(self, end: float) -> None:
-        """Send requests until the time is over."""
+        """Send requests until the monotonic clock reaches `end`."""
         while time.monotonic() < end:
             with (
                 suppress(OSError),
@@ -170,7 +170,7 @@ class Attacker:
         return self._damaged(data) if kind < 0.1 else data
 
     def statement(self) -> object:
-        """Return an SQL text, sometimes with arguments."""
+        """Return a random SQL statement, sometimes with parameters."""
         choose = self._random
         text = choose.choice(_STATEMENTS)
         while "{}" in text:
@@ -200,7 +200,7 @@ class Attacker:
 
 @dataclass
 class Report:
-    """Longest and typical waits in seconds, and the most memory in bytes."""
+    """Read latencies in seconds, peak server memory in bytes, and the hostile request count."""
 
     attacked: list[float] = field(default_factory=list)
     idle: list[float] = field(default_factory=list)
@@ -220,12 +220,12 @@ class Report:
 
 
 def fuzz(seconds: float, seed: int, connections: int = 16) -> Report:
-    """Attack a server for some time, and report how a normal client fares. Raises if it is not answered."""
+    """Fuzz a server and measure a normal client's latency. Raise if any of its reads fails."""
     report = Report()
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
         server, url = stack.enter_context(process(folder / "attacked", "-extensions"))
-        # Show what the server logs. If nobody read it, the server would wait for the pipe.
+        # Drain the server's log, so that the server does not block on a full pipe.
         threading.Thread(target=sys.stderr.writelines, args=(server.stderr,), daemon=True).start()
         _, idle_url = stack.enter_context(process(folder / "idle"))
         clients = [stack.enter_context(PlainClient(each)) for each in (url, idle_url)]

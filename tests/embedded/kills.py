@@ -1,4 +1,4 @@
-"""`python -m tests.embedded.kills`: kill the server again and again under load, and look for lost writes."""
+"""`python -m tests.embedded.kills`: repeatedly kill a busy server and count lost writes."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ from tests.support.plain_http import PlainClient, send_once
 
 WRITERS = 4
 _TABLE = b'["CREATE TABLE IF NOT EXISTS t (id INTEGER PRIMARY KEY)"]'
-# With keys that count up, the next run would write a lost key again and hide the loss.
+# With sequential keys, the next run would reuse a lost key and hide the loss.
 _INSERT = b'["INSERT INTO t VALUES (random())"]'
 
 
 class Writer(threading.Thread):
-    """Writes until the server ends."""
+    """A thread that inserts rows until the server stops."""
 
     def __init__(self, url: str, wanted: int) -> None:
         super().__init__()
@@ -29,12 +29,12 @@ class Writer(threading.Thread):
         self._wanted = wanted
 
     def run(self) -> None:
-        """Note the key of each row that was acknowledged."""
+        """Insert rows and record the acknowledged keys."""
         with PlainClient(self._url) as client:
             try:
                 while True:
                     reply = client.send("POST", "/db/execute", _INSERT)
-                    if reply.status == 503:  # it is stopping, and has not written the row
+                    if reply.status == 503:  # the server is stopping and rejected the write
                         break
                     self.acknowledged.append(reply.json["results"][0]["last_insert_id"])
                     if len(self.acknowledged) == self._wanted:
@@ -45,7 +45,7 @@ class Writer(threading.Thread):
 
 
 def end_under_load(folder: Path, number: signal.Signals, wanted: int = 50) -> set[int]:
-    """Start a server, send it a signal while clients write, and return what was acknowledged."""
+    """Start a server, signal it while clients write, and return the acknowledged keys."""
     with process(folder) as (server, url):
         send_once(url, "POST", "/db/execute", _TABLE)
         writers = [Writer(url, wanted) for _ in range(WRITERS)]
@@ -62,7 +62,7 @@ def end_under_load(folder: Path, number: signal.Signals, wanted: int = 50) -> se
 
 
 def stored(folder: Path) -> set[int]:
-    """Return what is in the database."""
+    """Restart the server and return the stored keys."""
     with process(folder) as (_, url):
         reply = send_once(url, "POST", "/db/query", b'["SELECT id FROM t"]')
         return {row[0] for row in reply.json["results"][0]["values"]}

@@ -1,4 +1,4 @@
-"""Servers as processes of their own."""
+"""Run the embedded server in a subprocess."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ DEADLINE = 20.0
 def process(
     directory: Path, *flags: str, program: tuple[str, ...] = ("-m", "rqlite_embedded")
 ) -> Iterator[tuple[subprocess.Popen[str], str]]:
-    """A server on ``directory`` that answers, and its URL; killed at the end."""
+    """Start a server, yield its process and URL when it is ready, and kill it on exit."""
     url = f"127.0.0.1:{free_port()}"
     server = subprocess.Popen(
         [sys.executable, *program, "-http-addr", url, *flags, str(directory)],
@@ -50,7 +50,7 @@ def free_port() -> int:
 
 
 def wait_until(condition: Callable[[], bool]) -> None:
-    """Poll until the condition holds; fails after a deadline."""
+    """Poll until `condition` is true, or fail after `DEADLINE` seconds."""
     end = time.monotonic() + DEADLINE
     while not condition():
         assert time.monotonic() < end, "the deadline has passed"

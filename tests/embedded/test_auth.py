@@ -1,4 +1,4 @@
-"""Who may do what."""
+"""Authentication and permissions in the embedded server."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The flags."""
+"""The embedded server's command-line flags."""
 
 from __future__ import annotations
 

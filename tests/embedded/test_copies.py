@@ -1,4 +1,4 @@
-"""Backups, loads and boots."""
+"""The embedded server's backup, load and boot endpoints."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The flag -extensions-path."""
+"""Loading SQLite extensions with -extensions-path."""
 
 from __future__ import annotations
 

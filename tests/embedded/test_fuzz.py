@@ -1,4 +1,4 @@
-"""A few seconds of the fuzzer."""
+"""Run the fuzzer against the embedded server for a few seconds."""
 
 from __future__ import annotations
 

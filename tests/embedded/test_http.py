@@ -1,4 +1,4 @@
-"""Bytes on the wire: good ones, bad ones, slow ones."""
+"""The embedded server's handling of valid, malformed and slow HTTP requests."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Time limits, and clients that must not get into each other's way."""
+"""Time and size limits that keep one client from blocking or exhausting the server."""
 
 from __future__ import annotations
 

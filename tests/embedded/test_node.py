@@ -1,4 +1,4 @@
-"""What the node tells of itself."""
+"""The embedded server's status, readiness and cluster membership endpoints."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The package as a whole."""
+"""The embedded server package's imports and pytest fixtures."""
 
 from __future__ import annotations
 

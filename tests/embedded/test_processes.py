@@ -1,4 +1,4 @@
-"""The server as a process: what survives, who else may come in, how it stops."""
+"""The embedded server as a process: durability, exclusive file access and shutdown."""
 
 from __future__ import annotations
 

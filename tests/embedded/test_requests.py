@@ -1,4 +1,4 @@
-"""Query strings, bodies and arguments: what is accepted, what is said of the rest."""
+"""Validation of query strings, request bodies and statement parameters."""
 
 from __future__ import annotations
 

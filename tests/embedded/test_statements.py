@@ -1,4 +1,4 @@
-"""What stops a list of statements, what undoes it, and what each statement reports."""
+"""Statement batches: results, error handling and rollback."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""TLS, with and without certificates of clients."""
+"""TLS in the embedded server, with and without client certificates."""
 
 from __future__ import annotations
 

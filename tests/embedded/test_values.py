@@ -1,4 +1,4 @@
-"""How values go in and come out."""
+"""Parameter binding and result encoding in the embedded server."""
 
 from __future__ import annotations
 

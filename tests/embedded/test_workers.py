@@ -1,4 +1,4 @@
-"""The pool of threads that runs the connections."""
+"""The thread pool that serves client connections."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Writes that wait at the same time share a commit, and nobody can tell."""
+"""Group commit: concurrent writes share a commit without affecting each other's results."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""For tests whose canned answers are those to a write and its note."""
+"""A fixture for tests whose canned responses cover only a write and its version bump."""
 
 from __future__ import annotations
 
@@ -10,6 +10,9 @@ from pyrqlite._database.delivery import write_request
 
 @pytest.fixture(autouse=True)
 def without_outside_changes(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Leave out the watermark and the fingerprint. They need a database: see `test_outside_changes.py`."""
+    """Disable the watermark and schema fingerprint, which need a real database.
+
+    Both are tested in `test_outside_changes.py`.
+    """
     monkeypatch.setattr(write_request, "_head_of", lambda *_: [])
     monkeypatch.setattr(schema_loader, "fingerprint", lambda *_: None)

@@ -1,4 +1,7 @@
-"""A node that answers queries by a local SQLite, in rqlite's lossy form, so that only exact ways get through."""
+"""A fake node backed by a local SQLite database.
+
+It reproduces rqlite's lossy JSON encoding, so tests fail unless the driver preserves values itself.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +24,7 @@ Tamper = Callable[[str, dict[str, Any]], dict[str, Any]]
 
 
 class LocalNode:
-    """Answers `/db/query`, each statement for itself, and keeps the texts that it was asked."""
+    """Serves `/db/query`, running each statement independently, and records the SQL."""
 
     def __init__(self, *statements: str, tamper: Tamper | None = None) -> None:
         self.database = apsw.Connection(":memory:")
@@ -75,7 +78,7 @@ class LocalNode:
         try:
             rows = cursor.execute(sql, values).fetchall()
         except UnicodeDecodeError:
-            # apsw cannot show such a text, and the server replaces what is not UTF-8.
+            # apsw cannot decode invalid UTF-8, so replace the bad bytes as the server does.
             cells = ",".join(f"CAST(c{n} AS BLOB)" for n in range(len(cursor.get_description())))
             names = ",".join(f"c{n}" for n in range(len(cursor.get_description())))
             found = self.database.execute(
@@ -94,7 +97,7 @@ def _value(sent: Any) -> Any:
 
 
 def _guessed(types: list[str], rows: Sequence[Sequence[Any]]) -> list[str]:
-    """Where nothing is declared the server guesses by the first row."""
+    """Infer undeclared column types from the first row, as the server does."""
     guesses = {int: "integer", float: "real", str: "text", bytes: "text"}
     first: Sequence[Any] = rows[0] if rows else [None] * len(types)
     return [kind or guesses.get(type(value), "") for kind, value in zip(types, first, strict=True)]

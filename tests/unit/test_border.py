@@ -1,4 +1,4 @@
-"""The core has a border: imports go down, leaves are loaded only when they are used, and nothing is a circle."""
+"""Layering rules: no upward imports, no import cycles, and optional features load lazily."""
 
 from __future__ import annotations
 

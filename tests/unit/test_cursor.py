@@ -1,4 +1,4 @@
-"""Cursors and connections: state, fetching, closing. No node answers here but a local one."""
+"""Cursor and connection state, fetching and closing, tested with a fake node."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Errors say what to write instead, and warnings point at the line to change."""
+"""Errors suggest the correct usage, and warnings point to the caller's line."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A thread that plans a statement holds no lock that a forked process would wait for."""
+"""Planning a statement holds no lock that could deadlock a forked child process."""
 
 from __future__ import annotations
 

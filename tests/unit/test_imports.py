@@ -1,4 +1,4 @@
-"""Who may import whom, and that what is optional is."""
+"""Import rules between packages, and running without optional dependencies."""
 
 from __future__ import annotations
 

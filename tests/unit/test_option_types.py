@@ -1,4 +1,4 @@
-"""An option of a wrong type is refused at once, with an error that names it."""
+"""An option with the wrong type immediately raises an error that names the option."""
 
 from __future__ import annotations
 

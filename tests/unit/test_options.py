@@ -1,4 +1,4 @@
-"""Options: the table, URLs, what is refused, and what never shows."""
+"""Connection options: URL parsing, validation and credential redaction."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""pytest loads our plugins in every run, also in projects that do not use them."""
+"""The pytest plugins must be cheap to import, because pytest loads them in every project."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a connection shows of itself."""
+"""The repr of a connection."""
 
 import asyncio
 

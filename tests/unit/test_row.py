@@ -1,4 +1,4 @@
-"""Rows with names."""
+"""The `Row` class: access by index and by column name."""
 
 from __future__ import annotations
 

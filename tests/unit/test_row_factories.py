@@ -1,4 +1,4 @@
-"""Row factories, and the types that they give to rows: mypy checks each `assert_type` here."""
+"""Row factories and their static row types. mypy checks the `assert_type` calls."""
 
 from __future__ import annotations
 

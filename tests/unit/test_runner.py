@@ -1,4 +1,4 @@
-"""The executor's threads, the end of a call's time, and forks."""
+"""The flow runner: concurrent requests, deadlines and forking."""
 
 from __future__ import annotations
 

@@ -1,1 +1,1 @@
-"""Values, types and results through the driver are those of SQLite."""
+"""Tests that the driver returns the same values, types and results as SQLite."""

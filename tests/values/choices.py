@@ -11,14 +11,14 @@ T = TypeVar("T")
 
 
 class Choices(Protocol):
-    """Where a generator takes its decisions from."""
+    """A source of random integers for data generators."""
 
     def below(self, limit: int) -> int:
         """A number from 0 to limit - 1."""
 
 
 class Chooser:
-    """Decisions by a source of numbers; the first of several things is the simplest."""
+    """Makes random choices. List the simplest option first, because shrinking prefers it."""
 
     def __init__(self, below: Callable[[int], int]) -> None:
         self.below = below
@@ -33,11 +33,11 @@ class Chooser:
         return least + self.below(maximum - least + 1)
 
     def some(self, things: Sequence[T], least: int, maximum: int) -> list[T]:
-        """So many of the things, each as often as it comes."""
+        """Pick between `least` and `maximum` items, with replacement."""
         return [self.one(things) for _ in range(self.between(least, maximum))]
 
 
 @st.composite
 def choosers(draw: st.DrawFn) -> Chooser:
-    """Choosers whose decisions hypothesis makes."""
+    """A Hypothesis strategy for `Chooser` objects."""
     return Chooser(lambda limit: draw(st.integers(0, limit - 1)))

@@ -1,4 +1,4 @@
-"""Connections to servers that the tests of this folder share; each test or example makes its own tables."""
+"""Fixtures that connect to shared servers. Each test creates its own tables."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tests.support.servers import Server, fresh
 
 @pytest.fixture(params=["embedded", pytest.param("rqlited", marks=pytest.mark.rqlited)])
 def url(request: pytest.FixtureRequest) -> str:
-    """The address of each kind of server in turn; empty at the start."""
+    """The URL of an empty database, parametrized over the embedded server and rqlited."""
     fixture = {"embedded": "embedded_server", "rqlited": "rqlited_node"}[request.param]
     running: Server = request.getfixturevalue(fixture)
     fresh(running.url)

@@ -1,7 +1,8 @@
-"""Random databases, and random queries over them.
+"""Generate random databases and queries.
 
-What is not determined by SQL (the order without ORDER BY, which of several rows LIMIT keeps, sums of REALs
-over a join) is left out or compared as a bag, since two versions of SQLite may run a query differently.
+Different SQLite versions may choose different query plans. Results that depend on the plan (order
+without ORDER BY, ties under LIMIT, REAL sums over a join) are therefore avoided or compared as
+multisets.
 """
 
 from __future__ import annotations
@@ -35,7 +36,7 @@ def quoted(name: str) -> str:
 
 @dataclass
 class Table:
-    """A table or view: its columns by name and declared type; `key` says that `id` is unique."""
+    """A table or view with (name, declared type) columns. `key` is true if `id` is unique."""
 
     name: str
     columns: list[tuple[str, str]]
@@ -44,14 +45,14 @@ class Table:
 
 @dataclass
 class Database:
-    """The statements that make it, each with its values, and the tables that are there then."""
+    """The statements that build a database, with their parameters, and the resulting tables."""
 
     statements: list[tuple[str, list[Value]]] = field(default_factory=list)
     tables: list[Table] = field(default_factory=list)
 
 
 def database(choose: Chooser) -> Database:
-    """Two to three tables of up to eight rows, perhaps a view, an index, texts that are no UTF-8."""
+    """Generate a few small tables, sometimes with a view, an index or invalid UTF-8 strings."""
     made = Database()
     invalid = choose.chance(10)
     for number in range(choose.between(1, 3)):
@@ -98,9 +99,9 @@ def _add_table(made: Database, choose: Chooser, name: str, invalid: bool) -> Non
 
 @dataclass(frozen=True)
 class Query:
-    """A query, its values, and whether the order of its rows is determined.
+    """A query, its parameters, and whether its row order is deterministic.
 
-    `dressed` has comments and semicolons around it, which SQLite would put into the names of columns.
+    `dressed` adds surrounding comments and semicolons, which can affect SQLite's column names.
     """
 
     sql: str
@@ -146,7 +147,7 @@ class _Builder:
             condition = self.expression([(table.name, table)], depth + 2)
             return f"(SELECT max(id) FROM {table.name} WHERE {condition})"
         form = self.choose.one(_FORMS[kind - 5])
-        # One by one, so that placeholders come in the order of their values.
+        # Generate operands left to right, so that parameters match the placeholder order.
         return form.format(*(self.expression(scope, depth + 1) for _ in range(form.count("{}"))))
 
     def item(self, scope: list[tuple[str, Table]]) -> str:
@@ -159,7 +160,7 @@ class _Builder:
         return "" if kind < 4 else f" {'AS ' if kind == 4 else ''}{quoted(self.choose.one(NAMES))}"
 
     def source(self, depth: int = 0) -> tuple[str, list[tuple[str, Table]]]:
-        """A FROM clause without the word, and what can be named in it."""
+        """Return the body of a FROM clause, and the tables it brings into scope."""
         choose = self.choose
         kind = choose.below(8 if depth == 0 else 3)
         table = choose.one(self.made.tables)
@@ -209,14 +210,14 @@ class _Builder:
             items = [choose.one(["*", f"{scope[0][0]}.*", f"{self.plain_column(scope)}, *"])]
         else:
             items = [self.item(scope) for _ in range(width or choose.between(1, 4))]
-        # The FROM clause was made first, but stands behind the items: so do its values.
+        # FROM was generated first, but its parameters must follow the select list's parameters.
         self.values += source_values
         where = f" WHERE {self.condition(scope)}" if choose.chance(50) else ""
         distinct = "DISTINCT " if choose.chance(15) else choose.one(["", "", "", "ALL "])
         return f"SELECT {distinct}{', '.join(items)} FROM {source}{where}"
 
     def aggregate(self) -> str:
-        """Aggregates over one table, perhaps by groups."""
+        """Return an aggregate query over one table, sometimes with GROUP BY."""
         choose = self.choose
         table = choose.one(self.made.tables)
         scope = [(table.name, table)]
@@ -433,7 +434,7 @@ def _with(builder: _Builder, choose: Chooser) -> str:
 
 
 def _dressed(sql: str, choose: Chooser) -> str:
-    """With what may stand around a statement."""
+    """Randomly surround a statement with comments and semicolons."""
     kind = choose.below(12)
     if kind < 7:
         return sql

@@ -1,4 +1,4 @@
-"""SQLite itself, of a version as new as a server's: what the driver's answers are compared with."""
+"""A local SQLite database (apsw) that provides the expected results."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ Columns = list[tuple[str, str | None]]
 
 @dataclass(frozen=True)
 class QueryResult:
-    """Rows and columns of a query, or that it failed."""
+    """A query's rows and columns, or a failure marker."""
 
     rows: list[tuple[str, ...]]
     columns: Columns
@@ -30,11 +30,11 @@ FAILED = QueryResult([], [], failed=True)
 
 
 class Reference:
-    """A database in memory."""
+    """An in-memory reference database."""
 
     def __init__(self) -> None:
         self.connection = apsw.Connection(":memory:")
-        # As rqlite has it; apsw's default differs.
+        # Allow double-quoted strings as rqlite does. apsw disables them by default.
         self.connection.config(apsw.SQLITE_DBCONFIG_DQS_DML, 1)
         self.connection.config(apsw.SQLITE_DBCONFIG_DQS_DDL, 1)
 

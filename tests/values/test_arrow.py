@@ -1,4 +1,4 @@
-"""Results as Arrow tables, by both packages that can build them."""
+"""Exporting results as Arrow tables with pyarrow and nanoarrow."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The Arrow batches of a stream make the same table as a plain read."""
+"""A stream's Arrow batches add up to the same table as an ordinary read."""
 
 from __future__ import annotations
 

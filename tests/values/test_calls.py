@@ -1,4 +1,4 @@
-"""The same calls to the standard library's `sqlite3` and to the driver."""
+"""Make the same API calls on `sqlite3` and on the driver, and compare the results."""
 
 from __future__ import annotations
 

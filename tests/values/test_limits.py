@@ -1,4 +1,4 @@
-"""Large and many, on both servers."""
+"""Size limits, threads and concurrent schema changes, on both servers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Queries through the driver give what SQLite gives: values, types, names, declared types."""
+"""Query results match SQLite in values, types, column names and declared types."""
 
 from __future__ import annotations
 

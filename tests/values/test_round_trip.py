@@ -1,4 +1,4 @@
-"""Every odd value through every declared type, by every way in and out."""
+"""Round-trip edge-case values through every declared type and every read and write path."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A statement gets SQLite's answer however it is written, whatever rqlite's own parser makes of it."""
+"""Unusual syntax produces SQLite's result, regardless of how rqlite's own parser treats it."""
 
 from __future__ import annotations
 

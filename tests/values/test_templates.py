@@ -1,4 +1,4 @@
-"""Names in template strings, as a server reads them."""
+"""Identifier quoting in template strings, tested against a server."""
 
 from __future__ import annotations
 

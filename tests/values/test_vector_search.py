@@ -1,4 +1,4 @@
-"""sqlite-vec on the embedded server and on three nodes: the guide, SQLite's answers, and backups."""
+"""sqlite-vec on the embedded server and on three nodes: guide examples, results and backups."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Many rows at once are stored as the same rows one by one are stored."""
+"""Bulk writes store the same data as writing the rows one at a time."""
 
 from __future__ import annotations
 

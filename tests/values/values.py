@@ -1,4 +1,4 @@
-"""Values that have gone wrong somewhere, and declared types that have made them go wrong."""
+"""Edge-case values and declared types that are prone to conversion errors."""
 
 from __future__ import annotations
 
@@ -117,7 +117,7 @@ DECLARED = [
 
 
 def value(choose: Chooser) -> Value:
-    """Any value, each storage class as often as the others."""
+    """Return a random value of any storage class."""
     kind = choose.below(6)
     if kind < 5:
         return choose.one(POOLS[kind])
@@ -140,7 +140,7 @@ _CODES = [0x61, 0x30, 0x20, 0x00, 0x22, 0x27, 0x50, 0x80, 0xE0, 0x2020, 0xFFF0, 
 
 
 def literal(value: Value) -> str:
-    """`value` in SQL."""
+    """Return `value` as an SQL literal or constant expression."""
     if value is None:
         return "NULL"
     if isinstance(value, bytes):
@@ -158,10 +158,10 @@ def literal(value: Value) -> str:
 
 
 def same(one: Any, other: Any) -> bool:
-    """Whether two values are of one type and equal; -0.0, which SQLite's JSON has not, counts as 0.0."""
+    """Compare type and value. -0.0 equals 0.0, because SQLite's JSON drops the sign."""
     return type(one) is type(other) and one == other
 
 
 def shown(row: Any) -> tuple[str, ...]:
-    """A row for comparing and sorting, where 1, 1.0 and '1' differ."""
+    """Return a sortable form of a row that distinguishes 1, 1.0 and '1'."""
     return tuple(repr(each + 0.0 if isinstance(each, float) else each) for each in row)

@@ -1,4 +1,4 @@
-"""The published PEP 249 suite (PyPI: dbapi-compliance), for both ways in, on both servers."""
+"""Run the PEP 249 suite (PyPI: dbapi-compliance) for both interfaces, on both servers."""
 
 from __future__ import annotations
 

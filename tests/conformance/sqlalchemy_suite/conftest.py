@@ -1,4 +1,4 @@
-"""Runs SQLAlchemy's test plugin against a server of our own."""
+"""Load SQLAlchemy's pytest plugin, and the plugin that starts the test server."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which of SQLAlchemy's requirements rqlite meets, where its answer is not SQLAlchemy's."""
+"""Overrides for SQLAlchemy's test requirements: "open" is supported, "closed" is not."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping
 
 from sqlalchemy.testing import exclusions
 
-# What is off by default and on for SQLite, in SQLAlchemy's own tests.
+# Disabled by default, but enabled for SQLite in SQLAlchemy's own tests.
 OPEN_LIKE_SQLITE = (
     "autocommit",
     "check_constraint_reflection",
@@ -69,7 +69,7 @@ OPEN_LIKE_SQLITE = (
     "window_range",
     "window_range_numeric",
 )
-# What is on by default and off for SQLite, there.
+# Enabled by default, but disabled for SQLite in SQLAlchemy's own tests.
 CLOSED_LIKE_SQLITE = dict.fromkeys(
     (
         "implicitly_named_constraints",
@@ -80,8 +80,8 @@ CLOSED_LIKE_SQLITE = dict.fromkeys(
     "SQLite has it not",
 )
 
-# What this driver has, and SQLAlchemy says no to for SQLite: its savepoints need no recipe, its connections do
-# not lock one another out.
+# Supported here, although SQLAlchemy disables them for SQLite. For example, savepoints need no
+# workaround, and connections do not block each other.
 OPEN = (
     "dbapi_lastrowid",
     "emulated_lastrowid",
@@ -99,7 +99,7 @@ CLOSED = {
 
 
 def set_flags(requirements: type, opened: Iterable[str], closed: Mapping[str, str]) -> None:
-    """Give a class of requirements these answers; the closed ones with their reasons."""
+    """Set flags on a requirements class. `closed` maps names to skip reasons."""
     for name in opened:
         setattr(requirements, name, property(lambda self: exclusions.open()))
     for name, reason in closed.items():

@@ -1,6 +1,6 @@
-"""What fails of SQLAlchemy's own tests and of Alembic's, and passes over SQLite: each with its reason.
+"""SQLAlchemy and Alembic tests that pass on SQLite but fail on rqlite, with the reasons.
 
-The names are those of pytest, of a test or of a class, without the database behind the class.
+Tests and classes are named by pytest node ID, without the database suffix of the class name.
 """
 
 from __future__ import annotations
@@ -15,14 +15,14 @@ _CONFLICT = (
     "a row that another client has changed meanwhile is a SerializationError, not a StaleDataError"
 )
 
-# Their set-up fails, and leaves tables behind for other tests to stumble over: not run.
+# Skipped because they fail intermittently, or fail during setup and leave tables behind.
 SKIPPED = {
     "test/dialect/sqlite/test_dialect.py::AttachedDBTest": _ATTACH,
     "test/dialect/sqlite/test_reflection.py::KeywordInDatabaseNameTest": _ATTACH,
     "test/sql/test_insert_exec.py::InsertManyValuesTest::test_insert_returning_defaults": _GAPS,
 }
 
-# They run, and have to fail: what passes is to be taken off the list.
+# Expected failures. Remove a test from this list when it starts to pass.
 FAILING = {
     "test/dialect/sqlite/test_on_conflict.py::OnConflictTest::"
     "test_on_conflict_do_nothing_connectionless": _NO_KEY,
@@ -43,7 +43,7 @@ FAILING = {
     },
 }
 
-# Of Alembic's tests: not run.
+# Deselected Alembic tests.
 ALEMBIC = {
     **dict.fromkeys(
         ("test_fk_points_to_me_sqlite_refinteg", "test_selfref_fk_sqlite_refinteg"),
@@ -57,7 +57,7 @@ ALEMBIC = {
 
 
 def reason(node: str, listed: dict[str, str]) -> str | None:
-    """The reason for which a test, or the class that it is in, is on the list; None where it is not."""
+    """Return the reason why a test or its class is listed, or None if neither is listed."""
     name = re.sub(r"_(rqlite|sqlite)\+[^:]*", "", node, count=1)
     without_parameters = name.partition("[")[0]
     names = (name, without_parameters, without_parameters.rpartition("::")[0])

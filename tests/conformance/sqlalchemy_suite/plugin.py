@@ -1,4 +1,4 @@
-"""A plugin of pytest that gives SQLAlchemy's own plugin a server of ours."""
+"""A pytest plugin that starts a server for SQLAlchemy's tests and marks known failures."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _servers = contextlib.ExitStack()
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_configure(config: pytest.Config) -> None:
-    """Start the server, one for each worker of xdist, and tell the plugin its URL."""
+    """Start one server per xdist worker, and pass its URL to SQLAlchemy's plugin."""
     require_known_syntax()
     record_queries()
     config.add_cleanup(_servers.close)
@@ -27,19 +27,19 @@ def pytest_configure(config: pytest.Config) -> None:
 
 @pytest.hookimpl(trylast=True)
 def pytest_sessionfinish() -> None:
-    """Stop the server now: a worker of xdist may end before its cleanup."""
+    """Stop the server early, because an xdist worker may exit before cleanups run."""
     _servers.close()
 
 
 @pytest.hookimpl(trylast=True)
 def pytest_runtest_setup() -> None:
-    """Let tests write what each node may do in an order of its own; some change the filters for others."""
+    """Ignore `DeterminismWarning` again before each test, because some tests reset the filters."""
     warnings.filterwarnings("ignore", category=DeterminismWarning)
 
 
 @pytest.hookimpl(trylast=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Mark what cannot pass here."""
+    """Mark known failures as skipped or expected to fail."""
     for item in items:
         if uses_second_schema(item):
             item.add_marker(pytest.mark.skip(reason="there is no ATTACH, so no second schema"))
@@ -52,6 +52,6 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 
 
 def uses_second_schema(item: pytest.Item) -> bool:
-    """Whether a test of the compliance suite uses another schema without asking whether there is one."""
+    """Return whether a test is parametrized to use a second schema."""
     parameters = item.callspec.params if hasattr(item, "callspec") else {}
     return any(value is True for name, value in parameters.items() if name.startswith("use_schema"))

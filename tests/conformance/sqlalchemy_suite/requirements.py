@@ -1,4 +1,4 @@
-"""What rqlite can do, in the words of SQLAlchemy's compliance suite."""
+"""Declare rqlite's features to SQLAlchemy's compliance suite."""
 
 from __future__ import annotations
 
@@ -8,10 +8,9 @@ from tests.conformance.sqlalchemy_suite import flags
 
 
 class Requirements(SuiteRequirements):
-    """SQLAlchemy's defaults, with the answers of its SQLite dialect and with ours."""
+    """SQLAlchemy's default requirements, with overrides for SQLite and rqlite."""
 
     def get_order_by_collation(self, config: object) -> str:
-        """A collation that there is."""
         return "NOCASE"
 
 

@@ -1,5 +1,10 @@
-"""The server under the suites: the variable RQLITE_SUITE_SERVER is `embedded` (the default), `rqlited`, or a URL
-of SQLAlchemy's; RQLITE_SUITE_DRIVER is `pyrqlite` (the default) or `aiopyrqlite`."""
+"""Start the server for the SQLAlchemy and Alembic suites.
+
+Two environment variables configure it:
+
+- RQLITE_SUITE_SERVER: `embedded` (the default), `rqlited`, or a SQLAlchemy URL.
+- RQLITE_SUITE_DRIVER: `pyrqlite` (the default) or `aiopyrqlite`.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +20,7 @@ from tests.support.rqlited import running_node
 
 @contextlib.contextmanager
 def running_server() -> Iterator[str]:
-    """Start a server of this process alone: SQLAlchemy's URL of it."""
+    """Yield the configured server's SQLAlchemy URL, starting the server if necessary."""
     kind = os.environ.get("RQLITE_SUITE_SERVER", "embedded")
     driver = os.environ.get("RQLITE_SUITE_DRIVER", "pyrqlite")
     if "://" in kind:
@@ -39,7 +44,7 @@ def running_server() -> Iterator[str]:
 
 
 def dialect_url(url: str, driver: str = "pyrqlite") -> str:
-    """SQLAlchemy's URL of a server."""
+    """Convert a server's HTTP URL to a SQLAlchemy URL."""
     return url.replace("http://", f"rqlite+{driver}://", 1) + "/"
 
 

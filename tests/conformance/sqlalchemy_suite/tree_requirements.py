@@ -1,6 +1,7 @@
-"""What rqlite can do, for the whole of SQLAlchemy's tests, which bring their own answers for SQLite.
+"""Declare rqlite's features to SQLAlchemy's full test suite.
 
-Loaded in the root of SQLAlchemy's source distribution only, where `test` is its folder of that name.
+This module imports SQLAlchemy's `test` package, so it can only be loaded from the root of
+SQLAlchemy's source distribution.
 """
 
 from __future__ import annotations
@@ -11,7 +12,7 @@ from tests.conformance.sqlalchemy_suite import flags
 
 
 class Requirements(DefaultRequirements):  # type: ignore[misc]
-    """SQLAlchemy's own answers, with ours where they differ."""
+    """SQLAlchemy's own test requirements, with overrides for rqlite."""
 
 
 flags.set_flags(Requirements, flags.OPEN, flags.CLOSED)

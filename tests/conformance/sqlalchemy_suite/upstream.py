@@ -1,8 +1,8 @@
-"""Run all tests of SQLAlchemy or Alembic, of the versions that are installed, against the dialect.
+"""Run the full test suite of the installed SQLAlchemy or Alembic version against the dialect.
 
-    python -m tests.conformance.sqlalchemy_suite.upstream sqlalchemy|alembic [arguments of pytest]
+    python -m tests.conformance.sqlalchemy_suite.upstream sqlalchemy|alembic [pytest arguments]
 
-Their source distributions are downloaded into `.cache`, which nothing else needs.
+Source distributions are downloaded into `.cache`, which is safe to delete.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ requirement_cls = tests.conformance.sqlalchemy_suite.tree_requirements:Requireme
 default = rqlite+pyrqlite://127.0.0.1:4001/
 """
 PYTEST = ("-m", "pytest", "-q", "--tb=short", "--maxfail=100000")
-# What measures Python itself, and what is of other databases.
+# Exclude profiling and typing tests, and tests for other databases.
 SQLALCHEMY_TESTS = (
     *("--nomemory", "--notimingintensive", "--nomypy", "--ignore=test/aaa_profiling"),
     *(f"--ignore=test/dialect/{name}" for name in ("postgresql", "mysql", "mssql", "oracle")),
@@ -35,17 +35,17 @@ SQLALCHEMY_TESTS = (
 
 
 def main() -> int:
-    """Run pytest in the unpacked distribution; its exit status."""
+    """Run pytest in the unpacked distribution, and return its exit status."""
     project, *arguments = sys.argv[1:]
     directory = unpacked(project)
     if project == "sqlalchemy":
         (directory / "test.cfg").write_text(TEST_CFG)
-        # With -s SQLAlchemy's tests take the package that is installed, not the one beside them.
+        # With -s, the tests import the installed SQLAlchemy instead of the source tree.
         plugin = ("-p", "tests.conformance.sqlalchemy_suite.plugin", "-p", "no:warnings")
         command = (sys.executable, "-s", *PYTEST, *plugin, *SQLALCHEMY_TESTS, *arguments)
         environment = {**os.environ, "PYTHONPATH": str(ROOT)}
         return subprocess.run(command, cwd=directory, env=environment, check=False).returncode
-    # Alembic's tests are a package of the name of ours: the server is started here.
+    # Alembic's `tests` package hides ours, so the plugin cannot start the server.
     with running_server() as url:
         selection = ("-k", f"not ({' or '.join(known.ALEMBIC)})")
         command = (sys.executable, *PYTEST, "--dburi", url, *selection, *(arguments or ["tests"]))
@@ -53,7 +53,7 @@ def main() -> int:
 
 
 def unpacked(project: str) -> Path:
-    """The folder of a project's source distribution, downloaded where it is not there yet."""
+    """Return the unpacked source distribution, downloading it on first use."""
     release = f"{project}-{version(project)}"
     if not (CACHE / release).exists():
         pip = (sys.executable, "-m", "pip", "download", "--quiet", "--no-deps")

@@ -1,6 +1,6 @@
-"""What fails of CPython's own tests of `sqlite3`: the reasons, each with its tests.
+"""Known failures in CPython's `sqlite3` tests, grouped by reason.
 
-A test is written `Class.test`, and may be a pattern. If several reasons fit, the first counts.
+Tests are named `Class.test`, with optional wildcards. The first matching reason applies.
 """
 
 from __future__ import annotations
@@ -9,10 +9,10 @@ import sys
 from collections.abc import Mapping
 from fnmatch import fnmatchcase
 
-# The newest Python whose tests were looked through.
+# The newest Python version whose tests have been reviewed.
 NEWEST = (3, 13)
 
-# They start processes, or change what later tests use.
+# These tests start processes, or change state that later tests depend on.
 NOT_RUN = {
     "the driver has a command line of its own": "test_cli",
     "it starts a program that uses the standard library's sqlite3": """
@@ -21,7 +21,7 @@ NOT_RUN = {
         ObjectAdaptationTests.*""",
 }
 
-# The others run, and have to fail: a test that passes is to be taken off the list.
+# Expected failures. Remove a test from this list when it starts to pass.
 FAILING = {
     "the error of a callback is the cause of the statement's error, and is not printed": """
         *.test_error_in_progress_handler* *.test_aggr_exception_* *.test_aggr_no_step
@@ -71,7 +71,7 @@ FAILING = {
     "an adapter that empties the list of parameters causes a ProgrammingError, not an IndexError": """
         RegressionTests.test_bind_mutating_list""",
 }
-# Newer Pythons warn of more, and have tests for it.
+# Each Python version adds warnings, and tests for them.
 _WARNINGS = {
     (3, 11): "*.test_optimized_unicode",
     (3, 12): """
@@ -89,7 +89,7 @@ FAILING["the warnings of sqlite3 about a program are not repeated"] = " ".join(
 
 
 def reason(name: str, listed: Mapping[str, str]) -> str | None:
-    """Return the reason for which a test is on the list; None if it is not."""
+    """Return the reason why a test is listed, or None if it is not listed."""
     for found, names in listed.items():
         if any(fnmatchcase(name, pattern) for pattern in names.split()):
             return found

@@ -1,7 +1,4 @@
-"""CPython's own tests of `sqlite3`, with `pyrqlite.sqlite3` in its place.
-
-They come with Python, as `test.test_sqlite3`.
-"""
+"""Run CPython's `test.test_sqlite3` package with `pyrqlite.sqlite3` in place of `sqlite3`."""
 
 from __future__ import annotations
 

@@ -125,7 +125,10 @@ class Replay:
         self._check(sql, event.values, verb, reads)
 
     def _check(self, sql: str, values: Any = (), verb: str = "", reads: bool = False) -> None:
-        """Run a statement on both sides, and record any difference. The runner's own have no `verb`."""
+        """Run a statement on both sides, and record any difference.
+
+        `verb` is empty for statements that the runner adds.
+        """
         # Reading the oracle's file around a PRAGMA or BEGIN would reset defer_foreign_keys.
         writes = not reads and verb not in ("PRAGMA", "BEGIN")
         before = self._oracle.serialize("main") if verb and writes else None

@@ -1,1 +1,1 @@
-"""The same requests to the embedded server and to a real rqlited."""
+"""Differential tests that send the same requests to the embedded server and to rqlited."""

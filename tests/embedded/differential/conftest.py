@@ -1,4 +1,4 @@
-"""Servers of all profiles; each worker starts those that its cases need."""
+"""Server fixtures for every profile. Each worker starts its servers on demand."""
 
 from __future__ import annotations
 

@@ -1,10 +1,10 @@
-"""Where the embedded server answers otherwise than a real rqlited, and why.
+"""Known differences between the embedded server and rqlited.
 
-`REASONS` says why; known_differences.json holds the embedded server's answers, exactly. A difference
-that is not listed fails, and so does one that is listed and no longer there.
+`REASONS` explains each difference, and known_differences.json holds the embedded server's exact
+responses. The tests fail if a difference is unlisted, or if a listed difference disappears.
 
-The two servers may also run different releases of SQLite. What such a release has changed is a `SQLiteChange`
-here: it counts only if one of the two libraries has the change and the other does not.
+The servers may run different SQLite versions. A difference caused by a `SQLiteChange` is expected
+only if exactly one of the two versions includes the change.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True)
 class SQLiteChange:
-    """What SQLite does differently from a release on."""
+    """A change in SQLite's behaviour, and the version that introduced it."""
 
     since: tuple[int, int]
     reason: str
@@ -29,7 +29,7 @@ class SQLiteChange:
         return (major, minor) >= self.since
 
 
-# The values that this change is about; tests with a reference of another release leave them out.
+# Values affected by `STORAGE_CLASSES`. Tests omit them when comparing across SQLite versions.
 STORED_ANEW = (-0.0, -(2.0**63))
 STORAGE_CLASSES = SQLiteChange(
     (3, 55),
@@ -72,7 +72,7 @@ EXPLAINED_TO_THE_END = (
 )
 GO_TEXT = "the words are those of Go's JSON decoder, or tell how far it has read"
 
-# Pattern of "name of the case #number of the answer" (a star stands for any text) -> reason.
+# "case name #response number" -> reason. `*` is a wildcard.
 REASONS: dict[str, str | SQLiteChange] = {
     "auth/cross-origin/* #*": OTHER_SITES,
     "http/sql in url * #1": NO_REWRITING,
@@ -113,17 +113,17 @@ REASONS: dict[str, str | SQLiteChange] = {
 
 
 def key(case: str, number: int) -> str:
-    """How one answer of a case is named here."""
+    """Return the name that identifies one response in a case."""
     return f"{case} #{number}"
 
 
 def reasons_for(name: str) -> list[str]:
-    """The patterns of `REASONS` that match the name of an answer."""
+    """Return the patterns in `REASONS` that match a response name."""
     return [pattern for pattern in REASONS if matches(pattern, name)]
 
 
 def is_expected(name: str, one: str, other: str) -> bool:
-    """Return whether an answer that is known to differ does so between these two versions of SQLite."""
+    """Return whether a known difference is expected between two SQLite versions."""
     changes = [REASONS[pattern] for pattern in reasons_for(name)]
     return all(not isinstance(it, SQLiteChange) or it.separates(one, other) for it in changes)
 

@@ -12,7 +12,7 @@ Statement = str | Sequence[object]
 
 
 class Compare(Enum):
-    """What of an answer's body has to be the same; status and headers always have to."""
+    """The part of a response body to compare. Status and headers are always compared."""
 
     TEXT = "every byte, but for times, addresses, versions and indexes"
     NOTHING = "nothing: the content is each server's own affair"
@@ -23,13 +23,13 @@ class Compare(Enum):
 
 @dataclass(frozen=True)
 class Step:
-    """One request.
+    """One request in a case.
 
-    Args:
-        setup: prepares the ground: must succeed, and is neither recorded nor compared.
-        until: ask again until the body contains this text.
-        keys: dotted paths, for `Compare.KEYS`.
-        load_response: send the body of the step before this one.
+    Attributes:
+        setup: The request must succeed, but its response is not recorded or compared.
+        until: Repeat the request until the response body contains this string.
+        keys: Dotted paths to compare, for `Compare.KEYS`.
+        load_response: Send the previous response's body as the request body.
     """
 
     method: str
@@ -48,7 +48,7 @@ class Step:
 
 @dataclass(frozen=True)
 class Case:
-    """A sequence of requests with a unique name, and the kind of server it is for."""
+    """A uniquely named sequence of requests, and the server profile it needs."""
 
     id: str
     steps: tuple[Step, ...]
@@ -64,7 +64,7 @@ def get(target: str, **headers: str) -> Step:
 
 
 def post(target: str, body: str | bytes = b"", **headers: str) -> Step:
-    """POST with a body as it stands; JSON is the content type unless another is given."""
+    """Return a POST step with a raw body. The content type defaults to JSON."""
     raw = body.encode() if isinstance(body, str) else body
     return Step("POST", target, raw, _headers({"Content_Type": JSON, **headers}))
 

@@ -1,4 +1,4 @@
-"""Perform a case on a server that runs."""
+"""Run differential test cases against a server."""
 
 from __future__ import annotations
 
@@ -19,15 +19,15 @@ from tests.support.servers import Server, empty_database
 
 
 class SetupFailed(Exception):
-    """The ground for a case could not be prepared."""
+    """A case's setup request failed."""
 
 
 @dataclass
 class Target:
     """A server under test.
 
-    Args:
-        authorization: who may load a database, if not everybody.
+    Attributes:
+        authorization: The Authorization header for setup requests, if required.
     """
 
     url: str
@@ -45,10 +45,10 @@ class Target:
         self._client.close()
 
     def perform(self, case: Case) -> list[NormalizedResponse]:
-        """Empty the database, send the steps, and give the answers that count.
+        """Run a case on an empty database, and return the responses to its non-setup steps.
 
         Raises:
-            SetupFailed: a step that prepares was not answered as it must be.
+            SetupFailed: A setup step failed.
         """
         self.empty()
         responses = []
@@ -64,7 +64,7 @@ class Target:
         return responses
 
     def empty(self) -> None:
-        """Load an empty database: nothing of earlier cases stays, not even in connections."""
+        """Load an empty database, which also resets the server's connection state."""
         step = Step("POST", "/db/load", empty_database(), setup=True)
         expect_success(step, self._send(step))
 
@@ -92,10 +92,10 @@ def expect_success(step: Step, response: PlainResponse) -> None:
 
 
 class Targets:
-    """Servers by profile, each started when first asked for.
+    """Servers by profile name, each started on first use.
 
     Args:
-        binary: the rqlited to start; embedded servers if None.
+        binary: The rqlited executable, or None for embedded servers.
     """
 
     def __init__(self, directory: Path, binary: Path | None = None) -> None:
@@ -129,7 +129,7 @@ class Targets:
 
 @contextmanager
 def running_targets(directory: Path, binary: Path | None = None) -> Iterator[Targets]:
-    """Servers by profile (see `Targets`); they are stopped at the end."""
+    """Yield a `Targets` collection, and stop its servers on exit."""
     targets = Targets(directory, binary)
     try:
         yield targets

@@ -1,4 +1,4 @@
-"""The kinds of servers that cases are for, and how each is started."""
+"""Server configurations for the differential tests."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ BOTH = ("query", "execute")
 
 @dataclass(frozen=True)
 class Profile:
-    """What a server is started with; the same for the embedded and the real one."""
+    """Startup options that apply to both the embedded server and rqlited."""
 
     foreign_keys: bool = False
     users: tuple[User, ...] = ()
@@ -29,9 +29,9 @@ class Profile:
         return NodeOptions(foreign_keys=self.foreign_keys, users=self.users, extra=extra)
 
     def embedded_options(self, directory: Path) -> Options:
-        """The authentication file is written into the directory."""
+        """Return the embedded server's options, writing any auth file to `directory`."""
         return Options(
-            # As a real node: its id is its Raft address unless one is given.
+            # Match rqlited, whose node ID defaults to its Raft address.
             node_id="127.0.0.1:4002",
             raft_addr="127.0.0.1:4002",
             fk=self.foreign_keys,

@@ -1,12 +1,12 @@
-"""Record answers.
+"""Record the expected responses for the differential tests.
 
-``python -m tests.embedded.differential.record`` asks a real rqlited (the one that RQLITED_PATH names, or
-the one on PATH) and writes recorded.json. Run it when cases are added or changed, or for another
-version of rqlited, and read what changes in that file.
+``python -m tests.embedded.differential.record`` runs all cases on rqlited (from RQLITED_PATH or
+PATH) and writes recorded.json. Run it after changing cases or upgrading rqlited, and review the
+diff.
 
-``python -m tests.embedded.differential.record --embedded`` asks the embedded server and writes
-known_differences.json: its answers that differ and for which differences.py has a reason. It shows
-those for which there is none, and fails if there are any.
+With ``--embedded``, it runs the cases on the embedded server and writes the differing responses to
+known_differences.json. A difference with no reason in differences.py is printed instead, and makes
+the command fail.
 """
 
 from __future__ import annotations
@@ -59,7 +59,7 @@ def record_differences() -> int:
 
 
 def ask_all(binary: Path | None) -> Recording:
-    """The answers to all cases; of embedded servers without a binary."""
+    """Run all cases on rqlited, or on the embedded server if `binary` is None."""
     with (
         tempfile.TemporaryDirectory() as directory,
         running_targets(Path(directory), binary) as targets,
@@ -70,7 +70,7 @@ def ask_all(binary: Path | None) -> Recording:
 
 
 def versions(target: Target) -> dict[str, str]:
-    """What a server says of its own version and of SQLite's."""
+    """Return the rqlite and SQLite versions that a server reports."""
     status = send_once(target.url, "GET", "/status").json
     return {
         "rqlite": status["build"]["version"],

@@ -1,4 +1,4 @@
-"""Recorded answers, in files that show their changes line by line."""
+"""Load and save recorded responses in a JSON format that produces readable diffs."""
 
 from __future__ import annotations
 
@@ -16,11 +16,7 @@ KNOWN_DIFFERENCES = Path(__file__).with_name("known_differences.json")
 
 @dataclass(frozen=True)
 class Recording:
-    """Answers by the name of the case.
-
-    Args:
-        server: versions of what was recorded.
-    """
+    """Responses by case name, and the recorded server's rqlite and SQLite versions."""
 
     server: Mapping[str, str]
     responses: Mapping[str, Sequence[NormalizedResponse]]
@@ -41,7 +37,7 @@ def load(file: Path = RECORDED) -> Recording:
 
 
 def save(recording: Recording, file: Path = RECORDED) -> None:
-    """One line for each case; headers, which repeat, are kept once and numbered."""
+    """Write one line per case. Header sets are stored once and referenced by index."""
     numbers: dict[str, int] = {}
     lines = []
     for name, responses in recording.responses.items():

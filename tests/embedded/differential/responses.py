@@ -1,4 +1,4 @@
-"""Answers in a form that two servers can agree on."""
+"""Normalize responses so that they can be compared between servers."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from urllib.parse import urlsplit
 from tests.embedded.differential.model import Compare, Step
 from tests.support.plain_http import PlainResponse
 
-# Headers that are part of the contract. Date, Content-Length and Connection are HTTP's affair.
+# Headers that belong to rqlite's API. Date, Content-Length and Connection are transport details.
 HEADERS = (
     "content-type",
     "content-encoding",
@@ -42,13 +42,13 @@ MASKS = (
     (re.compile(r'("(?:version|commit)":\s*)"[^"]*"'), r'\g<1>"VERSION"'),
     (re.compile(r'("time_s":\s*)"[^"]*"'), r'\g<1>"TIME"'),
 )
-LONG = 8000  # characters of a body that are kept as they are
+LONG = 8000  # bodies with more characters are abridged
 TIME = (re.compile(rf'("time":\s*){NUMBER}'), r"\g<1>0")
 
 
 @dataclass(frozen=True)
 class NormalizedResponse:
-    """What two servers have to agree on: status, headers of the contract, body."""
+    """The compared parts of a response: status, API headers and body."""
 
     status: int
     headers: str
@@ -63,10 +63,10 @@ class NormalizedResponse:
 
 
 class Normalizer:
-    """Takes out of answers what two servers cannot share.
+    """Masks server-specific values in responses, such as addresses, versions and timings.
 
     Args:
-        url: where the server listens: its own address is told from any other one.
+        url: The server's URL, used to distinguish its HTTP address from Raft addresses.
     """
 
     def __init__(self, url: str) -> None:
@@ -108,7 +108,7 @@ class Normalizer:
 
 
 def database_content(body: bytes) -> Any:
-    """What a backup holds: compression, journal mode (by its header) and content."""
+    """Return a backup's compression, journal mode (from the file header) and content."""
     compressed = body.startswith(b"\x1f\x8b")
     data = gzip.decompress(body) if compressed else body
     if not data.startswith(b"SQLite format 3\0"):
@@ -128,7 +128,7 @@ def database_content(body: bytes) -> Any:
 
 
 def identifier(name: str) -> str:
-    """A name as SQL writes it."""
+    """Quote an SQL identifier."""
     return '"' + name.replace('"', '""') + '"'
 
 
@@ -150,13 +150,13 @@ def table_contents(connection: sqlite3.Connection) -> dict[str, Any]:
 
 
 def abridged(text: str) -> dict[str, Any]:
-    """A long body by its beginning, length and hash."""
+    """Summarize a long body as its prefix, length and hash."""
     digest = hashlib.sha256(text.encode()).hexdigest()
     return {"begins": text[:300], "length": len(text), "sha256": digest}
 
 
 def without_values(document: Any) -> Any:
-    """A results document whose rows are replaced by whether there are any."""
+    """Replace each non-empty row list in a response document with "some"."""
     for result in document["results"]:
         for key in ("values", "rows"):
             if result.get(key):
@@ -165,7 +165,7 @@ def without_values(document: Any) -> Any:
 
 
 def look_up(document: Any, key: str) -> Any:
-    """The value at a dotted path, or "absent"; with ":kind" behind the path, the value's kind."""
+    """Return the value at a dotted path, or "absent". A ":kind" suffix selects its type name."""
     path, _, kind = key.partition(":")
     for part in path.split("."):
         if not isinstance(document, dict) or part not in document:

@@ -1,4 +1,4 @@
-"""Random combinations of placeholders, calls, transactions, tables and values have the results of SQLite itself."""
+"""Compare random mixes of placeholders, calls, transactions, tables and values with SQLite."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Random scripts on both servers: the same answers, and the same tables afterwards."""
+"""Random scripts produce the same responses and table contents on both servers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Both servers against what was recorded of a real one."""
+"""Compare both servers' responses with responses recorded from rqlited."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Whether a backup is whole can be told by its bytes, wherever it was cut."""
+"""A truncated backup is detected from its content, wherever it was cut off."""
 
 from __future__ import annotations
 

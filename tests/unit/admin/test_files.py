@@ -1,4 +1,4 @@
-"""Files that backups are written to, and files that are loaded."""
+"""File handling for backups and loads."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What is asked of nodes, and what is made of their answers, against canned replies."""
+"""Admin requests and response handling, tested with canned responses."""
 
 from __future__ import annotations
 

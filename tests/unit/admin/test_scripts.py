@@ -1,4 +1,4 @@
-"""Files of SQL that are not whole are told from those that are."""
+"""Detection of truncated SQL scripts."""
 
 from __future__ import annotations
 

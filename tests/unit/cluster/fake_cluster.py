@@ -1,4 +1,4 @@
-"""A cluster of nodes of which each says of itself what a test tells it to."""
+"""A fake cluster whose nodes report the status that a test configures."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ OK = results({"rows_affected": 1})
 
 @dataclass
 class Told:
-    """What a node says of itself. `silent`: nothing at all; `mute`: that it may not."""
+    """A node's reported status. A `silent` node never responds; a `mute` node returns HTTP 401."""
 
     id: str = ""
     leads: bool = False
@@ -47,7 +47,7 @@ class Told:
 
 @dataclass
 class FakeCluster:
-    """Nodes by their hosts; those that are not there refuse connections."""
+    """Fake nodes by host name. Unknown hosts refuse connections."""
 
     told: dict[str, Told] = field(default_factory=dict)
     asked: list[str] = field(default_factory=list)

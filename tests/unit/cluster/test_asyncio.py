@@ -1,4 +1,4 @@
-"""Requests that an event loop sends at once, and a search that is cancelled."""
+"""Concurrent requests and leader search cancellation under asyncio."""
 
 from __future__ import annotations
 

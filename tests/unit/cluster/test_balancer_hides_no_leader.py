@@ -1,6 +1,6 @@
-"""A request finds the leader behind a load balancer that also sends requests to nodes without one.
+"""Requests reach the leader through a load balancer that also routes to leaderless nodes.
 
-With round robin and a single client, the attempts can come to the same nodes in each round.
+With round-robin balancing and a single client, every retry round can hit the same nodes.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Looking for the leader and for nodes: canned words of several nodes, lies among them."""
+"""Leader and node discovery, including stale and invalid status responses."""
 
 from __future__ import annotations
 

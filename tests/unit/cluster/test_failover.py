@@ -1,4 +1,4 @@
-"""One exchange: which node is asked, what is sent again and what never is."""
+"""Failover for a single request: node choice, redirects, and when a retry is safe."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Requests that look for the leader, or for another node, before they are sent again."""
+"""Requests that search for the leader or another node before retrying."""
 
 from __future__ import annotations
 

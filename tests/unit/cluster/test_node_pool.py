@@ -1,4 +1,4 @@
-"""Which node is asked: backoff, the leader, members that come and go, selectors."""
+"""Node selection: backoff, leader tracking, membership changes and selectors."""
 
 from __future__ import annotations
 

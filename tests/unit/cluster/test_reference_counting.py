@@ -1,4 +1,4 @@
-"""What connections share, and its end."""
+"""Reference counting for resources shared between connections."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Every cell of the table of retries, played through the flows, and held against the table in words."""
+"""Run every cell of the retry table through the request flows, and check the outcome."""
 
 from __future__ import annotations
 

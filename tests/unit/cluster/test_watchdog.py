@@ -1,4 +1,4 @@
-"""Requests that get no answer: which are given up, and after how many seconds of a simulated clock."""
+"""When the watchdog abandons unanswered requests, tested with a simulated clock."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Writes: what is sent, in which form, and what is made of the results."""
+"""Autocommit writes: request encoding and result handling."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Reads: what is learnt of a query, and how answers that are not exact are asked for again."""
+"""Reads: column metadata, exact values, and retries after lossy responses."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a read at the default level sends after a write of its process."""
+"""Read-your-writes consistency within a process at the default read level."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the driver does when it finds that a node is old."""
+"""Detecting and adapting to older rqlite versions."""
 
 from __future__ import annotations
 

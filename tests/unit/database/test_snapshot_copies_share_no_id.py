@@ -1,4 +1,4 @@
-"""Copies of a process's snapshot have the same memory, but neither the same tickets nor the same slots."""
+"""Processes restored from the same memory snapshot use distinct tickets and slots."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The nodes of these tests give canned answers."""
+"""Fixtures for engine tests, which use canned responses."""
 
 from tests.unit.canned_writes import without_outside_changes
 

@@ -1,4 +1,4 @@
-"""Flows that are given up in the middle of a step, as by Ctrl-C."""
+"""Flows that are interrupted during an I/O operation, for example by Ctrl-C."""
 
 from __future__ import annotations
 

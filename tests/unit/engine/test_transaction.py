@@ -1,4 +1,4 @@
-"""Transactions against canned replies: what is sent, and what is made of answers that no healthy server gives."""
+"""Transaction requests and the handling of abnormal results, tested with canned responses."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Pages give the rows of their query, and SQLite takes no more steps for a later one."""
+"""Keyset pagination returns the query's rows, and later pages cost no extra VM steps."""
 
 from __future__ import annotations
 

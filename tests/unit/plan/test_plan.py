@@ -1,4 +1,4 @@
-"""Which plans are kept, and for how long."""
+"""The lifetime of cached plans."""
 
 import gc
 import weakref

@@ -1,4 +1,4 @@
-"""From the server's texts to errors."""
+"""Mapping server error messages to exception classes."""
 
 from __future__ import annotations
 

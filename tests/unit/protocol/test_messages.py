@@ -1,4 +1,4 @@
-"""JSON by orjson and by the standard library: the same values, and the same errors."""
+"""The orjson and standard library JSON codecs produce the same values and errors."""
 
 from __future__ import annotations
 

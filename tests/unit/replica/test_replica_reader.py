@@ -1,4 +1,4 @@
-"""The rules for reading a replica: each test fails without one of them."""
+"""The rules for safely reading a local replica file."""
 
 from __future__ import annotations
 

@@ -1,1 +1,1 @@
-"""The private SQLite that runs steps on covers."""
+"""Tests for the sandbox, the client-side SQLite database that runs statements on fetched rows."""

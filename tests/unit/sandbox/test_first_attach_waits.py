@@ -1,4 +1,4 @@
-"""ATTACH reads the schema of its file. So it needs the timeout for locks before any file is attached."""
+"""The busy timeout must be set before the first ATTACH, which reads the attached file's schema."""
 
 from __future__ import annotations
 

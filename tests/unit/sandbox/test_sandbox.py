@@ -1,4 +1,4 @@
-"""The private SQLite of the client."""
+"""Loading rows and running statements in the client-side SQLite sandbox."""
 
 from __future__ import annotations
 

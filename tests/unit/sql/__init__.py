@@ -1,1 +1,1 @@
-"""Tests of what knows SQL, against SQLite itself."""
+"""Tests for SQL parsing and rewriting, with SQLite as the oracle."""

@@ -1,4 +1,4 @@
-"""Random statements of all kinds, after https://www.sqlite.org/syntaxdiagrams.html. Most have a valid syntax."""
+"""Generate random, mostly valid SQL from https://www.sqlite.org/syntaxdiagrams.html."""
 
 from __future__ import annotations
 
@@ -6,7 +6,8 @@ import re
 from collections.abc import Iterator
 from random import Random
 
-# `<rule>` is one of its choices, `<rule>,` a list of them, `{...}` is optional. A first choice is never recursive.
+# `<rule>` expands to one alternative, `<rule>,` to a list, and `{...}` is optional. A rule's first
+# alternative is never recursive.
 _GRAMMAR = """
 statement: <query> ! <query> ! <write> ! <write> ! <create> ! <create> ! <alter> ! <other>
     ! EXPLAIN {QUERY PLAN} <write>
@@ -121,7 +122,7 @@ _GAPS = [" "] * 12 + ["\n\t", "/* ; ' */", " -- ) \n"]
 
 
 def words_of(rule: str, random: Random, depth: int = 6) -> Iterator[str]:
-    """Yield the tokens of a random text for this rule. Below `depth` rules, it takes the shortest way."""
+    """Yield the tokens of a random expansion of `rule`. `depth` limits recursion."""
     may_grow = depth > 0
     choice = random.choice(_RULES[rule]) if may_grow or rule in _FLAT else _RULES[rule][0]
     chance = 0.4 if may_grow else 0
@@ -138,12 +139,12 @@ def words_of(rule: str, random: Random, depth: int = 6) -> Iterator[str]:
 
 
 def joined(words: list[str], random: Random) -> str:
-    """Return the tokens as SQL, in any case, with blanks and comments between them."""
+    """Join tokens into SQL with random letter case, whitespace and comments."""
     return "".join(random.choice(_GAPS) + random.choice((word, word.lower())) for word in words)
 
 
 def mutated(words: list[str], random: Random) -> list[str]:
-    """Return the tokens with one left out, added or replaced. That finds forms which no diagram shows."""
+    """Randomly delete, insert or replace a token, to find syntax that the diagrams omit."""
     place = random.randrange(len(words))
     added = random.choice(([], [random.choice(words)], [random.choice(_KEYWORDS)]))
     return [*words[:place], *added, *words[place + random.randint(0, 1) :]]

@@ -1,4 +1,4 @@
-"""A local SQLite, asked how it reads and evaluates SQL."""
+"""Use a local SQLite database as the oracle for parsing and evaluating SQL."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ class _Arguments(Exception):
 
 
 class _Probe:
-    """A virtual table module that hands over its arguments, which may be any tokens."""
+    """A virtual table module that raises an exception holding its raw arguments."""
 
     def Create(self, *arguments: Any) -> Any:
         raise _Arguments(arguments[4:])
@@ -33,7 +33,7 @@ _probing.create_module("probe", _Probe())  # type: ignore[arg-type]  # all that 
 
 
 def module_arguments(tokens: str) -> Sequence[str] | str:
-    """How SQLite's tokenizer cuts this text at commas outside of parentheses, or its complaint."""
+    """Split `tokens` at top-level commas using SQLite, or return SQLite's error message."""
     try:
         _probing.execute(f"CREATE VIRTUAL TABLE temp.x USING probe({tokens}\n)")
     except _Arguments as found:
@@ -44,17 +44,17 @@ def module_arguments(tokens: str) -> Sequence[str] | str:
 
 
 def query_details(database: apsw.Connection, sql: str) -> apsw.ext.QueryDetails:
-    """What SQLite says about the first statement of `sql`, prepared and not run."""
+    """Prepare the first statement in `sql` without running it, and return its metadata."""
     return apsw.ext.query_info(database, sql)
 
 
 def schema_of(database: apsw.Connection) -> Schema:
-    """The schema of a local database, read as from a server."""
+    """Load a local database's schema using the driver's schema queries."""
     return schema_from_rows([database.execute(query).get for query in SCHEMA_QUERIES])
 
 
 def time_at(milliseconds: int) -> datetime:
-    """The time in UTC, so many milliseconds after 1970."""
+    """Convert milliseconds since the Unix epoch to a UTC datetime."""
     return datetime(1970, 1, 1, tzinfo=UTC) + timedelta(milliseconds=milliseconds)
 
 
@@ -74,4 +74,4 @@ class FrozenClock(apsw.VFS):
         return self.xCurrentTimeInt64() / 86_400_000
 
 
-CLOCK = FrozenClock()  # one for all: SQLite knows it by its name
+CLOCK = FrozenClock()  # a singleton, because SQLite registers a VFS by name

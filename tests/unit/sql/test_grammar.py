@@ -1,4 +1,4 @@
-"""The grammar against two oracles: SQLite, and syntaqlite, which is made from SQLite's grammar and gives a tree."""
+"""Compare the parser with SQLite, and with the syntax trees that syntaqlite produces."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""LIKE with case, against SQLite's own PRAGMA."""
+"""Compare the LIKE-to-GLOB rewrite with SQLite's PRAGMA case_sensitive_like."""
 
 from __future__ import annotations
 

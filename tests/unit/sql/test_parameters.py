@@ -1,4 +1,4 @@
-"""Placeholders of all styles, and the values that go with them."""
+"""Parameter binding for every placeholder style."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What lives in one connection of a node is refused."""
+"""Statements that change the state of a single server connection are rejected."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The schema as SQLite tells it."""
+"""Loading the schema from SQLite's catalog."""
 
 from __future__ import annotations
 

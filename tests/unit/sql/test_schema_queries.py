@@ -1,4 +1,4 @@
-"""The query for what has changed gives the same schema as the queries for all of it."""
+"""An incremental schema load produces the same schema as a full load."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Statements end, are of a kind, and want values, as SQLite says."""
+"""Statement splitting, classification and placeholder numbering match SQLite."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Template strings. Python 3.14 has them; here a stand-in with the same attributes takes their place."""
+"""Python 3.14 template strings, mostly tested with a stand-in that works on older versions."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The tokenizer cuts where SQLite cuts."""
+"""The tokenizer finds the same token boundaries as SQLite."""
 
 from __future__ import annotations
 

@@ -1,1 +1,1 @@
-"""Transactions without a server: the log and the read set."""
+"""Transaction tests that need no server."""

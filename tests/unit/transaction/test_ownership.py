@@ -1,4 +1,4 @@
-"""Only a transaction sets its fields; the same holds for its log and its lock."""
+"""Other modules must not assign to the fields of a transaction, its statement log or its lock."""
 
 from __future__ import annotations
 

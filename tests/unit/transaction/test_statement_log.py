@@ -1,4 +1,4 @@
-"""The log of a transaction: what it has seen and written, and that this is enough for a commit."""
+"""The statement log records the reads and writes needed to validate a commit."""
 
 from __future__ import annotations
 

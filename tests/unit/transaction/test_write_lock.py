@@ -1,4 +1,7 @@
-"""Every transaction that is sent begins with a write: only then SQLite waits while another process has a lock."""
+"""Every transaction sent to the server begins with a write.
+
+Otherwise SQLite would fail instead of waiting when another process holds a lock.
+"""
 
 from __future__ import annotations
 

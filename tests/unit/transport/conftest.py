@@ -1,4 +1,4 @@
-"""Each transport in turn, and certificates for them."""
+"""Fixtures that provide each transport implementation, and TLS certificates."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def name(request: pytest.FixtureRequest) -> str:
 
 @pytest.fixture
 def make(name: str) -> Iterator[MakeTransport]:
-    """Makes a transport with these options; it is closed at the end."""
+    """A factory that builds transports from options, and closes them after the test."""
     with ExitStack() as stack:
 
         def make_one(**options: Any) -> Transport:
@@ -51,7 +51,7 @@ def make(name: str) -> Iterator[MakeTransport]:
 
 @dataclass(frozen=True)
 class Certificates:
-    """PEM files of an authority, of a client that it knows; and contexts of servers."""
+    """PEM files for two certificate authorities and a client, and server-side TLS contexts."""
 
     ca: Path
     other_ca: Path

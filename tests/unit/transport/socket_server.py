@@ -1,4 +1,4 @@
-"""A server of plain sockets that misbehaves as a test tells it, and notes what reached it."""
+"""A scriptable socket server that injects faults and records the requests it receives."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ SECONDS = 10.0
 
 @dataclass(frozen=True)
 class Received:
-    """One request, and the number of the connection that it came by (from 0)."""
+    """A received request and the zero-based index of its connection."""
 
     connection: int
     line: str
@@ -27,12 +27,12 @@ class Received:
         return next((value for key, value in self.headers if key.lower() == name.lower()), None)
 
 
-# What a connection does once it has read a request; false ends the connection.
+# An action that the server performs after reading a request.
 Act = Callable[["SocketServer", socket.socket, Received], object]
 
 
 class SocketServer:
-    """Each connection that arrives performs the next list of acts, one for each request, and closes."""
+    """Serves each new connection with the next script: one action per request, then close."""
 
     def __init__(self, *scripts: Sequence[Act], tls: ssl.SSLContext | None = None) -> None:
         self._scripts = scripts
@@ -73,7 +73,7 @@ class SocketServer:
         return [received.body for received in self.received]
 
     def wait_closed(self, connection: int) -> None:
-        """Wait until the connection of that number was closed on this side."""
+        """Wait until the server has closed the connection with the given index."""
         assert self._closed[connection].wait(SECONDS)
 
     def _accept(self) -> None:
@@ -128,7 +128,7 @@ def _read(number: int, connection: socket.socket) -> Received | None:
 
 
 def raw(data: bytes) -> Act:
-    """Send these bytes, whatever they are."""
+    """Return an action that sends `data` verbatim."""
 
     def act(server: SocketServer, connection: socket.socket, received: Received) -> None:
         connection.sendall(data)
@@ -137,39 +137,39 @@ def raw(data: bytes) -> Act:
 
 
 def answer(body: bytes = b"{}", status: str = "200 OK", *headers: str) -> Act:
-    """A whole answer."""
+    """Return an action that sends a complete HTTP response."""
     lines = [f"HTTP/1.1 {status}", f"Content-Length: {len(body)}", *headers]
     return raw("\r\n".join([*lines, "", ""]).encode("latin-1") + body)
 
 
 def echo(server: SocketServer, connection: socket.socket, received: Received) -> None:
-    """Answer with the request's body."""
+    """Respond with the request body."""
     answer(received.body)(server, connection, received)
 
 
 def nothing(server: SocketServer, connection: socket.socket, received: Received) -> None:
-    """Answer nothing; as the last act, that closes the connection."""
+    """Send no response. If this is the last action, the connection then closes."""
 
 
 def reset(server: SocketServer, connection: socket.socket, received: Received) -> None:
-    """As the last act: a reset in place of an orderly end."""
+    """Make the connection close with a TCP reset. Use this as the last action."""
     connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
 
 
 def no_response(server: SocketServer, connection: socket.socket, received: Received) -> None:
-    """Say nothing until the server ends."""
+    """Stay silent until the server shuts down."""
     server.released.wait(SECONDS)
 
 
 def no_tls(server: SocketServer, connection: socket.socket, received: Received) -> None:
-    """Send what is no TLS record, over a TLS connection."""
+    """Send an invalid TLS record over a TLS connection."""
     assert isinstance(connection, ssl.SSLSocket)
     with socket.socket(fileno=connection.detach()) as bare:
         bare.sendall(b"this is not a record of TLS, and long enough to be taken for one")
 
 
 def together(*acts: Act) -> Act:
-    """Several acts for one request."""
+    """Combine several actions for a single request."""
 
     def act(server: SocketServer, connection: socket.socket, received: Received) -> None:
         for each in acts:

@@ -1,4 +1,4 @@
-"""Answers as they come from a socket."""
+"""Reading HTTP responses from a blocking socket."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The limit of connections from an event loop to one node."""
+"""The asyncio transport's per-node connection limit."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What only event loops do: many exchanges at once, and ends in the middle of one."""
+"""Asyncio transports: concurrency, and cancellation or closing during a request."""
 
 from __future__ import annotations
 

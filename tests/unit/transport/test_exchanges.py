@@ -1,4 +1,4 @@
-"""What the transports put on the options, and what they make of what comes back."""
+"""Sending requests and handling responses and network failures, for every transport."""
 
 from __future__ import annotations
 

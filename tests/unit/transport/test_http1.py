@@ -1,4 +1,4 @@
-"""Answers that come in pieces: nothing depends on where they were cut, and http.client makes the same of them."""
+"""The HTTP response parser matches http.client, however the input is split into chunks."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Bodies that are read as they are sent, and taken as they come."""
+"""Streaming uploads and downloads."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""TLS: who is trusted, and what a broken stream says about a request."""
+"""TLS certificate verification, and whether a request counts as sent after a TLS failure."""
 
 from __future__ import annotations
 

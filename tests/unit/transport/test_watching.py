@@ -1,4 +1,4 @@
-"""The watch of a request: called while the node keeps silent, by those transports that can do so."""
+"""The watch callback, which a transport calls while it waits for a silent node."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Calls that `sqlite3` and this driver answer alike, or otherwise for a reason."""
+"""API calls that are compared between `sqlite3` and the driver, with known differences."""
 
 from __future__ import annotations
 

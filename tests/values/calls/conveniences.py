@@ -1,4 +1,4 @@
-"""Rows with names, factories, scripts, the module itself."""
+"""Calls that use named rows, factories, scripts and module attributes."""
 
 from __future__ import annotations
 

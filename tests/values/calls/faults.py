@@ -1,4 +1,4 @@
-"""What fails, and how."""
+"""Calls that raise errors."""
 
 from __future__ import annotations
 

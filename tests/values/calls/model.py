@@ -1,4 +1,4 @@
-"""What a call is, and what the driver may answer otherwise."""
+"""Helpers for registering comparison scripts and their expected differences from `sqlite3`."""
 
 from __future__ import annotations
 
@@ -8,13 +8,13 @@ from functools import partial
 from typing import Any
 
 Observed = list[Any]
-# Given the module and a connection to an empty database; what it returns is compared.
+# Takes a DB-API module and a connection to an empty database, and returns values to compare.
 Script = Callable[[Any, Any], Observed]
 
 
 @dataclass(frozen=True)
 class Difference:
-    """Why the driver answers otherwise than `sqlite3`, and how: its observations by their index."""
+    """An intended difference from `sqlite3`: the reason, and the driver's values by index."""
 
     reason: str
     ours: dict[int, Any]
@@ -22,7 +22,7 @@ class Difference:
 
 @dataclass(frozen=True)
 class Call:
-    """A script, and how the driver differs in it."""
+    """A comparison script and its expected difference, if any."""
 
     name: str
     script: Script
@@ -33,7 +33,7 @@ CALLS: list[Call] = []
 
 
 def call(difference: Difference | None = None) -> Callable[[Script], Script]:
-    """Make a function one of the calls."""
+    """Return a decorator that registers a script in `CALLS`."""
 
     def register(script: Script) -> Script:
         CALLS.append(Call(script.__name__, script, difference))
@@ -43,12 +43,12 @@ def call(difference: Difference | None = None) -> Callable[[Script], Script]:
 
 
 def differs(reason: str, **ours: Any) -> Difference:
-    """The observations by index: `_0=...`, `_3=...`."""
+    """Build a `Difference` from keywords that name result indexes, such as `_0=...`."""
     return Difference(reason, {int(key[1:]): value for key, value in ours.items()})
 
 
 def error_of(function: Callable[[], object]) -> str:
-    """By which class of `sqlite3`, or of Python, a program catches what it raises; "no error" otherwise."""
+    """Call `function`, and name its error's nearest `sqlite3` or built-in class, or "no error"."""
     try:
         function()
     except Exception as error:
@@ -60,7 +60,7 @@ def error_of(function: Callable[[], object]) -> str:
 
 
 def errors_of(connection: Any, statements: Sequence[str]) -> list[str]:
-    """What each of the statements raises."""
+    """Run each statement and return its `error_of` result."""
     return [error_of(partial(_run, connection, sql)) for sql in statements]
 
 

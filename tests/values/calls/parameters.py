@@ -92,18 +92,18 @@ def not_a_number(module: Any, connection: Any) -> Observed:
 
 
 class Point:
-    """Adapts itself."""
+    """A value that adapts itself through `__conform__`."""
 
     def __conform__(self, protocol: Any) -> str | None:
         return "1;2" if protocol is sqlite3.PrepareProtocol else None
 
 
 class Text(str):
-    """A kind of str."""
+    """A str subclass."""
 
 
 class Number(int):
-    """A kind of int."""
+    """An int subclass."""
 
 
 @call()

@@ -1,4 +1,4 @@
-"""Who may do what: each permission at each endpoint, and what goes wrong with credentials."""
+"""Authentication cases: every permission at every endpoint, and invalid credentials."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from tests.embedded.differential.model import Case, Compare, Step, case, get, po
 from tests.embedded.differential.profiles import ALL_PERMISSIONS, PASSWORD
 from tests.support.rqlited import basic_authorization
 
-# Requests that are harmless where they are allowed.
+# These requests do no damage if they are authorized.
 ENDPOINTS = {
     "execute": post("/db/execute", "[]"),
     "execute a write": post("/db/execute", '["INSERT INTO t VALUES (1)"]'),

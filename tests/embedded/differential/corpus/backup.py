@@ -1,4 +1,4 @@
-"""Backups in all forms, and what can be loaded."""
+"""Cases for backup formats and for loading data."""
 
 from __future__ import annotations
 

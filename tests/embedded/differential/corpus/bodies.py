@@ -1,4 +1,4 @@
-"""Request bodies, good and bad, under every content type, at every endpoint that takes SQL."""
+"""Valid and invalid request bodies, for every content type and SQL endpoint."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Paths, methods, headers and query strings: what is decided before any SQL is looked at."""
+"""Cases for HTTP paths, methods, headers and query strings."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.embedded.differential.model import (
 
 METHODS = ("GET", "POST", "PUT", "DELETE", "PATCH", "HEAD", "OPTIONS")
 
-# Endpoint -> query string that makes a GET mean something.
+# Endpoint -> query string for a valid GET request.
 ENDPOINTS = {
     "/db/execute": "",
     "/db/query": "q=SELECT%201",

@@ -46,7 +46,7 @@ KEYS = (
     "store.sqlite3.pragmas.ro.foreign_keys",
     "store.sqlite3.mem_stats.page_size",
 )
-# Present on both, with values of their own.
+# Both servers report these keys, but with different values.
 KINDS = (
     "build.commit",
     "node.start_time",
@@ -104,7 +104,7 @@ STEPDOWNS = {
 
 
 def kind_keys() -> tuple[str, ...]:
-    """The keys of `KINDS`, marked as compared by the kind of their value only."""
+    """Return the keys in `KINDS`, marked so that only the value types are compared."""
     return tuple(f"{key}:kind" for key in KINDS)
 
 

@@ -1,4 +1,4 @@
-"""Parameters: what each JSON value is bound as, and how places and names are counted."""
+"""Cases for binding JSON values to positional and named placeholders."""
 
 from __future__ import annotations
 

@@ -8,7 +8,7 @@ TABLE = setup("CREATE TABLE t (id INTEGER PRIMARY KEY, a)")
 
 
 def until(count: int) -> Step:
-    """Wait until the queue has written so many rows, then show them."""
+    """Return a step that polls until the queue has written at least `count` rows."""
     sql = f"SELECT%20count(*)%3E={count}%20AS%20enough,%20count(*)%20AS%20n%20FROM%20t"
     return get(f"/db/query?q={sql}").replace(until="[[1,")
 

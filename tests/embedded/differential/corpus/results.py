@@ -31,7 +31,7 @@ READING_FORMS = (
 )
 LOOK = query("SELECT * FROM t ORDER BY id", "SELECT name FROM sqlite_schema ORDER BY name")
 
-# Each is sent in every form above: as a write to a database of its own, as a read to a shared one.
+# Each statement is sent in every form above. Writes get a fresh database; reads share one.
 SINGLE: dict[str, Statement] = {
     "insert": "INSERT INTO t (a) VALUES (7)",
     "insert two": "INSERT INTO t (a) VALUES (7), (8)",
@@ -187,7 +187,7 @@ def writing_case(name: str, statement: Statement, form: tuple[str, str]) -> Case
         f"results/{name}/{endpoint}?{flags}",
         setup(*TABLE),
         statements(endpoint, flags, [statement]),
-        # Counts of the connection that writes, then the content.
+        # Check the write connection's change counters, then the table contents.
         execute("SELECT 1"),
         LOOK,
     )

@@ -1,4 +1,4 @@
-"""Clock and random functions in SQL, and what /db/sql shows."""
+"""Cases for rewriting time and random functions, and for the /db/sql endpoint."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tests.embedded.differential.model import (
 
 TABLE = ("CREATE TABLE t (id INTEGER PRIMARY KEY, a, b)", "INSERT INTO t (a) VALUES (1), (2), (3)")
 
-# Shown as it comes back from /db/sql, and run as a write.
+# Each statement is sent to /db/sql and also executed as a write.
 TEXTS = (
     "SELECT 1",
     "select a,b from t where a=1",
@@ -37,7 +37,7 @@ TEXTS = (
     "EXPLAIN SELECT 1",
 )
 
-# Results that do not depend on the moment: (write, what to look at).
+# Name -> (write, query whose result does not depend on the time).
 EFFECTS = {
     "random": ("UPDATE t SET a = random()", "SELECT typeof(a), count(DISTINCT a) FROM t"),
     "random not rewritten": (

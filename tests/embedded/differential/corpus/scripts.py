@@ -1,4 +1,4 @@
-"""Random scripts: what lists of statements do one after another, without anybody having chosen them."""
+"""Randomly generated sequences of statement batches."""
 
 from __future__ import annotations
 
@@ -68,7 +68,7 @@ FLAGS = ("transaction", "associative", "blob_array", "noparse", "level=strong", 
 
 
 def script(steps: Sequence[tuple[str, Sequence[str], Sequence[Statement]]]) -> tuple[Step, ...]:
-    """The requests of a script, each followed by a look at all tables."""
+    """Return a script's requests, each followed by a read of all tables."""
     requests = []
     for endpoint, flags, items in steps:
         requests += [statements(endpoint, "&".join(flags), items), CONTENT]

@@ -1,4 +1,4 @@
-"""Lists of statements in which one fails: every failure, at every place, in every form."""
+"""Batches with one failing statement, for every error, position and request form."""
 
 from __future__ import annotations
 
@@ -98,7 +98,7 @@ FAILURES: dict[str, Statement] = {
     "foreign_keys": "PRAGMA foreign_keys = ON",
     "disallowed pragma": "PRAGMA journal_mode=DELETE",
 }
-# Those that a server with enforced foreign keys answers differently.
+# Failures whose responses depend on foreign key enforcement.
 ABOUT_FOREIGN_KEYS = ("foreign key", "foreign key at commit", "drop", "foreign_keys")
 
 FORMS = (
@@ -139,7 +139,7 @@ def failure_case(
 
 
 def reading_case(name: str, statement: Statement) -> Case:
-    """The failure among reads only, which take another way than writes."""
+    """Return a case with the failure in a read-only batch, which takes a separate code path."""
     items = ("SELECT 1", statement, "SELECT id FROM t")
     flag_sets = ("", "transaction", "level=strong", "level=strong&transaction", "associative")
     return case(

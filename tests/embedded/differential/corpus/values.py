@@ -1,4 +1,4 @@
-"""Values on their way out: every storage class under every declared type."""
+"""Cases for encoding results: every storage class under every declared type."""
 
 from __future__ import annotations
 
@@ -38,10 +38,10 @@ DATES = (
 )
 BLOBS = ("x''", "x'00'", "x'616263'", "x'00ff10'", "x'323032342d30312d3032'", "zeroblob(3)")
 VALUES = ("NULL", *NUMBERS, *TEXTS, *DATES, *BLOBS)
-# A year that JSON's times cannot have makes a whole statement fail.
+# A year outside the JSON encoder's range would make the whole statement fail.
 IN_RANGE = ("1", "1.0", "'2024-01-02'", "'a'", "x'00ff'", "NULL")
 
-# What an expression makes of a column.
+# Expressions to apply to the column.
 EXPRESSIONS = (
     *("+c", "c || ''", "max(c)", "coalesce(c, 1)", "CAST(c AS BLOB)", "CAST(c AS TEXT)"),
     *("(SELECT c)", "CASE WHEN 1 THEN c END", "hex(c)", "c AS d", "typeof(c)", "min(c, c)"),

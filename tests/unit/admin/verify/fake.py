@@ -1,4 +1,4 @@
-"""A cluster without sockets: SQLite databases and a log, in place of a transport."""
+"""A fake transport that simulates a cluster with SQLite databases and a shared log."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ Event = Callable[["FakeNode", Request], Response | None]
 
 @dataclass
 class FakeNode:
-    """A node: its database, and how much of the log it has applied. `slow` keeps it from applying more."""
+    """A node's database and applied log position. Setting `slow` pauses replication to it."""
 
     name: str
     applied: int = 0
@@ -44,7 +44,7 @@ class FakeNode:
         return f"http://{self.name}:4001"
 
     def script(self, sql: str) -> None:
-        """Change this node alone, behind the log's back."""
+        """Run SQL on this node only, bypassing the log."""
         self.database.execute(sql).fetchall()
 
     def rows(self, sql: str) -> list[Any]:
@@ -53,7 +53,7 @@ class FakeNode:
     def execute(
         self, wire_statements: Sequence[WireStatement], *, transaction: bool
     ) -> list[dict[str, Any]]:
-        """What the server does with a list of statements."""
+        """Run a statement batch and return results in rqlite's format."""
         results: list[dict[str, Any]] = []
         if transaction:
             self.database.execute("BEGIN")
@@ -87,7 +87,10 @@ def _bound(value: Any) -> Any:
 
 
 class FakeCluster:
-    """Nodes n1 (the leader), n2... `events` are called with each request, and may answer it themselves."""
+    """A cluster of nodes n1 (the leader), n2, and so on.
+
+    The callbacks in `events` receive every request, and may return a response to intercept it.
+    """
 
     def __init__(self, script: str = "", size: int = 3) -> None:
         self.nodes = [FakeNode(f"n{number}") for number in range(1, size + 1)]
@@ -103,7 +106,7 @@ class FakeCluster:
         return self.nodes[number - 1]
 
     def write(self, *wire_statements: WireStatement) -> list[dict[str, Any]]:
-        """What another client does: an entry in the log; gives the leader's results."""
+        """Simulate another client's write, and return the leader's results."""
         return self._append(list(wire_statements))
 
     def _append(self, wire_statements: list[WireStatement]) -> list[dict[str, Any]]:
@@ -168,32 +171,31 @@ class FakeCluster:
         leads = node is self.leader
         return {**listed, "reachable": True, "leader": leads, "api_addr": address}
 
-    # What tests do with it.
+    # Test helpers.
 
     def close(self) -> None:
-        """End as a transport does; nothing is open."""
+        """Do nothing: this transport holds no resources."""
 
     @contextmanager
     def connected(self) -> Iterator[None]:
-        """Have all connections lead to this cluster."""
+        """Route new connections to this cluster."""
         with (
             patch("pyrqlite._transport.blocking.BlockingTransport", lambda wire: self),
             patch(
                 "pyrqlite._cluster.cluster.has_name", lambda node: False
-            ),  # no resolver knows them
+            ),  # the fake host names do not resolve
             patch("pyrqlite.connection.run", partial(run, sleep=self.sleep)),
             patch("time.sleep", self.sleep),
         ):
             yield
 
     def verify(self, *tables: str, wait: float = 5.0, most_rows: int = 1000) -> Report:
-        """Compare the nodes."""
         with self.connected():
             return verify(self.leader.address, tables=tables, wait=wait, most_rows=most_rows)
 
 
 def found(report: Report, table: str) -> dict[str, str]:
-    """What differs in a table: how, and on which nodes, by key or content."""
+    """Map each differing row's key (or content) to a summary such as "n2 changed a"."""
     [each] = [each for each in report.tables if each.name == table]
     return {
         repr(tuple(row.name.values())): ", ".join(

@@ -1,4 +1,4 @@
-"""The command line of `verify`, and what it prints."""
+"""The `verify` command's arguments and output."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Whatever differs is found, in tables of every kind, and nothing else."""
+"""`verify` finds differences in every kind of table, with no false positives."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A cluster in use: what is only late is no difference, what is one is found, and nodes may go away."""
+"""`verify` on a busy cluster: replication lag, concurrent writes and node failures."""
 
 from __future__ import annotations
 

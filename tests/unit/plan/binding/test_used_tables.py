@@ -1,4 +1,4 @@
-"""Which tables a statement reads and writes, against what really changes."""
+"""Compare a statement's predicted read and write tables with its actual effects."""
 
 from __future__ import annotations
 

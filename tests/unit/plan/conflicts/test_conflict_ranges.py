@@ -1,4 +1,4 @@
-"""The regions of composite keys, and of keys of any type, against what SQLite really reads and writes."""
+"""Check conflict ranges for composite and non-integer keys against SQLite's actual behaviour."""
 
 from __future__ import annotations
 

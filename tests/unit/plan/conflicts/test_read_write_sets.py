@@ -1,4 +1,4 @@
-"""The names of what statements read and write, against what SQLite really reads and writes."""
+"""Check predicted read sets and write sets against SQLite's actual behaviour."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Completed and frozen, an INSERT stores what the original stores at that instant."""
+"""An INSERT with expanded, frozen defaults stores the same rows as the original statement."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Frozen statements give what the original gives at that instant, whatever the clock says then."""
+"""A frozen statement always returns the result the original had at the time of freezing."""
 
 from __future__ import annotations
 

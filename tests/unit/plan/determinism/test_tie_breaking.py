@@ -1,4 +1,4 @@
-"""A write that takes the first rows of a query gets a key in its order, or a warning."""
+"""A write that uses a query's first rows gets a tie-breaker in ORDER BY, or a warning."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Warnings about what differs between nodes in every client."""
+"""Warnings about writes that may produce different data on different nodes."""
 
 from __future__ import annotations
 

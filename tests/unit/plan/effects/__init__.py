@@ -1,1 +1,1 @@
-"""What follows from the text of a statement and the schema."""
+"""Tests for the analysis of statement side effects."""

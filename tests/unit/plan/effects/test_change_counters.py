@@ -1,4 +1,4 @@
-"""What the plan of a write says about its counts."""
+"""Planning a write's effect on the change counters."""
 
 from __future__ import annotations
 

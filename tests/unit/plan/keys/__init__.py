@@ -1,1 +1,1 @@
-"""What follows from the text of a statement and the schema."""
+"""Tests for row key reservation and injection."""

@@ -1,4 +1,4 @@
-"""Reserved keys, and the INSERTs that take them."""
+"""Reserving row keys and injecting them into INSERT statements."""
 
 from __future__ import annotations
 

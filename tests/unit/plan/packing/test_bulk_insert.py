@@ -1,4 +1,4 @@
-"""Which INSERTs are packed, and that they mean the same then."""
+"""Which INSERT statements can be packed, and whether packing preserves their results."""
 
 from __future__ import annotations
 

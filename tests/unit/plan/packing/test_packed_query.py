@@ -1,4 +1,4 @@
-"""The texts of packed reads, run by SQLite itself."""
+"""Run the SQL generated for packed reads on SQLite, and check the results."""
 
 from __future__ import annotations
 
