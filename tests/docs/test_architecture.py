@@ -12,7 +12,7 @@ from tests.support.layers import DRIVER
 TEXT = PAGE.read_text()
 
 
-def test_picture_is_that_of_the_imports() -> None:
+def test_diagram_matches_the_imports() -> None:
     assert draw() in TEXT, "run: python -m docs.draw_architecture"
 
 

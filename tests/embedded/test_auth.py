@@ -58,7 +58,7 @@ def ask(tmp_path: Path) -> Iterator[Ask]:
         yield over_http(client)
 
 
-def test_each_endpoint_wants_its_permissions(ask: Ask) -> None:
+def test_each_endpoint_requires_its_permissions(ask: Ask) -> None:
     own = {
         "all": None,
         "reader": {"query", "status"},
@@ -74,7 +74,7 @@ def test_each_endpoint_wants_its_permissions(ask: Ask) -> None:
             assert allowed or reply.body == b""
 
 
-def test_credentials_that_are_not_enough(ask: Ask) -> None:
+def test_invalid_credentials_are_rejected(ask: Ask) -> None:
     for headers in (
         {},
         basic("all", "wrong"),

@@ -29,7 +29,7 @@ def test_one_dash_or_two_with_or_without_equals() -> None:
     assert (options.queue.timeout, options.queue.transaction) == (1.0, True)
 
 
-def test_a_switch_takes_no_next_word() -> None:
+def test_boolean_flag_does_not_consume_the_next_argument() -> None:
     assert cli.parse(["-fk", "data"])[1].fk is True
     assert cli.parse(["-fk=false", "data"])[1].fk is False
     assert cli.parse(["-http-addr", "[::1]:5", "data"])[1].host == "::1"
@@ -51,7 +51,7 @@ def test_a_switch_takes_no_next_word() -> None:
         "-write-queue-timeout 5 data",
     ],
 )
-def test_words_that_are_refused(words: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_invalid_arguments(words: str, capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(SystemExit, match="2"):
         cli.main(words.split())
     assert "usage:" in capsys.readouterr().err

@@ -49,7 +49,7 @@ def test_forms(paths: str | Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize("paths", ["missing", "missing.zip", "nested.zip", "folder/.hidden"])
-def test_what_cannot_be_loaded(paths: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_unloadable_extension(paths: str, capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(pyrqlite.InterfaceError, match=f"extension.*{paths}"):
         connect(paths)
     assert main(["-extensions-path", paths, ":memory:"]) == 1
@@ -61,12 +61,12 @@ def test_the_flag() -> None:
 
 
 @pytest.mark.parametrize("start", ["", "CREATE TABLE t AS "])
-def test_sql_cannot_load_one(start: str) -> None:
+def test_sql_cannot_load_an_extension(start: str) -> None:
     with connect(LIBRARY) as connection, pytest.raises(pyrqlite.Error, match="not authorized"):
         connection.execute(f"{start}SELECT load_extension('missing')")
 
 
-def test_copies_of_a_schema_that_calls_one() -> None:
+def test_backup_and_load_with_extension_functions() -> None:
     with connect(LIBRARY) as connection:
         connection.executescript(
             "CREATE TABLE t (e, n AS (vec_length(e)), CHECK (vec_length(e) = 2));"

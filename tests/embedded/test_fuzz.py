@@ -11,7 +11,7 @@ from tests.embedded.fuzzer import fuzz
 
 @pytest.mark.slow
 @pytest.mark.skipif(sys.platform != "linux", reason="reads the memory of a process from /proc")
-def test_hostile_clients_harm_nobody() -> None:
+def test_server_survives_fuzzing() -> None:
     report = fuzz(seconds=3, seed=1, connections=8)
     assert report.requests > 0
     assert report.attacked

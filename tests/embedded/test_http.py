@@ -124,22 +124,22 @@ def test_old_clients(wire: Wire) -> None:
     ],
     ids=lambda value: str(value)[:60],
 )
-def test_what_is_no_request(wire: Wire, request_: bytes, status: int) -> None:
+def test_malformed_requests(wire: Wire, request_: bytes, status: int) -> None:
     wire.send(request_)
     assert wire.read_all().startswith(b"HTTP/1.1 %d " % status)
 
 
-def test_a_request_for_another_protocol_is_answered_in_this_one(wire: Wire) -> None:
+def test_upgrade_header_is_ignored(wire: Wire) -> None:
     wire.send(post(SELECT, b"Connection: Upgrade, HTTP2-Settings", b"Upgrade: h2c"))
     wire.read_until(ANSWER)
 
 
-def test_a_request_as_proxies_get_it(wire: Wire) -> None:
+def test_absolute_form_request_target(wire: Wire) -> None:
     wire.send(b"GET http://x/readyz?noleader HTTP/1.1\r\nHost: x\r\n\r\n")
     wire.read_until(b"[+]node ok")
 
 
-def test_blanks_in_a_head_stop_nobody(wire: Wire, remote: Ask) -> None:
+def test_long_header_whitespace_does_not_block_the_server(wire: Wire, remote: Ask) -> None:
     wire.send(b"GET /readyz?noleader HTTP/1.1\r\nA:" + b" " * 60_000 + b"x\r\n")
     assert remote.query("SELECT 1").values == [[1]]
     wire.send(b"\r\n")
@@ -147,7 +147,7 @@ def test_blanks_in_a_head_stop_nobody(wire: Wire, remote: Ask) -> None:
 
 
 @pytest.mark.parametrize("request_", [PING[:-2], post(SELECT)[:-2]])
-def test_half_a_request_is_not_waited_for(
+def test_partial_request_times_out(
     monkeypatch: pytest.MonkeyPatch, wire: Wire, request_: bytes
 ) -> None:
     monkeypatch.setattr(http, "_IO_TIMEOUT", 0.01)
@@ -182,7 +182,7 @@ PAGE = b"Origin: http://example.org"
         ([b"Content-Type: text/plain", PAGE], 403),
     ],
 )
-def test_pages_of_other_sites_are_refused(wire: Wire, headers: list[bytes], status: int) -> None:
+def test_cross_origin_requests_are_rejected(wire: Wire, headers: list[bytes], status: int) -> None:
     create = b'["CREATE TABLE t (a)"]'
     wire.send(post(create, *headers, b"Connection: close", path=b"/db/execute"))
     assert wire.read_all().startswith(b"HTTP/1.1 %d " % status)
@@ -198,7 +198,7 @@ def test_pages_of_other_sites_are_refused(wire: Wire, headers: list[bytes], stat
         (b"db.internal:80", 200),
     ],
 )
-def test_a_page_whose_name_leads_here_is_refused(host: bytes, status: int) -> None:
+def test_dns_rebinding_is_rejected(host: bytes, status: int) -> None:
     with EmbeddedServer(None, Options(advertised="db.internal:4001")) as server:
         wire = Wire(server.port)
         ping = PING.replace(HOST, b"Host: " + host + b"\r\nConnection: close\r\n")
@@ -213,7 +213,7 @@ def test_a_page_whose_name_leads_here_is_refused(host: bytes, status: int) -> No
             wire.socket.close()
 
 
-def test_a_page_that_is_allowed() -> None:
+def test_allowed_origin() -> None:
     with EmbeddedServer(None, Options(allow_origin="http://example.org")) as server:
         wire = Wire(server.port)
         wire.send(post(SELECT, PAGE, b"Connection: close"))
@@ -221,7 +221,7 @@ def test_a_page_that_is_allowed() -> None:
         wire.socket.close()
 
 
-def test_half_a_head_is_no_request(wire: Wire) -> None:
+def test_truncated_headers_get_no_response(wire: Wire) -> None:
     wire.send(PING[:-5])
     wire.end()
     assert wire.read_all() == b""
@@ -301,7 +301,7 @@ def test_clients_that_do_not_read_their_refusals_lock_nobody_out(
     assert send_once(served.url, "GET", "/readyz").status == 200
 
 
-def test_many_requests_at_once_are_read_and_served_in_turns(served: EmbeddedServer) -> None:
+def test_pipelined_requests_are_served_incrementally(served: EmbeddedServer) -> None:
     assert served._running is not None
     client = Mock(**{"recv.return_value": b"GET / HTTP/1.1\r\n\r\n" * 3000})
     connection = http.ClientConnection(served._running[0], client, None)

@@ -65,7 +65,7 @@ def test_a_write_that_takes_too_long(ask: Ask) -> None:
 
 
 @pytest.mark.parametrize("endpoint", ["query", "request"])
-def test_long_queries_hold_up_nobody(served: EmbeddedServer, endpoint: str) -> None:
+def test_long_queries_do_not_block_other_clients(served: EmbeddedServer, endpoint: str) -> None:
     body = json.dumps([ENDLESS]).encode()
     head = f"POST /db/{endpoint} HTTP/1.1\r\nHost: x\r\nContent-Length: {len(body)}\r\n\r\n"
     address = ("127.0.0.1", served.port)
@@ -99,7 +99,7 @@ def test_a_statement_ends_with_its_client(served: EmbeddedServer, endpoint: str)
     assert answer.endswith(b'{"results":[{"error":"context canceled"}]}')
 
 
-def test_the_server_looks_after_clients_that_have_left(served: EmbeddedServer) -> None:
+def test_disconnected_clients_are_cleaned_up(served: EmbeddedServer) -> None:
     assert served._running is not None
     server, service = served._running
     with PlainClient(served.url) as client:
@@ -160,7 +160,7 @@ def test_large_results_are_the_same_from_a_file(local: Ask, remote: Ask, form: s
     assert remote.query(*infinite, q=form).refusal == refusal
 
 
-def test_a_regular_expression_does_not_take_for_ever(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_regexp_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(extensions, "_REGEXP_TIMEOUT", 0.05)
     with open_database(extensions=True) as handler:
         ask = in_process(handler)
@@ -171,7 +171,7 @@ def test_a_regular_expression_does_not_take_for_ever(monkeypatch: pytest.MonkeyP
         assert late == [{"error": "the regular expression timed out: simplify the pattern"}]
 
 
-def test_a_client_cannot_give_sqlite_an_address_to_call(ask: Ask) -> None:
+def test_fts3_tokenizer_is_not_authorized(ask: Ask) -> None:
     for send in (ask.query, ask.execute):
         (result,) = send(["SELECT FTS3_Tokenizer('mine', ?)", [65] * 8]).results
         assert "not authorized" in result["error"]
@@ -191,7 +191,7 @@ def test_a_queued_request_does_not_harm_the_next(harm: str) -> None:
         assert ask.column("SELECT a FROM t") == [1]
 
 
-def test_the_time_limit_holds_between_the_statements_of_a_text() -> None:
+def test_time_limit_is_checked_between_statements() -> None:
     session = SqliteSession(apsw.Connection(":memory:"))
     session.connection.create_scalar_function("use_up_time", lambda *_: session.limit(-1))
     with pytest.raises(TimedOut):
@@ -207,7 +207,7 @@ def test_the_results_of_a_request_share_the_limit(monkeypatch: pytest.MonkeyPatc
             assert ["error" in result for result in results] == [False] * 4 + [True]
 
 
-def test_many_results_wait_in_one_file(
+def test_large_results_share_a_spool_file(
     monkeypatch: pytest.MonkeyPatch, local: Ask, remote: Ask
 ) -> None:
     new_file = Mock(wraps=TemporaryFile)
@@ -218,7 +218,7 @@ def test_many_results_wait_in_one_file(
     assert new_file.call_count == 1
 
 
-def test_a_request_has_a_limit_of_statements(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_statement_count_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(server_module, "_MAX_STATEMENTS", 2)
     with EmbeddedServer() as server, PlainClient(server.url) as client:
         ask = over_http(client)
@@ -284,7 +284,7 @@ def test_a_long_list_is_read_as_a_short_one(local: Ask, rest: str) -> None:
         "(" * 17 + "a" + ")+" * 17,
     ],
 )
-def test_a_regular_expression_has_a_limit_of_size(pattern: str) -> None:
+def test_regexp_size_limit(pattern: str) -> None:
     usual = r"(?i)^(\w{8}(-\w{4}){3}-\w{12}|(\d{1,3}\.){3}\d{1,3}|.{1,100000})$"
     with open_database(extensions=True) as handler:
         reply = in_process(handler).query(*(["SELECT 'a' REGEXP ?", p] for p in (pattern, usual)))
@@ -297,7 +297,7 @@ def test_a_search_ends_after_an_interrupt() -> None:
         extensions._regexp(Mock(is_interrupted=True), "^(a|a)*$", "a" * 50 + "!")
 
 
-def test_a_statement_has_a_limit_of_arguments(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_parameter_count_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(server_module, "_MAX_STATEMENTS", 10)
     with EmbeddedServer() as server, PlainClient(server.url) as client:
         ask, many = over_http(client), [7] * 100_000
@@ -332,7 +332,7 @@ def test_a_load_has_a_time_limit(local: Ask) -> None:
         assert b"-time-limit" in ask("POST", "/db/load", local("GET", "/db/backup").body).body
 
 
-def test_the_queue_has_a_limit_of_size() -> None:
+def test_queue_size_limit() -> None:
     write = Mock()
     queue = queued.WriteQueue(Settings(timeout=3600), write)
     queue.put(queued.QueueEntry([RequestStatement("large")], queued._MAX_SIZE))

@@ -107,7 +107,7 @@ def test_variables(ask: Ask) -> None:
     assert ask("GET", "/debug/vars?key=nope").json == {}
 
 
-def test_a_response_is_json_to_the_letter(ask: Ask) -> None:
+def test_compact_and_pretty_json(ask: Ask) -> None:
     for target in ("/status", "/status?pretty", "/nodes", "/leader?pretty"):
         reply = ask("GET", target)
         assert json.loads(reply.body)

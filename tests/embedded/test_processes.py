@@ -28,12 +28,12 @@ def test_acknowledged_writes_survive_a_kill(tmp_path: Path) -> None:
     assert stored(tmp_path) >= acknowledged
 
 
-def test_a_client_knows_what_a_server_that_stops_has_written(tmp_path: Path) -> None:
+def test_sigterm_stores_exactly_the_acknowledged_writes(tmp_path: Path) -> None:
     acknowledged = end_under_load(tmp_path, signal.SIGTERM)
     assert stored(tmp_path) == acknowledged
 
 
-def test_the_log_index_never_falls_back(tmp_path: Path) -> None:
+def test_log_index_increases_across_restarts(tmp_path: Path) -> None:
     def write(url: str) -> int:
         reply = send_once(url, "POST", "/db/execute?raft_index", b'["SELECT 1"]')
         index: int = reply.json["raft_index"]
@@ -50,7 +50,7 @@ def test_the_log_index_never_falls_back(tmp_path: Path) -> None:
     assert killed < stopped
 
 
-def test_a_signal_at_the_start_stops_it_in_order(tmp_path: Path) -> None:
+def test_signal_during_startup_exits_cleanly(tmp_path: Path) -> None:
     """A supervisor may send one as soon as the port answers."""
     program = """
 import signal, sys

@@ -42,7 +42,7 @@ def test_waiting_for_a_write(ask: Ask) -> None:
         assert count(ask) == number
 
 
-def test_errors_stop_nothing_and_are_not_told(ask: Ask) -> None:
+def test_errors_are_not_returned_and_do_not_stop_the_queue(ask: Ask) -> None:
     ask.execute(TABLE)
     assert ask.execute("INSERT INTO nope VALUES (1)", INSERT, q="queue&wait").results == []
     assert count(ask) == 1
@@ -93,7 +93,7 @@ def test_a_batch_can_be_one_transaction(strict: Ask) -> None:
     assert count(strict) == 0
 
 
-def test_what_is_queued_is_written_at_the_end(tmp_path: object) -> None:
+def test_queue_is_flushed_at_shutdown(tmp_path: object) -> None:
     options = Options(queue=Settings(timeout=3600))
     with EmbeddedServer(f"{tmp_path}/data", options) as server, PlainClient(server.url) as client:
         over_http(client).execute(TABLE)

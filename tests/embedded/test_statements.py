@@ -54,7 +54,7 @@ def test_execute_in_a_transaction_is_undone_by_any_error(table: Ask, failing: st
     assert table.column("SELECT a FROM t") == []
 
 
-def test_request_in_a_transaction_goes_on_after_an_error_of_preparation(table: Ask) -> None:
+def test_request_transaction_continues_after_a_prepare_error(table: Ask) -> None:
     reply = table.request(
         "INSERT INTO t VALUES (1,1)", "SELECT nope", "INSERT INTO t VALUES (2,2)", q="transaction"
     )
@@ -80,9 +80,7 @@ def test_a_statement_that_worked_before_the_table_was_dropped_fails_at_preparati
     "failing",
     ["SELECT json('x')", "INSERT INTO t VALUES (1,9)", ["SELECT ?"], ["SELECT :a", {"_": 1}]],
 )
-def test_request_in_a_transaction_is_undone_by_an_error_of_running(
-    table: Ask, failing: Any
-) -> None:
+def test_request_transaction_rolls_back_on_a_runtime_error(table: Ask, failing: Any) -> None:
     reply = table.request(
         "INSERT INTO t VALUES (1,1)", "SELECT a FROM t", failing, "SELECT 2", q="transaction"
     )
@@ -176,7 +174,7 @@ def test_a_transaction_ends_with_its_request(table: Ask, begin: str) -> None:
             ask("DELETE FROM t")
 
 
-def test_begin_does_not_spoil_a_reader(table: Ask) -> None:
+def test_begin_leaves_no_stale_read_snapshot(table: Ask) -> None:
     assert table.query("BEGIN", "SELECT a FROM t").results[0] == {}
     table.execute("INSERT INTO t VALUES (1,1)")
     assert table.column("SELECT a FROM t") == [1]
@@ -215,7 +213,7 @@ def test_empty_statements(local: Ask) -> None:
         assert ask("", "-- nothing", "  ", ";").results == [{}, {}, {}]
 
 
-def test_counts_are_those_of_the_connection(table: Ask) -> None:
+def test_change_counters_persist_between_statements(table: Ask) -> None:
     table.execute("INSERT INTO t VALUES (1,1),(2,2)")
     assert table.execute("CREATE TABLE u (a)").results == [
         {"last_insert_id": 2, "rows_affected": 2}
@@ -268,7 +266,7 @@ def test_disallowed_pragmas_refuse_the_whole_call(table: Ask) -> None:
     assert table.query("PRAGMA journal_mode").values == [["wal"]]
 
 
-def test_new_columns_have_their_names_at_once(table: Ask) -> None:
+def test_column_names_follow_schema_changes(table: Ask) -> None:
     """A reader that has seen the old schema answers with the new one, rows or none."""
     assert table.query("SELECT * FROM t").results == [
         {"columns": ["id", "a"], "types": ["integer", ""]}
@@ -302,7 +300,7 @@ def test_new_columns_have_their_names_at_once(table: Ask) -> None:
         "CREATE TEMP TRIGGER r BEFORE INSERT ON t BEGIN SELECT raise(IGNORE); END",
     ],
 )
-def test_what_would_harm_others_is_refused(table: Ask, tmp_path: Path, statement: str) -> None:
+def test_unsafe_statements_are_not_authorized(table: Ask, tmp_path: Path, statement: str) -> None:
     file = tmp_path / "other.db"
     for ask in (table.execute, table.request, table.query):
         (result,) = ask(statement.format(file=file)).results

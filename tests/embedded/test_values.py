@@ -182,7 +182,7 @@ def test_durations(text: str, seconds: float) -> None:
 
 
 @pytest.mark.parametrize("text", ["", "5", "s", ".s", "1s1", "1 s", "1d", "9999999999h", "--1s"])
-def test_no_durations(text: str) -> None:
+def test_invalid_durations(text: str) -> None:
     with pytest.raises(ValueError, match="^" + text[:0]):
         parse_duration(text)
 

@@ -115,7 +115,7 @@ def test_each_request_fails_alone(crowd: Crowd) -> None:
     assert crowd.ask.column("SELECT a FROM t") == [1, 3, 5, 6]
 
 
-def test_a_rollback_of_one_undoes_no_other(crowd: Crowd) -> None:
+def test_rollback_affects_only_its_own_request(crowd: Crowd) -> None:
     crowd.ask.execute(
         "CREATE TRIGGER r BEFORE INSERT ON t WHEN new.a < 0 BEGIN SELECT RAISE(ROLLBACK, 'no'); END"
     )
@@ -130,7 +130,7 @@ def test_a_rollback_of_one_undoes_no_other(crowd: Crowd) -> None:
     assert crowd.ask.column("SELECT a FROM t") == [1, 2]
 
 
-def test_a_missing_parent_is_not_made_good_by_another_request(crowd: Crowd) -> None:
+def test_foreign_keys_are_checked_per_request(crowd: Crowd) -> None:
     crowd.ask.execute("PRAGMA foreign_keys=ON")
     child, parent = ["INSERT INTO c VALUES (7)"], ["INSERT INTO p VALUES (7)"]
     replies = crowd.send(("/db/execute", child), ("/db/execute", parent), ("/db/execute", child))
@@ -143,7 +143,7 @@ def test_a_missing_parent_is_not_made_good_by_another_request(crowd: Crowd) -> N
     assert crowd.ask.column("SELECT p FROM c") == [7, 8]
 
 
-def test_statements_that_cannot_share_run_in_their_turn(crowd: Crowd) -> None:
+def test_ungroupable_statements_run_in_order(crowd: Crowd) -> None:
     replies = crowd.send(
         insert(1),
         ("/db/execute", ["VACUUM"]),
@@ -159,13 +159,13 @@ def test_statements_that_cannot_share_run_in_their_turn(crowd: Crowd) -> None:
     assert crowd.ask.column("PRAGMA user_version") == [5]
 
 
-def test_an_open_transaction_takes_nobody_in(crowd: Crowd) -> None:
+def test_open_transaction_does_not_capture_other_requests(crowd: Crowd) -> None:
     replies = crowd.send(insert(1), ("/db/execute", ["BEGIN"]), insert(2), insert(3, "transaction"))
     assert replies[1].json["error"] == OPEN_TRANSACTION
     assert crowd.ask.column("SELECT a FROM t") == [1, 2, 3]
 
 
-def test_a_commit_that_fails_is_told_to_all(crowd: Crowd) -> None:
+def test_commit_failure_is_reported_to_every_request(crowd: Crowd) -> None:
     """A commit hook that refuses stands for a full disk: nothing is acknowledged."""
 
     def refuse(session: SqliteSession) -> None:
@@ -224,7 +224,7 @@ def test_many_clients_at_once(crowd: Crowd) -> None:
     assert sorted(seen) == list(range(1, 401))
 
 
-def test_what_follows_a_client_that_is_gone_is_not_interrupted(crowd: Crowd) -> None:
+def test_disconnect_does_not_interrupt_the_next_job(crowd: Crowd) -> None:
     gone = threading.Event()
     call = StatementBatch([RequestStatement("INSERT INTO t(a) VALUES (1)")], is_gone=gone.is_set)
     crowd.run(Job(call, run_executes, shareable=True))

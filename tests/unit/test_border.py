@@ -35,7 +35,7 @@ BACK_REFERENCES = {
 }
 
 
-def test_imports_go_down_but_for_the_lazy_ones_of_leaves() -> None:
+def test_only_lazy_feature_imports_go_upward() -> None:
     upward = [
         each
         for each in imports_of(DRIVER)
@@ -46,7 +46,7 @@ def test_imports_go_down_but_for_the_lazy_ones_of_leaves() -> None:
 
 
 @pytest.mark.parametrize("package", PACKAGES, ids=lambda package: package.name)
-def test_modules_form_no_circle(package: Path) -> None:
+def test_no_module_import_cycles(package: Path) -> None:
     graph = defaultdict(set)
     for source, target, when in imports_of(package):
         is_back_reference = when == "for types" and (source, target) in BACK_REFERENCES
@@ -56,7 +56,7 @@ def test_modules_form_no_circle(package: Path) -> None:
     graphlib.TopologicalSorter(graph).prepare()  # its error names the circle
 
 
-def test_the_children_of_a_folder_form_no_circle() -> None:
+def test_no_import_cycles_between_sibling_packages() -> None:
     graphs: dict[str, dict[str, set[str]]] = defaultdict(lambda: defaultdict(set))
     for source, target, when in imports_of(DRIVER):
         if when == "at import":
@@ -105,7 +105,7 @@ print(*(module.__file__ for name, module in sys.modules.items() if name.startswi
 
 
 @pytest.mark.parametrize("program", [BLOCKING, ASYNCIO], ids=["sync", "asyncio"])
-def test_a_program_that_connects_reads_and_commits_imports_no_leaf(program: str) -> None:
+def test_basic_usage_imports_no_optional_feature(program: str) -> None:
     from rqlite_embedded import EmbeddedServer
 
     with EmbeddedServer(None) as server:

@@ -54,7 +54,7 @@ def cursor(connection: Connection) -> Any:
 
 
 class TestFetching:
-    def test_everything_comes_once(self, cursor: Any) -> None:
+    def test_each_row_is_fetched_once(self, cursor: Any) -> None:
         assert cursor.rownumber == 0
         assert cursor.fetchone() == (1,)
         assert cursor.rownumber == 1
@@ -79,7 +79,7 @@ class TestFetching:
         with pytest.raises(ProgrammingError):
             cursor.fetchmany(-1)
 
-    def test_rows_that_a_factory_makes_none(self, connection: Connection) -> None:
+    def test_row_factory_may_return_none(self, connection: Connection) -> None:
         connection.row_factory = lambda cursor, row: row[0]
         for fetch in (list, lambda cursor: cursor.fetchall(), lambda cursor: [*cursor]):
             assert fetch(connection.execute("SELECT a FROM t ORDER BY rowid")) == [1, 2, 3, None, 5]
@@ -88,7 +88,7 @@ class TestFetching:
         with pytest.raises(StopIteration):
             next(iterator)
 
-    def test_factory_of_the_cursor_goes_before(self, connection: Connection) -> None:
+    def test_cursor_row_factory_takes_precedence(self, connection: Connection) -> None:
         connection.row_factory = pyrqlite.Row
         cursor = connection.cursor()
         cursor.row_factory = lambda cursor, row: len(row)
@@ -130,27 +130,27 @@ class TestFetching:
             with pytest.raises(ProgrammingError):
                 fetch()
 
-    def test_failure_forgets_what_was_there(self, cursor: Any) -> None:
+    def test_error_clears_the_previous_result(self, cursor: Any) -> None:
         with pytest.raises(ProgrammingError):
             cursor.execute("SELECT nope FROM t")
         assert (cursor.description, cursor.rowcount, cursor.rownumber) == (None, -1, None)
         with pytest.raises(ProgrammingError):
             cursor.fetchone()
 
-    def test_one_result_a_statement(self, cursor: Any) -> None:
+    def test_nextset_and_size_hints_do_nothing(self, cursor: Any) -> None:
         assert cursor.nextset() is None
         assert cursor.setinputsizes([1]) is None
         assert cursor.setoutputsize(5) is None
         assert cursor.setoutputsize(5, 0) is None
 
-    def test_cursors_are_apart(self, connection: Connection, cursor: Any) -> None:
+    def test_cursors_are_independent(self, connection: Connection, cursor: Any) -> None:
         other = connection.execute("SELECT 9 AS nine")
         assert (cursor.fetchone(), other.fetchone(), cursor.fetchone()) == ((1,), (9,), (2,))
         assert cursor.description[0][0] == "a"
 
 
 class TestClosing:
-    def test_rows_do_not(self, cursor: Any) -> None:
+    def test_fetch_after_close_raises(self, cursor: Any) -> None:
         cursor.close()
         with pytest.raises(ProgrammingError, match="closed cursor"):
             cursor.fetchall()
@@ -219,9 +219,7 @@ class TestOptions:
         transport.requests.clear()
         return found
 
-    def test_of_the_call_go_before_the_cursors_before_the_connections(
-        self, transport: LocalTransport
-    ) -> None:
+    def test_call_overrides_cursor_overrides_connection(self, transport: LocalTransport) -> None:
         connection = pyrqlite.connect(
             host="192.0.2.1", level="strong", autocommit=True, retry=attempts(1)
         )
@@ -278,7 +276,7 @@ class TestWaysIn:
             assert getattr(connection, name) is getattr(pyrqlite, name)
 
     @pytest.mark.parametrize("operation", [5, None, b"SELECT 1", ["SELECT 1"]])
-    def test_statements_are_texts(self, connection: Connection, operation: Any) -> None:
+    def test_sql_must_be_a_string(self, connection: Connection, operation: Any) -> None:
         cursor = connection.cursor()
         with pytest.raises(TypeError):
             cursor.execute(operation)

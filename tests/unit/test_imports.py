@@ -168,7 +168,7 @@ def test_a_search_of_sql_is_found(code: str) -> None:
 
 
 @pytest.mark.parametrize("code", ["table not in text", "_WRITE.match(text)"])
-def test_a_text_that_comes_with_a_connection_is_sql(code: str) -> None:
+def test_string_passed_with_a_connection_counts_as_sql(code: str) -> None:
     assert searches_of_sql(f"def f(connection, text: str): {code}") == [code]
     assert searches_of_sql(f"def f(error, text: str): {code}") == []
 

@@ -26,7 +26,7 @@ def test_the_text_false_does_not_count_as_true(name: str) -> None:
 
 
 @pytest.mark.parametrize("value", [True, False, 1, "yes"])
-def test_replica_is_no_switch(value: Any) -> None:
+def test_replica_rejects_booleans(value: Any) -> None:
     with pytest.raises(pyrqlite.InterfaceError, match="must be a file path"):
         pyrqlite.connect(replica=value)
     with pytest.raises(pyrqlite.InterfaceError, match="must be a file path"):

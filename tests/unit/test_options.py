@@ -92,7 +92,7 @@ class TestAddresses:
         "target",
         ["", "h", "h:4001", "ftp://h", "http:", "http://", "//h", "http:///x", "rqlite://h"],
     )
-    def test_no_urls(self, target: str) -> None:
+    def test_invalid_urls(self, target: str) -> None:
         with pytest.raises(InterfaceError):
             nodes(target)
 
@@ -160,7 +160,7 @@ class TestCredentials:
             ("http://bob:p\u2100w@h", ("bob", "p\u2100w")),
         ],
     )
-    def test_of_a_url(self, url: str, expected: tuple[str | None, str | None]) -> None:
+    def test_credentials_in_url(self, url: str, expected: tuple[str | None, str | None]) -> None:
         found = options(url)
         assert (found.user, found.password) == expected
         assert nodes(url) == [("http", "h", 4001)]
@@ -247,12 +247,12 @@ URL_OPTIONS = [
 
 class TestUrlOptions:
     @pytest.mark.parametrize(("name", "text", "value"), URL_OPTIONS)
-    def test_each(self, name: str, text: str, value: object) -> None:
+    def test_each_url_option(self, name: str, text: str, value: object) -> None:
         extra = "&freshness=1s" if name == "freshness_strict" else ""
         found = getattr(options(f"https://h/?{name}={text}{extra}"), name)
         assert (found, type(found)) == (value, type(value))
 
-    def test_all_that_can_stand_in_a_url_are_tested(self) -> None:
+    def test_every_url_option_is_tested(self) -> None:
         simple = {f.name for f in dataclasses.fields(Options) if f.metadata["parse"]}
         tested = {name for name, _, _ in URL_OPTIONS}
         assert simple == tested
@@ -331,14 +331,14 @@ class TestChecks:
         assert call.read_endpoint.level == (level and level.lower())
         assert call.read_kind.needs_leader == (level not in ("none", "auto"))
 
-    def test_levels_that_are_none(self) -> None:
+    def test_invalid_levels(self) -> None:
         with pytest.raises(InterfaceError, match="weak"):
             options(level="fast")
         with pytest.raises(InterfaceError, match="weak"):
             CallOptions(level="fast")
 
     @pytest.mark.parametrize("text", ["1.5s", "1h30m", "10us", "300ms", "1m0.5s"])
-    def test_durations_in_the_servers_words(self, text: str) -> None:
+    def test_go_duration_strings(self, text: str) -> None:
         assert duration(text) == text
 
     @pytest.mark.parametrize("value", [1, 0.5, 1.5, 0.0004, 1e-6, 86400])
@@ -352,14 +352,14 @@ class TestChecks:
     @pytest.mark.parametrize(
         "value", [-1, -0.5, math.nan, math.inf, "1", "soon", "", "-1s", "1 s", "s"]
     )
-    def test_durations_that_are_none(self, value: Any) -> None:
+    def test_invalid_durations(self, value: Any) -> None:
         with pytest.raises(InterfaceError):
             duration(value)
         with pytest.raises(InterfaceError):
             options(freshness=value)
 
     @pytest.mark.parametrize("value", [0, 0.0, "0", "0s", "0ms"])
-    def test_freshness_of_nothing_would_be_no_bound(self, value: Any) -> None:
+    def test_zero_freshness_is_rejected(self, value: Any) -> None:
         with pytest.raises(InterfaceError):
             options(level="none", freshness=value)
 
@@ -424,7 +424,7 @@ class TestSecrets:
             f"http://bob:x#{SECRET}@h",
         ],
     )
-    def test_not_in_errors_about_urls(self, url: str) -> None:
+    def test_url_errors_hide_secrets(self, url: str) -> None:
         """Some of these can be read as the user meant them; the others are refused without a quotation."""
         try:
             found = options(url)
@@ -436,7 +436,7 @@ class TestSecrets:
             assert SECRET in f"{found.user} {found.password}"
             assert SECRET not in found.host
 
-    def test_not_in_representations(self) -> None:
+    def test_reprs_hide_secrets(self) -> None:
         found = options(f"http://bob:{SECRET}@h")
         raw = Options(f"http://bob:{SECRET}@h", password=SECRET)
         with pyrqlite.connect(f"http://bob:{SECRET}@h") as connection:
@@ -446,11 +446,11 @@ class TestSecrets:
         connection.close()
         assert not [text for text in shown if SECRET in text]
 
-    def test_not_in_the_wires_representation(self) -> None:
+    def test_transport_options_repr_hides_secrets(self) -> None:
         assert SECRET not in repr(TransportOptions({"Authorization": SECRET}))
 
     @pytest.mark.parametrize("options", [{}, {"session": requests.Session()}], ids=["", "session"])
-    def test_not_in_errors_and_logs_of_statements(
+    def test_statement_errors_and_logs_hide_secrets(
         self, options: dict[str, Any], caplog: pytest.LogCaptureFixture
     ) -> None:
         caplog.set_level(logging.DEBUG)
@@ -466,11 +466,11 @@ class TestSecrets:
 
 
 class TestConnect:
-    def test_signature_is_the_tables(self) -> None:
+    def test_connect_signature_matches_options(self) -> None:
         names = list(inspect.signature(pyrqlite.connect).parameters)
         assert names == [f.name for f in dataclasses.fields(Options)]
 
-    def test_documentation_is_the_tables(self) -> None:
+    def test_every_option_is_documented(self) -> None:
         for field in dataclasses.fields(Options):
             assert field.metadata["doc"] in (pyrqlite.connect.__doc__ or "")
             assert f"- `{field.name}`: " in describe()
@@ -509,7 +509,7 @@ class TestSharing:
             {"target": "http://h:4001"},
         ],
     )
-    def test_one_way_one_cluster(self, other: dict[str, Any]) -> None:
+    def test_equivalent_options_share_a_cluster(self, other: dict[str, Any]) -> None:
         assert self.shared(
             {"host": "h:4001"}, {"host": "h:4001", **other} if "target" not in other else other
         )
@@ -527,10 +527,10 @@ class TestSharing:
             {"session": requests.Session()},
         ],
     )
-    def test_other_ways_other_clusters(self, other: dict[str, Any]) -> None:
+    def test_different_options_use_separate_clusters(self, other: dict[str, Any]) -> None:
         assert not self.shared({"host": "h"}, {"host": "h", **other})
 
-    def test_it_outlives_the_last_connection(self, monkeypatch: pytest.MonkeyPatch) -> None:
+    def test_cluster_outlives_the_last_connection(self, monkeypatch: pytest.MonkeyPatch) -> None:
         closed: list[str] = []
         first, second = pyrqlite.connect(host="h3"), pyrqlite.connect(host="h3")
         shared: Cluster = first._session.cluster

@@ -80,7 +80,7 @@ def test_copies(again: Any) -> None:
     assert (counterpart, counterpart.keys(), counterpart["name"]) == (ROW, ROW.keys(), "x")
 
 
-def test_like_the_standard_librarys() -> None:
+def test_matches_sqlite3_row() -> None:
     connection = sqlite3.connect(":memory:")
     connection.row_factory = sqlite3.Row
     theirs = connection.execute("SELECT 1 AS id, 'x' AS Name").fetchone()
@@ -95,6 +95,6 @@ def test_like_the_standard_librarys() -> None:
     assert pyrqlite.Row is Row
 
 
-def test_only_ascii_letters_have_two_cases() -> None:
+def test_case_folding_is_ascii_only() -> None:
     row = Row(Cursor(("É", "é")), (1, 2))
     assert (row["É"], row["é"]) == (1, 2)

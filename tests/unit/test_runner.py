@@ -63,7 +63,7 @@ class TestTogether:
         assert sorted(arrival.node.host for arrival in arrivals) == ["a", "b", "c"]
         assert all(arrival.seconds >= 0 for arrival in arrivals)
 
-    def test_end_when_there_are_enough(self) -> None:
+    def test_stops_after_enough_responses(self) -> None:
         release = threading.Event()
 
         def send(node: Node, request: Request) -> Response:
@@ -75,7 +75,7 @@ class TestTogether:
         release.set()
         assert [arrival.node.host for arrival in arrivals] == ["b"]
 
-    def test_end_with_their_time(self) -> None:
+    def test_stops_at_the_timeout(self) -> None:
         release = threading.Event()
 
         def send(node: Node, request: Request) -> Response:
@@ -86,7 +86,7 @@ class TestTogether:
         release.set()
         assert arrivals == []
 
-    def test_failures_arrive_too(self) -> None:
+    def test_failures_are_returned_as_results(self) -> None:
         def send(node: Node, request: Request) -> Response:
             if node.host == "a":
                 raise ResponseLost("gone")
@@ -99,7 +99,7 @@ class TestTogether:
         assert outcomes == {"a": ResponseLost, "b": NotSent, "c": Response}
 
 
-def test_flow_that_is_given_up_is_closed() -> None:
+def test_interrupted_flow_is_closed() -> None:
     ended = []
 
     def flow() -> Flow[None]:
@@ -137,7 +137,7 @@ class Slow(Nodes):
 
 
 class TestDeadline:
-    def test_nothing_happens_within_it(self) -> None:
+    def test_request_succeeds_within_the_deadline(self) -> None:
         nodes = Nodes(OK)
         assert (
             nodes.play(with_deadline(send_request(cluster(), WRITE), 5.0, lambda: 7.0)).status
@@ -158,7 +158,7 @@ class TestDeadline:
         nodes.play(with_deadline(send_request(cluster(), WRITE), 7.0, Clock()))
         assert nodes.sent[0].request.timeout == 3.0
 
-    def test_no_attempt_begins_later(self) -> None:
+    def test_no_attempt_after_the_deadline(self) -> None:
         clock = Clock()
         nodes = Slow(clock, NotSent("refused"), NotSent("refused"))
         flow = with_deadline(send_request(cluster(host="a,b,c"), WRITE), 1.5, clock)
@@ -167,7 +167,7 @@ class TestDeadline:
         assert [attempt.cause for attempt in caught.value.attempts[:2]] == ["refused"] * 2
         assert isinstance(caught.value.__cause__, DeadlineExceeded)
 
-    def test_no_pause_outlasts_it(self) -> None:
+    def test_backoff_does_not_exceed_the_deadline(self) -> None:
         clock = Clock()
         nodes = Slow(clock, no_leader(), no_leader())
         policy = attempts(9).copy(wait=lambda state: 2.0)
@@ -186,7 +186,7 @@ class TestDeadline:
             nodes.play(with_deadline(flow, 1.5, clock))
         assert len(caught.value.attempts) >= 2
 
-    def test_a_search_finds_nothing_behind_it(self) -> None:
+    def test_no_search_after_the_deadline(self) -> None:
         clock = Clock()
 
         def flow() -> Flow[list[SendResult]]:
@@ -208,7 +208,7 @@ class TestDeadline:
 
 @pytest.mark.skipif(not hasattr(os, "fork"), reason="there are no forks here")
 class TestForks:
-    def test_child_finds_locks_open(self) -> None:
+    def test_locks_are_released_in_a_forked_child(self) -> None:
         class Owner:
             _lock: Any
 

@@ -92,7 +92,7 @@ class TestAdapt:
             (Conforms(b"c"), b"c"),
         ],
     )
-    def test_to_what_sqlite_has(self, value: object, expected: object) -> None:
+    def test_values_adapt_to_sqlite_types(self, value: object, expected: object) -> None:
         found = adapt(value)
         assert (found, type(found)) == (expected, type(expected))
 
@@ -110,7 +110,7 @@ class TestAdapt:
             Conforms([1]),
         ],
     )
-    def test_what_cannot_be_adapted(self, value: object) -> None:
+    def test_unadaptable_values(self, value: object) -> None:
         with pytest.raises(pyrqlite.ProgrammingError, match="register_adapter"):
             adapt(value)
 
@@ -126,21 +126,21 @@ class TestAdapt:
         with pytest.raises(pyrqlite.ProgrammingError):
             adapt(Derived())
 
-    def test_registered_goes_before_conform(self) -> None:
+    def test_registered_adapter_overrides_conform(self) -> None:
         pyrqlite.register_adapter(Conforms, lambda value: "registered")
         assert adapt(Conforms("conformed")) == "registered"
 
-    def test_registered_replaces_the_drivers(self) -> None:
+    def test_registered_adapter_overrides_the_default(self) -> None:
         pyrqlite.register_adapter(datetime.date, lambda value: value.toordinal())
         assert adapt(datetime.date(1, 1, 3)) == 3
 
-    def test_its_own_errors_come_through(self) -> None:
+    def test_adapter_errors_propagate(self) -> None:
         pyrqlite.register_adapter(complex, lambda value: 1 // 0)
         with pytest.raises(ZeroDivisionError):
             adapt(1j)
 
     @pytest.mark.parametrize("kind", [int, float, str, bytes, bool])
-    def test_of_basic_types(self, kind: type) -> None:
+    def test_adapters_for_builtin_types(self, kind: type) -> None:
         """As in sqlite3, where an adapter for a basic type switches its short cut off."""
         pyrqlite.register_adapter(kind, lambda value: "adapted")
         local = LocalNode()
@@ -210,7 +210,7 @@ class TestConverters:
         ("value", "given"),
         [("é", "é".encode()), (b"\xff", b"\xff"), (5, b"5"), (-7, b"-7"), (0.5, b"0.5"), ("", b"")],
     )
-    def test_are_given_bytes(self, value: Any, given: bytes) -> None:
+    def test_converters_receive_bytes(self, value: Any, given: bytes) -> None:
         assert convert(value, lambda data: data) == given
 
     def test_null_is_not_converted(self) -> None:

@@ -89,7 +89,7 @@ def test_values_whose_storage_class_depends_on_the_release(
 
 @pytest.mark.parametrize("declared", ["", "TEXT", "DATE", "BOOLEAN", "REAL"])
 @pytest.mark.slow
-def test_every_value_for_itself(connection: Connection, declared: str) -> None:
+def test_every_value_read_individually(connection: Connection, declared: str) -> None:
     """One row, one value: where answers take their plain forms."""
     connection.execute(f"CREATE TABLE t (id INTEGER PRIMARY KEY, v {declared})")
     put(connection, "single", EVERY)
@@ -173,7 +173,7 @@ def test_integers_that_are_too_large_are_refused(connection: Connection) -> None
     assert connection.execute("SELECT count(*) FROM t").fetchone() == (0,)
 
 
-def test_what_sqlite_has_not_is_refused(connection: Connection) -> None:
+def test_unsupported_values_are_rejected(connection: Connection) -> None:
     connection.execute("CREATE TABLE t (id INTEGER PRIMARY KEY, v)")
     refused: list[tuple[Any, type[Exception]]] = [
         (math.nan, pyrqlite.DataError),
@@ -221,7 +221,7 @@ def test_doubles_survive_to_the_last_bit(connection: Connection, numbers: list[f
 
 @examples(4)
 @given(st.lists(st.text(st.characters(codec="utf-8"), max_size=30), min_size=20, max_size=100))
-def test_texts_survive(connection: Connection, texts: list[str]) -> None:
+def test_strings_round_trip(connection: Connection, texts: list[str]) -> None:
     connection.execute("DROP TABLE IF EXISTS d")
     connection.execute("CREATE TABLE d (id INTEGER PRIMARY KEY, v DATE)")
     connection.executemany("INSERT INTO d(v) VALUES (?)", [("t" + text,) for text in texts])

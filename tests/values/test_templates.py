@@ -20,7 +20,7 @@ from tests.unit.sql.test_template import Interpolation, name, t
         ("DELETE", " RETURNING *"),
     ],
 )
-def test_unknown_name_is_not_a_text(
+def test_unknown_identifier_is_not_a_string_literal(
     server: RunningServer, autocommit: bool, verb: str, end: str
 ) -> None:
     """Else whoever chooses the column and the value can make a condition true for all rows."""

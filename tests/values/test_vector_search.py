@@ -104,7 +104,7 @@ def test_the_guide(scheme: str, url: str) -> None:
 
 
 @pytest.mark.parametrize("level", ["AUTOCOMMIT", "SERIALIZABLE", "IMMEDIATE"])
-def test_answers_are_those_of_sqlite(level: str, url: str) -> None:
+def test_results_match_sqlite(level: str, url: str) -> None:
     with (
         closing(apsw.Connection(":memory:")) as plain,
         closing(pyrqlite.connect(url, isolation_level=level)) as connection,
@@ -155,7 +155,7 @@ def test_backups(url: str, tmp_path: Path) -> None:
         assert connection.execute(f"{SEARCH} AND k = 3").fetchall() == expected
 
 
-def test_the_feed_leaves_out_inner_tables() -> None:
+def test_feed_omits_shadow_tables() -> None:
     with (
         EmbeddedServer(None, Options(extensions_path=LIBRARY)) as server,
         closing(pyrqlite.connect(server.url, autocommit=True)) as connection,

@@ -71,7 +71,7 @@ def skipped(name: str, reason: str) -> Any:
 
 @pytest.mark.filterwarnings("ignore")
 @pytest.mark.parametrize("test", [*find_tests()])
-def test_as_sqlite3(
+def test_cpython_suite(
     test: unittest.TestCase, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)  # some tests write files

@@ -101,7 +101,7 @@ def test_every_case_has_a_name_of_its_own() -> None:
     assert [name for name, count in Counter(case.id for case in CASES).items() if count > 1] == []
 
 
-def test_recording_is_of_these_cases(recording: Recording) -> None:
+def test_recording_matches_the_cases(recording: Recording) -> None:
     cases = {case.id: len(compared(case)) for case in CASES}
     assert {name: len(responses) for name, responses in recording.responses.items()} == cases
 
@@ -116,7 +116,7 @@ def test_each_known_difference_has_one_reason(
     } == {}
 
 
-def test_each_reason_is_of_a_known_difference(
+def test_no_reason_is_unused(
     known_differences: Mapping[str, Sequence[NormalizedResponse]],
 ) -> None:
     assert [p for p in REASONS if not any(matches(p, name) for name in known_differences)] == []

@@ -46,11 +46,11 @@ KINDS: dict[str, tuple[Callable[[], SqliteCheck], Callable[[], bytes]]] = {
 @pytest.mark.parametrize("kind", KINDS)
 class TestEachKind:
     @pytest.mark.parametrize("step", [1, 7, 4096, 1 << 20])
-    def test_whole(self, kind: str, step: int) -> None:
+    def test_complete_backup(self, kind: str, step: int) -> None:
         make, data = KINDS[kind]
         check_complete(fed(make(), data()[: 1 << 20], step))
 
-    def test_cut_anywhere(self, kind: str) -> None:
+    def test_truncated_backup(self, kind: str) -> None:
         make, data = KINDS[kind]
         whole = data()
         for end in {0, 1, 50, 99, 100, 4096, *range(len(whole) - 20, len(whole))} & {
@@ -59,7 +59,7 @@ class TestEachKind:
             with pytest.raises(OperationalError, match="not complete"):
                 check_complete(fed(make(), whole[:end]))
 
-    def test_cut_with_a_message_behind(self, kind: str) -> None:
+    def test_trailing_error_message(self, kind: str) -> None:
         make, data = KINDS[kind]
         whole = data()
         for end in (0, len(whole) // 2, len(whole) - 10, len(whole)):

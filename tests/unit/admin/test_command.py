@@ -170,7 +170,7 @@ def test_explicit_address_overrides_the_environment(
         ("nodes otherhost", "unrecognized arguments"),
     ],
 )
-def test_environment_does_not_complete(
+def test_environment_url_does_not_hide_usage_errors(
     command: str, message: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setenv("RQLITE_URL", "http://127.0.0.1:1")

@@ -48,7 +48,7 @@ class Stream(io.RawIOBase):
 
 
 class TestTargets:
-    def test_named_when_all_is_there(self, tmp_path: Path) -> None:
+    def test_target_is_replaced_only_when_complete(self, tmp_path: Path) -> None:
         file = tmp_path / "copy"
         file.write_bytes(b"old")
         with open_target(file) as target:
@@ -59,7 +59,7 @@ class TestTargets:
         assert names(tmp_path) == ["copy"]
 
     @pytest.mark.parametrize("error", [ValueError, KeyboardInterrupt])
-    def test_never_named_otherwise(self, tmp_path: Path, error: type[BaseException]) -> None:
+    def test_failure_leaves_no_file(self, tmp_path: Path, error: type[BaseException]) -> None:
         def fail() -> None:
             with open_target(tmp_path / "copy") as target:
                 target.write(b"half")
@@ -92,7 +92,7 @@ class TestTargets:
 
 
 class TestDownloads:
-    def test_begins_again_where_the_file_stood(self) -> None:
+    def test_download_restarts_at_the_initial_offset(self) -> None:
         file = io.BytesIO(b"head")
         file.seek(4)
         told: list[tuple[int, int | None]] = []
@@ -104,7 +104,7 @@ class TestDownloads:
         assert file.getvalue() == b"headSELECT 1;"
         assert (download.done, told) == (9, [(16, None), (9, 9)])
 
-    def test_what_cannot_be_taken_back(self) -> None:
+    def test_unseekable_target_cannot_restart(self) -> None:
         stream = Stream()
         download = FileDownload(cast(BinaryIO, stream), None)
         for _ in range(2):  # nothing was written yet
@@ -115,7 +115,7 @@ class TestDownloads:
             download.begin(None)
 
     @pytest.mark.parametrize("error", [OSError("the disk is full"), TimeoutError("x")])
-    def test_errors_of_this_side_are_marked(self, error: OSError) -> None:
+    def test_local_errors_are_wrapped(self, error: OSError) -> None:
         def fail(done: int, total: int | None) -> None:
             raise error
 
@@ -144,7 +144,9 @@ class TestSources:
         assert all(done < upload.size for done, _ in told), "the last piece has not left yet"
 
     @pytest.mark.parametrize("how", ["gzip", "stream", "gzip stream", "pipe", "gzip by name"])
-    def test_all_else_is_copied(self, database: Path, tmp_path: Path, how: str) -> None:
+    def test_streams_pipes_and_gzip_files_are_copied(
+        self, database: Path, tmp_path: Path, how: str
+    ) -> None:
         data = database.read_bytes()
         given: object = io.BytesIO(gzip.compress(data) if how == "gzip stream" else data)
         if how.startswith("gzip") and how != "gzip stream":
@@ -158,7 +160,7 @@ class TestSources:
             assert source.is_database
             assert read_all(FileUpload(source, None)) == data
 
-    def test_files_are_read_from_where_they_stand(self) -> None:
+    def test_upload_starts_at_the_current_offset(self) -> None:
         file = io.BytesIO(b"garbage;SELECT 1;")
         file.seek(8)
         with open_source(file) as source:

@@ -75,7 +75,7 @@ class TestNodes:
         assert two == NodeInfo("2", "b:4002", None, False, False, False, error="dial tcp")
 
     @pytest.mark.parametrize("body", [b"", b"[]", b"<html>", b'{"nodes":[1]}', b'{"nodes":7}'])
-    def test_what_is_no_list(self, body: bytes) -> None:
+    def test_invalid_node_list(self, body: bytes) -> None:
         error = failure(_node_operations.nodes(session(), 5.0, None), Reply(200, body))
         assert type(error) is InternalError
 
@@ -89,7 +89,7 @@ class TestNodes:
 
 
 class TestOneNode:
-    def test_is_asked_alone(self) -> None:
+    def test_only_the_given_node_is_queried(self) -> None:
         nodes = Nodes(Reply(200, b'{"a":1}'))
         made = session(host="a,b")
         assert nodes.play(_node_operations.status(made, "http://c:1", None, 3.0)) == {"a": 1}
@@ -113,7 +113,7 @@ class TestOneNode:
         with pytest.raises(InterfaceError, match="returned None"):
             Nodes().play(_node_operations.status(made, other, "a", None))
 
-    def test_that_does_not_answer(self) -> None:
+    def test_unreachable_node(self) -> None:
         error = failure(
             _node_operations.status(session(host="a,b"), "http://c:1", None, None),
             NotSent("refused"),
@@ -273,32 +273,32 @@ class TestBackup:
         wanted = BackupFormat(**form)
         return backup_and_load.backup(made, wanted, file, None, at, None)
 
-    def test_of_the_leader(self) -> None:
+    def test_backup_from_the_leader(self) -> None:
         file, nodes = io.BytesIO(), Nodes(redirect("http://b:1/"), sending(PAGE))
         assert nodes.play(self.flow(session(), file)) == 512
         assert file.getvalue() == PAGE
         assert nodes.sent[1].request.target == "/db/backup?fmt=binary&redirect"
         assert nodes.hosts == ["a", "b"]
 
-    def test_of_one_node(self) -> None:
+    def test_backup_from_a_given_node(self) -> None:
         nodes = Nodes(sending(PAGE))
         form = {"fmt": "sql", "tables": ("a b", "ü&")}
         nodes.play(self.flow(session(), io.BytesIO(), "http://c:1", **form))
         assert nodes.sent[0].request.target == ("/db/backup?fmt=binary&noleader")
 
-    def test_cut_stream_begins_again_elsewhere(self) -> None:
+    def test_interrupted_download_restarts_on_another_node(self) -> None:
         file, nodes = io.BytesIO(), Nodes(cut(b"x" * 600), sending(PAGE))
         nodes.play(self.flow(session(host="a,b"), file))
         assert file.getvalue() == PAGE
 
     @pytest.mark.parametrize("at", [None, "http://c:1"])
-    def test_cut_stream_raises(self, at: str | None) -> None:
+    def test_interrupted_download_raises(self, at: str | None) -> None:
         tries = 1 if at else 2  # the first may have gone by an old connection
         error = failure(self.flow(session(), io.BytesIO(), at), *[cut(PAGE)] * tries)
         assert isinstance(error, OperationalError)
         assert "reset" in str(error)
 
-    def test_half_of_it_in_good_order_raises(self) -> None:
+    def test_truncated_backup_raises(self) -> None:
         error = failure(self.flow(session(), io.BytesIO()), sending(PAGE[:400]))
         assert "not complete" in str(error)
 
@@ -311,7 +311,7 @@ class TestBackup:
             {"fmt": "sql", "tables": "t"},
         ],
     )
-    def test_forms_that_are_none(self, form: dict[str, Any]) -> None:
+    def test_invalid_formats(self, form: dict[str, Any]) -> None:
         with pytest.raises(InterfaceError):
             BackupFormat(**form)
 
@@ -344,7 +344,7 @@ UNREADABLE = Reply(401)  # for who asks for the schema
 
 
 class TestLoad:
-    def test_asks_for_the_leader_before_it_sends_all(self, tmp_path: Path) -> None:
+    def test_finds_the_leader_before_uploading(self, tmp_path: Path) -> None:
         file = tmp_path / "given"
         file.write_bytes(PAGE)
         made = session()
@@ -358,7 +358,7 @@ class TestLoad:
         assert [sent.request.upload for sent in loading] == [None, None, upload]
         assert [sent.request.kind.repeatable for sent in loading] == [True, True, False]
 
-    def test_schema_is_asked_for_again(self, tmp_path: Path) -> None:
+    def test_schema_is_reloaded(self, tmp_path: Path) -> None:
         made = session()
         assert made.database.schema_cache.is_fresh()
         nodes = Nodes(SAID_NOTHING, SAID_NOTHING, UNREADABLE)
@@ -420,7 +420,7 @@ class TestBoot:
         error = loading(tmp_path, SCRIPT, boot=True)
         assert isinstance(error, ProgrammingError)
 
-    def test_one_node_has_to_be_meant(self, tmp_path: Path) -> None:
+    def test_boot_requires_a_single_node(self, tmp_path: Path) -> None:
         file = tmp_path / "given"
         file.write_bytes(PAGE)
         with open_source(file, check=False) as source, pytest.raises(InterfaceError):

@@ -52,7 +52,7 @@ def test_one_transaction(tmp_path: Path, text: str) -> None:
         "-- nothing",
     ],
 )
-def test_several_steps(tmp_path: Path, text: str) -> None:
+def test_not_a_single_transaction(tmp_path: Path, text: str) -> None:
     assert check(tmp_path, text) is False
 
 
@@ -78,13 +78,13 @@ def test_open_transactions(tmp_path: Path, text: str) -> None:
 @pytest.mark.parametrize(
     "text", ["INSERT INTO t VALUES ('it", 'BEGIN; SELECT "x; COMMIT;', "'", ";'", "SELECT [a; END;"]
 )
-def test_open_texts(tmp_path: Path, text: str) -> None:
+def test_unterminated_quotes(tmp_path: Path, text: str) -> None:
     with pytest.raises(ProgrammingError, match="unterminated"):
         check(tmp_path, text)
 
 
 @pytest.mark.parametrize("text", [b"SELECT 1;\0", b"SELECT '\xff';", b"\x1f\x8b\x08 and so on"])
-def test_no_text(tmp_path: Path, text: bytes) -> None:
+def test_binary_input(tmp_path: Path, text: bytes) -> None:
     with pytest.raises(ProgrammingError, match="neither a SQLite file nor SQL"):
         check(tmp_path, text)
 
@@ -104,7 +104,7 @@ def test_every_cut_of_a_dump_is_noticed(tmp_path: Path) -> None:
             check(tmp_path, dump[:end])
 
 
-def test_large_statements_are_not_held(tmp_path: Path) -> None:
+def test_memory_is_bounded_for_large_statements(tmp_path: Path) -> None:
     rows = b",".join([b"('it''s')"] * 300_000)
     file = tmp_path / "script.sql"
     file.write_bytes(b"BEGIN; INSERT INTO t VALUES " + rows + b"; -- end;\nCOMMIT;")

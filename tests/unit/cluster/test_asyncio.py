@@ -67,7 +67,7 @@ def test_run_side_by_side() -> None:
     assert sorted(arrival.node.host for arrival in asyncio.run(play())) == ["a", "b", "c"]
 
 
-def test_end_when_there_are_enough() -> None:
+def test_stops_after_enough_responses() -> None:
     async def play() -> tuple[list[SendResult], list[str]]:
         slow = Slow()
         return await run(ask_all(10.0, 1), slow.send), slow.given_up
@@ -77,7 +77,7 @@ def test_end_when_there_are_enough() -> None:
     assert sorted(given_up) == ["a", "c"]
 
 
-def test_end_with_their_time() -> None:
+def test_stops_at_the_timeout() -> None:
     async def play() -> tuple[list[SendResult], list[str]]:
         slow = Slow()
         return await run(ask_all(0.05, 2), slow.send), slow.given_up
@@ -87,7 +87,7 @@ def test_end_with_their_time() -> None:
     assert sorted(given_up) == ["a", "c"]
 
 
-def test_failures_arrive_too() -> None:
+def test_failures_are_returned_as_results() -> None:
     async def play() -> list[SendResult]:
         async def send(node: Node, request: Request) -> Response:
             raise ResponseLost("gone")
@@ -97,7 +97,7 @@ def test_failures_arrive_too() -> None:
     assert [type(arrival.outcome) for arrival in asyncio.run(play())] == [ResponseLost] * 3
 
 
-def test_a_search_that_is_cancelled_holds_up_nobody() -> None:
+def test_cancelled_search_does_not_block_other_tasks() -> None:
     async def play() -> list[str]:
         known, slow = cluster(host="a,b,c"), Slow()
         first = asyncio.create_task(run(find_leader(known), slow.send))

@@ -15,20 +15,20 @@ from tests.unit.nodes import Nodes
 
 
 class TestLeader:
-    def test_is_found(self) -> None:
+    def test_leader_is_found(self) -> None:
         known = made()
         probe = search(FakeCluster({"a": Told(), "b": Told(leads=True), "c": Told()}), known)
         assert probe.leader is not None
         assert probe.leader.host == "b"
         assert known.nodes.leader == probe.leader
 
-    def test_of_an_earlier_term_is_none(self) -> None:
+    def test_leader_from_an_earlier_term_is_ignored(self) -> None:
         fake_cluster = FakeCluster(
             {"a": Told(term=3), "b": Told(leads=True, term=2), "c": Told(term=3)}
         )
         assert search(fake_cluster, made()).leader is None
 
-    def test_of_the_latest_term(self) -> None:
+    def test_latest_term_wins(self) -> None:
         old, new = Told(leads=True, term=2), Told(leads=True, term=3, seconds=0.1)
         probe = search(FakeCluster({"a": old, "b": Told(term=2), "c": new}), made())
         # The first two have a majority, and neither knows of the third.
@@ -39,7 +39,7 @@ class TestLeader:
         assert probe.leader.host == "c"
 
     @pytest.mark.parametrize("seconds", [0.0, 0.1, 1.0])
-    def test_of_another_cluster_is_none(self, seconds: float) -> None:
+    def test_leader_of_another_cluster_is_ignored(self, seconds: float) -> None:
         """A node that has lost its data, and leads itself; or the address is another cluster's by now."""
         for foreign_node in (
             Told(leads=True, term=9, members=("a",), seconds=seconds),
@@ -57,7 +57,7 @@ class TestLeader:
             assert probe.leader is None
             assert "a" not in {node.host for node in probe.followers}
 
-    def test_of_whom_the_latest_term_is_known(self) -> None:
+    def test_latest_term_decides_between_two_nodes(self) -> None:
         """A node that has lost its data, and one that has not: there is no third to ask."""
         fake_cluster = FakeCluster(
             {"a": Told(leads=True, term=2, members=("a",)), "b": Told(term=5)}
@@ -74,7 +74,7 @@ class TestLeader:
         assert search(fake_cluster, known).leader is not None
         assert not known.nodes.is_in_backoff(known.nodes.seeds[0])
 
-    def test_followers_count_when_they_have_heard_of_one_since(self) -> None:
+    def test_followers_need_recent_leader_contact(self) -> None:
         known = made()
         known.nodes.set_leader(known.nodes.seeds[0])
         known.nodes.mark_failed(known.nodes.seeds[0])
@@ -102,7 +102,7 @@ class TestLeader:
             b'{"node_id": "b", "raft": {"state": "Leader", "term": 2, "last_contact": 0}, "nodes": 5}',
         ],
     )
-    def test_nonsense_is_nobodys_word(self, body: bytes) -> None:
+    def test_invalid_status_is_ignored(self, body: bytes) -> None:
         def together(io_operation: SendAll) -> list[SendResult]:
             found = []
             for send in io_operation.sends:
@@ -127,11 +127,11 @@ class TestLookingAround:
         assert self.look(FakeCluster(nodes), known) == ["a", "b", "c"]
         assert known.nodes.leader == known.nodes.seeds[0]
 
-    def test_only_where_it_is_wanted(self) -> None:
+    def test_discovery_can_be_disabled(self) -> None:
         nodes = {"a": Told(leads=True, nodes=listed("a", "b", "c")), "b": Told(), "c": Told()}
         assert self.look(FakeCluster(nodes), made("a", discovery=False)) == ["a"]
 
-    def test_ones_that_cannot_be_reached_are_left_out(self) -> None:
+    def test_unreachable_nodes_are_omitted(self) -> None:
         fake_cluster = FakeCluster(
             {"a": Told(leads=True, nodes=listed("a", "b", "c")), "c": Told()}
         )
@@ -170,7 +170,7 @@ class TestLookingAround:
         leader.nodes, leader.members = listed("a", "b"), ("a", "b")
         assert self.look(fake_cluster, known) == ["a", "b"]
 
-    def test_a_follower_is_not_believed(self) -> None:
+    def test_node_list_is_not_taken_from_a_follower(self) -> None:
         fake_cluster = FakeCluster({"a": Told(nodes=listed("a", "evil")), "evil": Told()})
         assert self.look(fake_cluster, made("a")) == ["a"]
         assert fake_cluster.asked == ["a /status"]
@@ -237,15 +237,15 @@ class TestLookingAround:
 class TestWhen:
     """Looking around costs short-lived connections nothing."""
 
-    def test_not_at_once(self) -> None:
+    def test_update_is_not_due_initially(self) -> None:
         assert not made().is_update_due(RequestKind.WRITE)
 
-    def test_one_of_all_threads(self) -> None:
+    def test_only_one_caller_updates(self) -> None:
         known = made()
         known.next_update = 0.0
         assert [known.is_update_due(RequestKind.WRITE) for _ in range(3)] == [True, False, False]
 
-    def test_never_without_a_use(self) -> None:
+    def test_no_update_for_one_node_without_discovery(self) -> None:
         known = made("a", discovery=False)
         known.update_soon()
         assert known.next_update == float("inf")
@@ -275,7 +275,7 @@ class TestSingleFlight:
         with pytest.raises(StopIteration, match="found"):
             second.send(None)
 
-    def test_the_next_updates_anew(self) -> None:
+    def test_later_call_runs_again(self) -> None:
         flights: SingleFlight[str] = SingleFlight(60.0)
         for _ in range(2):
             flow = flights.run(self.flight)
@@ -284,7 +284,7 @@ class TestSingleFlight:
                 flow.send(None)
 
     @pytest.mark.parametrize("end", ["close", "throw"])
-    def test_one_that_was_given_up_is_replaced(self, end: str) -> None:
+    def test_abandoned_call_is_replaced(self, end: str) -> None:
         flights: SingleFlight[str] = SingleFlight(60.0)
         first, second = flights.run(self.flight), flights.run(self.flight)
         next(first)
@@ -298,13 +298,13 @@ class TestSingleFlight:
         with pytest.raises(StopIteration, match="found"):
             second.send(None)
 
-    def test_one_that_takes_too_long_is_replaced(self) -> None:
+    def test_overdue_call_is_replaced(self) -> None:
         flights: SingleFlight[str] = SingleFlight(-1.0)
         first = flights.run(self.flight)
         next(first)
         assert next(flights.run(self.flight)) == Sleep(7.0)
 
-    def test_nobody_waits_behind_a_deadline(self) -> None:
+    def test_waiting_stops_at_the_deadline(self) -> None:
         flights: SingleFlight[str] = SingleFlight(60.0)
         first, second = flights.run(self.flight), flights.run(self.flight)
         next(first)

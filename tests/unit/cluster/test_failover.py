@@ -59,7 +59,7 @@ def test_first_response_is_the_response() -> None:
 
 
 class TestRedirects:
-    def test_are_followed_with_the_same_request(self) -> None:
+    def test_redirect_resends_the_same_request(self) -> None:
         nodes = Nodes(redirect("http://b:4009/db/execute?redirect"), OK)
         assert exchanged(nodes).node.netloc == "b:4009"
         assert [sent.request for sent in nodes.sent] == [WRITE, WRITE]
@@ -83,7 +83,7 @@ class TestRedirects:
         exchanged(nodes, max_redirects=2)
         assert nodes.hosts == ["a", "b", "c"]
 
-    def test_circles_end(self) -> None:
+    def test_redirect_loop_ends(self) -> None:
         def turn(node: object, request: object) -> Reply:
             return redirect("http://b:4001/" if nodes.hosts[-1] == "a" else "http://a:4001/")
 
@@ -101,9 +101,7 @@ class TestRedirects:
 
     @pytest.mark.parametrize("location", ["http://a:4001/", "HTTP://b:4001/x"])
     @pytest.mark.parametrize("request_", [WRITE, READ], ids=["write", "read"])
-    def test_nothing_goes_from_tls_to_where_there_is_none(
-        self, location: str, request_: Request
-    ) -> None:
+    def test_https_downgrade_is_rejected(self, location: str, request_: Request) -> None:
         nodes = Nodes(redirect("https://b:4001/"), redirect(location))
         made = cluster(host="a", scheme="https")
         with pytest.raises(OperationalError, match="not https"):
@@ -186,14 +184,14 @@ class TestNoLeader:
         assert nodes.hosts == ["a", "b"]
         assert nodes.slept == []
 
-    def test_of_all_nodes(self) -> None:
+    def test_every_node_is_tried_in_each_round(self) -> None:
         nodes = Nodes(*[no_leader()] * 6)
         failure_of(nodes, host="a,b,c", retry=attempts(2))
         assert nodes.hosts == ["a", "b", "c", "a", "b", "c"]
 
 
 class TestLostResponses:
-    def test_of_a_write_are_not_sent_again(self) -> None:
+    def test_write_is_not_resent(self) -> None:
         lost = ResponseLost("reset by peer")
         nodes = Nodes(lost)
         error = failure_of(nodes, host="a,b")
@@ -203,33 +201,33 @@ class TestLostResponses:
         assert "reset by peer" in str(error)
         assert nodes.hosts == ["a"]
 
-    def test_of_a_write_behind_a_redirect(self) -> None:
+    def test_write_after_a_redirect(self) -> None:
         nodes = Nodes(redirect("http://b:1/"), ResponseLost("gone"))
         assert type(failure_of(nodes, host="a,c")) is OutcomeUnknownError
 
-    def test_of_a_write_behind_an_election(self) -> None:
+    def test_write_after_an_election(self) -> None:
         nodes = Nodes(no_leader(), ResponseLost("gone"))
         assert type(failure_of(nodes, retry=attempts(9))) is OutcomeUnknownError
 
-    def test_of_a_write_behind_a_node_that_could_not_be_reached(self) -> None:
+    def test_write_after_an_unreachable_node(self) -> None:
         nodes = Nodes(NotSent("refused"), ResponseLost("gone"))
         assert type(failure_of(nodes, host="a,b,c")) is OutcomeUnknownError
 
-    def test_of_a_read_are_asked_of_the_next_node(self) -> None:
+    def test_read_is_retried_on_the_next_node(self) -> None:
         nodes = Nodes(ResponseLost("gone"), OK)
         exchanged(nodes, READ, host="a,b")
         assert nodes.hosts == ["a", "b"]
 
-    def test_of_a_read_on_an_old_connection(self) -> None:
+    def test_read_is_retried_on_the_same_node(self) -> None:
         nodes = Nodes(ResponseLost("gone"), OK)
         exchanged(nodes, READ)
         assert nodes.hosts == ["a", "a"]
 
-    def test_of_a_read_on_a_new_connection_too(self) -> None:
+    def test_read_fails_after_two_lost_responses(self) -> None:
         error = failure_of(Nodes(ResponseLost("gone"), ResponseLost("gone again")), READ)
         assert [attempt.cause for attempt in error.attempts] == ["gone", "gone again"]
 
-    def test_of_a_read_by_all_nodes(self) -> None:
+    def test_read_fails_on_all_nodes(self) -> None:
         slow = ResponseLost("slow", timed_out=True)
         error = failure_of(Nodes(ResponseLost("gone"), slow), READ, host="a,b")
         assert type(error) is OperationalError
@@ -246,7 +244,7 @@ class TestReadsThatTakeTooLong:
         assert "increase `timeout`" in str(error)
         assert error.node == "http://a:4001"
 
-    def test_are_asked_of_one_more_node(self) -> None:
+    def test_timed_out_read_tries_one_more_node(self) -> None:
         nodes = Nodes(self.SLOW, self.SLOW)
         error = failure_of(nodes, READ, host="a,b,c,d")
         assert type(error) is OperationalError
@@ -254,24 +252,24 @@ class TestReadsThatTakeTooLong:
 
 
 class TestNodesThatCannotBeReached:
-    def test_are_passed_over(self) -> None:
+    def test_unreachable_nodes_are_skipped(self) -> None:
         nodes = Nodes(NotSent("refused"), NotSent("refused"), OK)
         assert exchanged(nodes, host="a,b,c").node.host == "c"
 
-    def test_all_of_them(self) -> None:
+    def test_all_nodes_unreachable(self) -> None:
         error = failure_of(Nodes(NotSent("refused"), NotSent("no such name")), host="a,b")
         assert type(error) is UnreachableError
         assert all(word in str(error) for word in ("a:4001", "refused", "b:4001", "no such name"))
         assert error.node == "http://b:4001"
         assert "Check that rqlited is running" in str(error)
 
-    def test_are_named_once(self) -> None:
+    def test_error_names_each_node_once(self) -> None:
         error = failure_of(Nodes(ResponseLost("reset"), ResponseLost("reset again")), READ)
         assert len(error.attempts) == 2
         assert str(error).count("a:4001") == 1
         assert "http://a:4001: reset again." in str(error)
 
-    def test_are_asked_last_until_they_answer(self) -> None:
+    def test_failed_nodes_are_tried_last(self) -> None:
         made = cluster(host="a,b")
         nodes = Nodes(NotSent("refused"), OK, OK, NotSent("refused"), OK, OK)
         for _ in range(4):
@@ -313,7 +311,7 @@ class TestStatuses:
         assert "no way" in str(error)
 
     @pytest.mark.parametrize("status", [408, 502, 503, 504])
-    def test_gateways_do_not_know_what_became_of_a_write(self, status: int) -> None:
+    def test_gateway_error_leaves_write_outcome_unknown(self, status: int) -> None:
         error = failure_of(Nodes(Reply(status, b"")))
         assert type(error) is OutcomeUnknownError
         assert error.http_status == status
@@ -332,7 +330,7 @@ class TestStatuses:
         assert type(error) is DataError
         assert "applied" in str(error)
 
-    def test_body_that_is_no_text(self) -> None:
+    def test_binary_error_body(self) -> None:
         assert failure_of(Nodes(Reply(418, b"\xff\xfe"))).http_status == 418
 
 
@@ -373,7 +371,7 @@ class TestFailedCalls:
         assert asked(text, repeatable=False) == "OutcomeUnknownError"
 
     @pytest.mark.parametrize("text", AMBIGUOUS[:-2])
-    def test_a_read_is_asked_again_where_nodes_failed_one_another(self, text: str) -> None:
+    def test_read_is_retried_after_an_internode_error(self, text: str) -> None:
         assert asked(text, repeatable=True, then=results({})) == "answered"
 
     @pytest.mark.parametrize("text", AMBIGUOUS[-2:])
@@ -399,20 +397,20 @@ NOT_RQLITES = [b"", b"<html>", b"[]", b"null", b'{"results":null}', b'{"results"
 
 
 @pytest.mark.parametrize("body", NOT_RQLITES)
-def test_answers_that_are_not_rqlites(body: bytes) -> None:
+def test_invalid_read_response(body: bytes) -> None:
     nodes = Nodes(Reply(200, body))
     with pytest.raises(Error, match="not a valid rqlite response"):
         nodes.play(send_statements(session(), EXECUTE, ["SELECT"], 3.0, RequestKind.READ))
 
 
 @pytest.mark.parametrize("body", NOT_RQLITES)
-def test_answers_to_a_write_that_are_not_rqlites(body: bytes) -> None:
+def test_invalid_write_response(body: bytes) -> None:
     nodes = Nodes(Reply(200, body))
     with pytest.raises(OutcomeUnknownError):
         nodes.play(send_statements(session(), EXECUTE, ["INSERT"], 3.0, RequestKind.WRITE))
 
 
-def test_log_tells_no_values_unless_asked(caplog: pytest.LogCaptureFixture) -> None:
+def test_values_are_logged_only_with_log_values(caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.DEBUG, "pyrqlite")
     Nodes(results({})).play(
         send_statements(session(), EXECUTE, [["SELECT ?", "tell-tale"]], 3.0, RequestKind.READ)
@@ -446,7 +444,7 @@ FATAL: list[Answering] = [
 
 
 @given(st.lists(st.sampled_from(HARMLESS), max_size=40), st.sampled_from(FATAL), st.integers(1, 4))
-def test_a_write_is_never_sent_behind_one_that_may_have_arrived(
+def test_possibly_delivered_write_is_never_resent(
     before: list[Answering], last: Answering, seeds: int
 ) -> None:
     nodes = Nodes(*before, last)

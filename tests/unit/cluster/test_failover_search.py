@@ -38,7 +38,7 @@ class TestWrites:
         with pytest.raises(OutcomeUnknownError):
             nodes.play(send_request(known, WRITE))
 
-    def test_nobody_is_asked_before_the_search(self) -> None:
+    def test_write_is_not_sent_until_a_leader_is_found(self) -> None:
         """A follower whose leader is stopped would keep the write for a minute."""
         known = made()
         fake_cluster = FakeCluster(
@@ -89,7 +89,7 @@ class TestWrites:
         assert nodes.play(send_request(known, WRITE)).node.host == "c"
         assert len(nodes.slept) == 2
 
-    def test_nodes_that_may_not_tell_are_asked_by_the_write_itself(self) -> None:
+    def test_write_follows_redirects_without_status_permission(self) -> None:
         known = made()
         fake_cluster = FakeCluster({"b": Told(mute=True), "c": Told(mute=True)})
         self.lost(known, fake_cluster)
@@ -184,13 +184,13 @@ class TestRedirectToNewAddress:
             (Told(mute=True), "a"),
         ],
     )
-    def test_is_followed_only_in_one_cluster(self, told: Told, host: str) -> None:
+    def test_redirect_is_followed_only_within_the_cluster(self, told: Told, host: str) -> None:
         known, fake_cluster = made("a"), FakeCluster({"a": Told(), "b": told})
         _, nodes = play(fake_cluster, send_request(known, WRITE), redirect("http://b:4001/"), OK)
         assert nodes.hosts == ["a", host]
         assert {node.host for node in known.nodes.known} == {"a", host}
 
-    def test_is_tried_again_later(self) -> None:
+    def test_rejected_redirect_is_retried_later(self) -> None:
         known, fake_cluster = made("a"), FakeCluster({"a": Told(), "b": Told(term=3)})
         play(fake_cluster, send_request(known, WRITE), redirect("http://b:4001/"), OK)
         assert known.nodes.proxy is not None
@@ -219,7 +219,7 @@ class TestFirstRequest:
         _, nodes = play(fake_cluster, send_request(made(), WRITE), OK)
         assert nodes.hosts == ["b"]
 
-    def test_is_not_kept_by_a_follower_whose_leader_is_stopped(self) -> None:
+    def test_write_avoids_followers_of_a_frozen_leader(self) -> None:
         old = Told(contact="5s")
         fake_cluster = FakeCluster({"a": old, "b": Told(silent=True), "c": old})
 
@@ -232,7 +232,7 @@ class TestFirstRequest:
         nodes.play(send_request(made(), WRITE))
         assert nodes.hosts == ["c"]
 
-    def test_waits_for_the_next_leader_of_followers_that_heard_the_last_one_just_now(self) -> None:
+    def test_waits_for_election_despite_recent_leader_contact(self) -> None:
         """They do not know yet that it is stopped, and would not say a word of it."""
         heard = Told(contact=0, seconds=0)
         fake_cluster = FakeCluster({"a": heard, "b": Told(silent=True), "c": heard})
@@ -258,7 +258,7 @@ class TestFirstRequest:
             len(nodes.looks) > 1
         )  # only what is heard behind the first is proof that the leader is alive
 
-    def test_of_a_single_node_is_what_finds_the_leader(self) -> None:
+    def test_single_seed_finds_the_leader_by_redirect(self) -> None:
         fake_cluster = FakeCluster({"a": Told(), "b": Told(leads=True)})
         _, nodes = play(
             fake_cluster, send_request(made("a"), WRITE), redirect("http://b:4001/"), OK
@@ -266,7 +266,7 @@ class TestFirstRequest:
         assert nodes.hosts == ["a", "b"]
         assert fake_cluster.asked == ["a /status", "b /status"]
 
-    def test_at_the_level_none_is_answered_by_whom_it_reaches(self) -> None:
+    def test_level_none_needs_no_search(self) -> None:
         _, nodes = play(FakeCluster(), send_request(made(), LOCAL), OK)
         assert nodes.looks == []
 
@@ -310,12 +310,12 @@ class TestNoResponse:
         for request in (READ, WRITE):
             assert self.ask(fake_cluster, request, silent()) == ["a"]
 
-    def test_it_is_well(self) -> None:
+    def test_keeps_waiting_for_a_healthy_leader(self) -> None:
         fake_cluster = FakeCluster({"a": Told(leads=True), "b": Told(), "c": Told()})
         for request in (READ, WRITE):
             assert self.ask(fake_cluster, request, silent()) == ["a"]
 
-    def test_it_is_well_and_leads_no_more(self) -> None:
+    def test_only_reads_leave_a_healthy_former_leader(self) -> None:
         """It may still be at the write, and say so; a read is quicker elsewhere."""
         fake_cluster = FakeCluster(
             {"a": Told(term=3), "b": Told(term=3), "c": Told(leads=True, term=3)}
@@ -323,7 +323,7 @@ class TestNoResponse:
         assert self.ask(fake_cluster, WRITE, silent()) == ["a"]
         assert self.ask(fake_cluster, READ, silent(), OK) == ["a", "c"]
 
-    def test_it_leads_no_more_and_cannot_reach_the_new_leader(
+    def test_write_to_a_partitioned_former_leader_is_abandoned(
         self, monkeypatch: pytest.MonkeyPatch
     ) -> None:
         clock = itertools.count(100.0, 0.1)
@@ -334,7 +334,7 @@ class TestNoResponse:
         with pytest.raises(OutcomeUnknownError, match="frozen or unreachable"):
             self.ask(fake_cluster, WRITE, silent(60))
 
-    def test_it_leads_only_now(self) -> None:
+    def test_read_is_resent_to_a_newly_elected_node(self) -> None:
         """A follower was asked that pointed to no leader, and has become the next one meanwhile."""
         fake_cluster = FakeCluster(
             {"a": Told(silent=True), "b": Told(leads=True, term=3), "c": Told(term=3)}
@@ -345,7 +345,7 @@ class TestNoResponse:
         _, nodes = play(fake_cluster, send_request(known, READ), silent(), OK)
         assert nodes.hosts == ["b", "b"]
 
-    def test_a_write_that_waited_behind_another_goes_on(self) -> None:
+    def test_unsent_write_moves_to_the_new_leader(self) -> None:
         """It was never sent, and says nothing new of the node."""
         known = made()
         first, *_, last = known.nodes.seeds
@@ -359,11 +359,11 @@ class TestNoResponse:
         assert nodes.hosts == ["a", "c"]
         assert not known.nodes.is_in_backoff(first)
 
-    def test_nobody_else_can_be_reached(self) -> None:
+    def test_keeps_waiting_if_no_other_node_is_reachable(self) -> None:
         for request in (READ, WRITE):
             assert self.ask(FakeCluster(), request, silent()) == ["a"]
 
-    def test_nobody_may_tell(self) -> None:
+    def test_keeps_waiting_without_status_permission(self) -> None:
         fake_cluster = FakeCluster({host: Told(mute=True) for host in "abc"})
         for request in (READ, WRITE):
             assert self.ask(fake_cluster, request, silent()) == ["a"]
@@ -384,7 +384,7 @@ class TestReads:
         nodes.play(send_request(known, READ))
         assert nodes.hosts == ["a", "b"]
 
-    def test_one_that_takes_too_long_is_not_begun_again(self) -> None:
+    def test_timed_out_read_is_not_retried(self) -> None:
         """The leader is well: it has only this to do for longer than was allowed."""
         known = made()
         fake_cluster = FakeCluster(
@@ -401,7 +401,7 @@ class TestReads:
         assert nodes.hosts == ["a", "a"]
         nodes.play(send_request(known, READ))  # others are not kept waiting
 
-    def test_one_whose_connection_broke_is(self) -> None:
+    def test_read_is_retried_after_a_connection_reset(self) -> None:
         known = made()
         fake_cluster = FakeCluster({"a": Told(leads=True), "b": Told(), "c": Told()})
         nodes = Nodes(OK, ResponseLost("reset"), OK, together=fake_cluster.together)

@@ -51,13 +51,13 @@ class TestRests:
         assert pool.others(()) == [B, C, A]
         assert pool.choose(RequestKind.WRITE) == pool.choose(RequestKind.ANY_NODE) == B
 
-    def test_its_rest_ends(self, pool: NodePool, clock: Clock) -> None:
+    def test_backoff_expires(self, pool: NodePool, clock: Clock) -> None:
         pool.mark_failed(A)
         clock.now += FIRST_BACKOFF
         assert not pool.is_in_backoff(A)
         assert pool.others(()) == [A, B, C]
 
-    def test_rests_grow_to_a_limit(self, pool: NodePool, clock: Clock) -> None:
+    def test_backoff_grows_to_a_limit(self, pool: NodePool, clock: Clock) -> None:
         seconds = []
         for _ in range(12):
             pool.mark_failed(A)
@@ -69,19 +69,19 @@ class TestRests:
         assert seconds[-1] == MAX_BACKOFF
         assert pool.seconds_failing(A) == sum(seconds)
 
-    def test_failures_at_rest_change_nothing(self, pool: NodePool, clock: Clock) -> None:
+    def test_failures_during_backoff_do_not_extend_it(self, pool: NodePool, clock: Clock) -> None:
         for _ in range(20):
             pool.mark_failed(A)
         clock.now += FIRST_BACKOFF
         assert not pool.is_in_backoff(A)
 
-    def test_a_response_ends_it(self, pool: NodePool) -> None:
+    def test_response_clears_backoff(self, pool: NodePool) -> None:
         pool.mark_failed(A)
         pool.mark_alive(A)
         assert pool.others(()) == [A, B, C]
         assert pool.seconds_failing(A) == 0
 
-    def test_all_at_rest_are_asked_all_the_same(self, pool: NodePool, clock: Clock) -> None:
+    def test_node_is_chosen_even_if_all_are_in_backoff(self, pool: NodePool, clock: Clock) -> None:
         for node in (B, C, A):
             pool.mark_failed(node)
             clock.now += 0.1
@@ -89,7 +89,7 @@ class TestRests:
         assert pool.choose(RequestKind.WRITE) == B
         assert pool.choose(RequestKind.ANY_NODE) in (A, B, C)
 
-    def test_what_is_learnt_while_a_read_chooses_counts_for_the_next(self, clock: Clock) -> None:
+    def test_failure_during_selection_affects_the_next_read(self, clock: Clock) -> None:
         class Learning:
             """Another thread's failure comes when the clock is looked at for the last time."""
 
@@ -119,7 +119,7 @@ class TestRests:
 
 
 class TestLeader:
-    def test_is_asked_first_where_it_is_known(self, pool: NodePool) -> None:
+    def test_known_leader_is_tried_first(self, pool: NodePool) -> None:
         assert pool.choose(RequestKind.WRITE) == A
         pool.set_leader(C)
         assert pool.choose(RequestKind.WRITE) == pool.choose(RequestKind.READ) == C
@@ -132,13 +132,13 @@ class TestLeader:
         assert pool.leader is None
         assert pool.lost_at == clock.now
 
-    def test_is_forgotten_though_it_rests_already(self, pool: NodePool) -> None:
+    def test_leader_is_forgotten_even_during_backoff(self, pool: NodePool) -> None:
         pool.mark_failed(B)
         pool.set_leader(B)
         pool.mark_failed(B)
         assert pool.leader is None
 
-    def test_others_do_not_matter(self, pool: NodePool) -> None:
+    def test_other_node_failures_keep_the_leader(self, pool: NodePool) -> None:
         pool.set_leader(A)
         pool.mark_failed(B)
         pool.unset_leader(C)
@@ -146,11 +146,11 @@ class TestLeader:
 
 
 class TestMembers:
-    def test_are_asked_behind_the_users_nodes(self, pool: NodePool) -> None:
+    def test_discovered_nodes_come_after_seeds(self, pool: NodePool) -> None:
         pool.set_members({D: ClusterMember("4", True), B: ClusterMember("2", True)}, ())
         assert pool.others(()) == pool.known == [A, B, C, D]
 
-    def test_are_dropped_when_they_are_not_listed(self, pool: NodePool) -> None:
+    def test_unlisted_nodes_are_dropped(self, pool: NodePool) -> None:
         pool.set_members({D: ClusterMember("4", True)}, ())
         pool.mark_failed(D)
         pool.set_members({}, ())
@@ -192,7 +192,7 @@ class TestNearest:
     def test_measured_before_unmeasured(self) -> None:
         assert self.select(Nearest(), c=20) == "c"
 
-    def test_small_differences_move_nothing(self) -> None:
+    def test_small_latency_changes_keep_the_selection(self) -> None:
         nearest = Nearest()
         assert self.select(nearest, a=10, b=11) == "a"
         assert self.select(nearest, a=11, b=8) == "a"
@@ -201,7 +201,7 @@ class TestNearest:
         assert self.select(nearest, a=0.4, b=0.8) == "b"
         assert self.select(nearest, a=0.2, b=0.8) == "a"
 
-    def test_one_that_is_gone_is_replaced(self) -> None:
+    def test_removed_node_is_replaced(self) -> None:
         nearest = Nearest()
         assert self.select(nearest, a=10, b=11) == "a"
         assert nearest.select(Candidates((B, C), None, {B: 0.011})) == B
@@ -254,7 +254,7 @@ class TestSelectors:
         with pytest.raises(InterfaceError, match="round_robin"):
             make_selector("fastest")
 
-    def test_ones_own(self, pool: NodePool) -> None:
+    def test_custom_selector(self, pool: NodePool) -> None:
         class Last:
             def select(self, candidates: Candidates) -> Node:
                 return candidates.nodes[-1]
@@ -290,7 +290,7 @@ class TestSelectors:
         "http://a,b:4001",
     ],
 )
-def test_no_address(url: str) -> None:
+def test_invalid_address(url: str) -> None:
     with pytest.raises(ValueError, match=r".+"):
         print(node_from_url(url))
 

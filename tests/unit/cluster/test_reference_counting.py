@@ -14,7 +14,7 @@ from pyrqlite._cluster.reference_counting import RefCountedRegistry
 SECONDS = 10.0
 
 
-def test_the_last_one_closes_it() -> None:
+def test_last_release_closes_the_resource() -> None:
     closed = list[object]()
     shared = RefCountedRegistry[object](closed.append)
     thing = shared.acquire("key", object)
@@ -53,7 +53,7 @@ def test_the_next_is_made_when_the_last_is_closed() -> None:
     assert order == ["closed", "made"]
 
 
-def test_what_cannot_be_closed_does_not_stand_in_the_way() -> None:
+def test_failed_close_does_not_prevent_reopening() -> None:
     shared = RefCountedRegistry[object](lambda thing: 1 // 0)
     thing = shared.acquire("key", object)
     with pytest.raises(ZeroDivisionError):

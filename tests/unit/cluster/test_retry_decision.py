@@ -212,7 +212,7 @@ PLAYS: dict[RetryAction, Callable[[Sent, Answering], None]] = {
 
 
 @pytest.mark.parametrize(("kind", "failure", "response"), CELLS)
-def test_cell(kind: Sent, failure: Failure, response: Answering) -> None:
+def test_action_matches_the_retry_table(kind: Sent, failure: Failure, response: Answering) -> None:
     PLAYS[action_after(failure, kind or RequestKind.WRITE)](kind, response)
 
 
@@ -252,26 +252,26 @@ class TestForwarded:
     @pytest.mark.parametrize(
         "failure", [Failure.STARTING, Failure.STALE, Failure.DISTURBED, Failure.UNSURE]
     )
-    def test_texts_prove_nothing(self, failure: Failure) -> None:
+    def test_error_messages_leave_write_outcome_unknown(self, failure: Failure) -> None:
         for response in FAILURES[failure]:
             seen = self.told(RequestKind.WRITE, redirect("http://leader:4001/"), response)
             assert type(seen.error) is OutcomeUnknownError
             assert len(seen.nodes.sent) == 2
 
-    def test_but_for_one(self) -> None:
+    def test_leadership_transfer_is_retried(self) -> None:
         [response] = FAILURES[Failure.TRANSFER]
         assert self.told(RequestKind.WRITE, redirect("http://leader:4001/"), response).answered
 
-    def test_statuses_do(self) -> None:
+    def test_no_leader_status_is_retried(self) -> None:
         assert self.told(RequestKind.WRITE, redirect("http://leader:4001/"), no_leader()).answered
 
-    def test_sqlites_word_is_its_word(self) -> None:
+    def test_sqlite_errors_are_definitive(self) -> None:
         response = failed_request("FOREIGN KEY constraint failed")
         seen = self.told(RequestKind.WRITE, redirect("http://leader:4001/"), response)
         assert type(seen.error).__name__ == "IntegrityError"
 
     @pytest.mark.parametrize("failure", [Failure.STARTING, Failure.DISTURBED])
-    def test_reads_are_asked_again(self, failure: Failure) -> None:
+    def test_reads_are_retried(self, failure: Failure) -> None:
         for response in FAILURES[failure]:
             assert self.told(RequestKind.READ, redirect("http://leader:4001/"), response).answered
 
@@ -286,7 +286,7 @@ class TestForwarded:
     ],
     ids=["no JSON", "SQLite's word", "long"],
 )
-def test_answers_that_only_their_reader_understands(kind: RequestKind, response: Answering) -> None:
+def test_errors_found_while_parsing_the_response(kind: RequestKind, response: Answering) -> None:
     error = told(kind, response).error
     assert error is not None
     unknown = kind is RequestKind.WRITE and "FOREIGN" not in str(error)

@@ -157,7 +157,7 @@ class TestFaults:
 
 
 @pytest.mark.parametrize("hosts", ["a", "a,b,c", "lb"])
-def test_nobody_answers(network: Network, hosts: str) -> None:
+def test_all_nodes_unresponsive(network: Network, hosts: str) -> None:
     cluster = network.begin(hosts)
     for told in network.told.values():
         told.silent = True
@@ -270,7 +270,7 @@ def test_step_down_behind_a_proxy_spares_a_slow_write(network: Network) -> None:
     assert len(play(network, send_request(cluster, WRITE), network.slow)[1].sent) == 1
 
 
-def test_forwarded_queued_write_keeps_the_time_of_its_wait(network: Network) -> None:
+def test_forwarded_queued_write_gets_no_timeout_parameter(network: Network) -> None:
     cluster = network.begin("lb")
     cluster.nodes.set_proxy(cluster.nodes.seeds[0], None)
     _, nodes = play(network, send_request(cluster, WRITE._replace(parameters={"queue": True})), OK)

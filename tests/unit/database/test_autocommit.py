@@ -164,7 +164,7 @@ class TestValues:
             (b"", "x''"),
         ],
     )
-    def test_as_they_are(self, value: object, sent: object) -> None:
+    def test_plain_values_need_no_sql_rewrite(self, value: object, sent: object) -> None:
         _, nodes = wrote("INSERT INTO t(a) VALUES (?)", (value,))
         ((sql, found),) = nodes.sent[0].own_statements
         assert sql == "INSERT INTO t(a) VALUES (?)"
@@ -180,7 +180,7 @@ class TestValues:
             assert float(number) == value
 
     @pytest.mark.parametrize("text", ["x'6869'", "X''", " x'00' ", "\u2003x'ab'\n", "x'00'\u00a0"])
-    def test_texts_that_the_server_takes_for_blobs(self, text: str) -> None:
+    def test_strings_resembling_blob_literals(self, text: str) -> None:
         _, nodes = wrote("INSERT INTO t(a, b) VALUES (?, ?)", (text, "plain"))
         ((sql, first, second),) = nodes.sent[0].own_statements
         assert "substr(?,2)" in sql
@@ -206,7 +206,7 @@ class TestValues:
             ((1,), ProgrammingError),
         ],
     )
-    def test_that_cannot_be_sent(self, value: object, kind: type[Exception]) -> None:
+    def test_unsupported_values(self, value: object, kind: type[Exception]) -> None:
         nodes = Nodes()
         made = started()
         with pytest.raises(kind):
@@ -220,7 +220,7 @@ class TestValues:
 class TestManyRows:
     SQL = "INSERT INTO t(a, b) VALUES (?, ?)"
 
-    def test_of_an_insert_are_one_parameter(self) -> None:
+    def test_insert_rows_are_packed_into_one_parameter(self) -> None:
         cursor_result, nodes = wrote_many(
             self.SQL, [(1, "x"), (2.5, None)], applied({"rows_affected": 2})
         )
@@ -231,7 +231,7 @@ class TestManyRows:
         assert "&transaction" in nodes.sent[0].request.target
         assert cursor_result.rowcount == 2
 
-    def test_of_other_statements_are_a_list(self) -> None:
+    def test_update_is_sent_once_per_row(self) -> None:
         cursor_result, nodes = wrote_many(
             "UPDATE t SET a = ? WHERE id = ?", [(1, 2), (3, 4)], applied({"rows_affected": 1}, {})
         )
@@ -244,7 +244,7 @@ class TestManyRows:
         assert cursor_result.rowcount == 1
 
     @pytest.mark.parametrize("sql", [SQL, "UPDATE t SET a = ?, b = ?"])
-    def test_none_at_all(self, sql: str) -> None:
+    def test_no_rows(self, sql: str) -> None:
         made = started()
         nodes = Nodes()
         cursor_result = nodes.play(execute_many(made, sql, [], options_of(made)))
@@ -287,14 +287,14 @@ class TestManyRows:
             [(1, 2), "xy"],
         ],
     )
-    def test_rows_that_do_not_fit(self, rows: Any) -> None:
+    def test_mismatched_rows(self, rows: Any) -> None:
         made = started()
         nodes = Nodes()
         with pytest.raises(ProgrammingError):
             nodes.play(execute_many(made, self.SQL, rows, options_of(made)))
         assert nodes.sent == []
 
-    def test_that_raise_while_they_are_made(self) -> None:
+    def test_row_iterator_raises(self) -> None:
         def rows() -> Iterator[tuple[int, int]]:
             yield (1, 2)
             raise KeyError("made")
@@ -325,7 +325,7 @@ class TestManyRows:
                 nodes.play(execute_many(made, sql, [("x" * 300, 1)] * 4, options_of(made)))
         assert nodes.sent == []
 
-    def test_one_that_fails(self) -> None:
+    def test_failing_row(self) -> None:
         failed = applied({"rows_affected": 1}, {"error": "NOT NULL constraint failed: t.a"})
         with pytest.raises(IntegrityError, match=r"t\.a"):
             wrote_many("UPDATE t SET a = ?", [(1,), (2,), (3,)], failed)
@@ -334,7 +334,7 @@ class TestManyRows:
         with pytest.raises(InternalError):
             wrote_many("UPDATE t SET a = ?", [(1,), (2,)], applied({}))
 
-    def test_only_of_statements_that_change_rows(self) -> None:
+    def test_executemany_requires_dml(self) -> None:
         made = started()
         for sql in (
             "SELECT ?",
@@ -384,7 +384,7 @@ class TestQueue:
     @pytest.mark.parametrize(
         "sql", ["CREATE TABLE x (a)", "SELECT 1", "PRAGMA user_version = 1", "ANALYZE"]
     )
-    def test_only_changes_of_rows(self, sql: str) -> None:
+    def test_only_dml_can_be_queued(self, sql: str) -> None:
         made = started()
         with pytest.raises(ProgrammingError, match="queued"):
             Nodes().play(execute(made, sql, None, options_of(made, queue=True)))
@@ -401,7 +401,7 @@ COMMIT;
 
 
 class TestScripts:
-    def test_are_one_transaction_of_their_statements(self) -> None:
+    def test_script_runs_as_one_transaction(self) -> None:
         made = started()
         nodes = Nodes(applied({}, {}, {}))
         nodes.play(execute_script(made, SCRIPT, options_of(made)))
@@ -434,7 +434,7 @@ class TestScripts:
             "ATTACH 'x' AS y",
         ],
     )
-    def test_what_cannot_be_part_of_one(self, script: str) -> None:
+    def test_statements_not_allowed_in_scripts(self, script: str) -> None:
         made = started()
         nodes = Nodes()
         with pytest.raises((ProgrammingError, NotSupportedError)):
@@ -456,7 +456,7 @@ class TestScripts:
         "DETACH x",
     ],
 )
-def test_what_must_never_reach_the_server(sql: str) -> None:
+def test_unsupported_statements_are_not_sent(sql: str) -> None:
     made = started()
     nodes = Nodes()
     with pytest.raises(NotSupportedError):
@@ -465,7 +465,7 @@ def test_what_must_never_reach_the_server(sql: str) -> None:
 
 
 @pytest.mark.parametrize("sql", ["CREATE TEMP TABLE x (a)", "CREATE TEMPORARY VIEW x AS SELECT 1"])
-def test_what_stays_in_the_client(sql: str) -> None:
+def test_client_side_statements_are_not_sent(sql: str) -> None:
     made, nodes = started(), Nodes()
     nodes.play(execute(made, sql, None, options_of(made)))
     assert nodes.sent == []
@@ -481,7 +481,7 @@ def test_what_stays_in_the_client(sql: str) -> None:
         ("PRAGMA journal_mode = DELETE", "journal_mode", "wal", True),
     ],
 )
-def test_settings_are_looked_at_and_never_made(
+def test_pragma_settings_are_checked_but_never_changed(
     sql: str, setting: str, now: object, passes: bool
 ) -> None:
     made = started()
@@ -507,7 +507,7 @@ def test_one_statement_at_a_time(sql: str) -> None:
         Nodes().play(execute(made, sql, None, options_of(made)))
 
 
-def test_pragma_of_a_transaction_needs_one() -> None:
+def test_defer_foreign_keys_requires_a_transaction() -> None:
     made = started()
     nodes = Nodes()
     with pytest.raises(ProgrammingError, match="begin one first"):

@@ -49,7 +49,7 @@ class Asker:
 ODD: list[Any] = [None, 1, 1.0, "x", b"\x00\xff", 2, "2024-01-01", "[1]", "\ufffd", 1e300, b""]
 
 
-def test_every_execution_gives_the_same() -> None:
+def test_repeated_reads_return_exact_values() -> None:
     declared = ["", "TEXT", "DATE", "BOOLEAN", "REAL", "BLOB", "INTEGER"]
     for kind in declared:
         asker = Asker(LocalNode(f"CREATE TABLE t (id INTEGER PRIMARY KEY, v {kind})"))
@@ -73,7 +73,7 @@ def test_names_and_types_are_the_same_in_every_form() -> None:
         assert [asker.cursor_result(sql).columns for _ in range(3)] == [expected] * 3
 
 
-def test_operators_behind_a_column_are_no_aliases() -> None:
+def test_postfix_operators_are_not_aliases() -> None:
     asker = Asker(LocalNode("CREATE TABLE t (a)", "INSERT INTO t VALUES (NULL)"))
     for sql, expected in (
         ("SELECT a ISNULL FROM t", 1),
@@ -150,7 +150,7 @@ def test_blobs_in_columns_of_other_types(blob: bytes) -> None:
 
 
 @pytest.mark.parametrize("level", ["weak", "none"])
-def test_tables_that_others_have_made_anew(level: str) -> None:
+def test_table_recreated_by_another_client(level: str) -> None:
     asker = Asker(LocalNode("CREATE TABLE t (a INTEGER PRIMARY KEY)", "INSERT INTO t VALUES (1)"))
     assert asker.cursor_result("SELECT a FROM t", level=level).columns == [("a", "integer")]
     for kind, value in (("DATE", "2024-01-02"), ("BLOB", b"\x00"), ("TEXT", b"\x00\xff")):
@@ -211,14 +211,14 @@ def test_lists_of_all_kinds(sql: str, expected: tuple[Any, ...]) -> None:
 
 
 class TestTexts:
-    def test_replacement_characters_are_told_from_replaced_bytes(self) -> None:
+    def test_genuine_replacement_characters_are_preserved(self) -> None:
         asker = Asker(
             LocalNode("CREATE TABLE t (a)", "INSERT INTO t VALUES ('\ufffd'), (x'efbfbd')")
         )
         for _ in range(3):
             assert asker.rows("SELECT a FROM t") == [("\ufffd",), (b"\xef\xbf\xbd",)]
 
-    def test_what_is_no_utf8(self) -> None:
+    def test_invalid_utf8(self) -> None:
         asker = Asker(
             LocalNode("CREATE TABLE t (a, b)", "INSERT INTO t VALUES (1, CAST(x'41ff' AS TEXT))")
         )
@@ -238,7 +238,7 @@ class TestTexts:
             for _ in range(3):
                 assert isinstance(asker.rows(sql)[0][0], str)
 
-    def test_what_looks_like_a_marked_blob(self) -> None:
+    def test_strings_resembling_blob_markers(self) -> None:
         asker = Asker(LocalNode("CREATE TABLE t (a)"))
         texts = [
             '["41"]',
@@ -272,7 +272,7 @@ class TestTexts:
 
 
 class TestErrors:
-    def test_of_the_query(self) -> None:
+    def test_query_errors(self) -> None:
         asker = Asker(LocalNode("CREATE TABLE t (a)"))
         for _ in range(2):
             with pytest.raises(ProgrammingError, match="no such table: nope"):
@@ -282,7 +282,7 @@ class TestErrors:
             with pytest.raises(OperationalError, match="malformed JSON"):
                 asker.rows("SELECT json('{')")
 
-    def test_of_json_functions_over_blobs_are_the_users(self) -> None:
+    def test_application_json_errors_are_raised(self) -> None:
         asker = Asker(LocalNode("CREATE TABLE t (a)", "INSERT INTO t VALUES (x'ff')"))
         for _ in range(3):
             with pytest.raises(OperationalError, match="JSON cannot hold BLOB values"):
@@ -307,7 +307,7 @@ class TestErrors:
         with pytest.raises(Exception, match="1 results for 3 statements"):
             nodes.play(execute(made, "VALUES (1)", None, options_of(made)))
 
-    def test_schema_that_changes_with_every_look(self) -> None:
+    def test_constantly_changing_schema(self) -> None:
         counter = iter(range(100))
 
         def tamper(sql: str, result: dict[str, Any]) -> dict[str, Any]:
@@ -344,7 +344,7 @@ class TestOptions:
             "EXPLAIN SELECT a FROM t",
         ],
     )
-    def test_the_leader_answers_for_a_node_that_has_not_the_last_write(self, sql: str) -> None:
+    def test_lagging_node_falls_back_to_the_leader(self, sql: str) -> None:
         asker = Asker(LocalNode(create(VERSIONS), "CREATE TABLE t (a)"))
         asker.local.database.execute(f"INSERT INTO {VERSIONS} VALUES ('', 5)")
         for at_least, levels in ((5, ["none"]), (6, ["none", "linearizable"])):
@@ -355,7 +355,7 @@ class TestOptions:
         with pytest.raises(InterfaceError, match="last_write"):
             asker.cursor_result(sql, (), at_least="5")
 
-    def test_reads_are_repeatable_and_have_their_time(self) -> None:
+    def test_reads_are_retryable_and_use_the_timeout(self) -> None:
         asker = Asker(LocalNode("CREATE TABLE t (a)"))
         nodes = Nodes(*[asker.local] * 2)
         flow = execute(asker.session, "SELECT 1", None, options_of(asker.session, timeout=1.25))
@@ -371,7 +371,7 @@ class TestOptions:
             asker.cursor_result("SELECT 1", (), queue=True)
 
 
-def test_nothing_is_sent_for_nothing() -> None:
+def test_empty_statement_sends_no_request() -> None:
     asker = Asker(LocalNode())
     for sql in ("", "  ", "-- comment", ";", "/* */;"):
         assert asker.cursor_result(sql) == CursorResult()

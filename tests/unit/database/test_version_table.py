@@ -48,13 +48,13 @@ def test_lone_and_grouped_writes_are_counted(database: Database, start: int) -> 
     assert version_table.nodes_with_fewer_writes({"a": counted, "b": start, "c": counted}) == ["b"]
 
 
-def test_a_late_clock_catches_up_with_what_the_process_knows(database: Database) -> None:
+def test_clock_advances_to_the_known_version(database: Database) -> None:
     database.ask(check_and_record({ConflictRange("a*")}, {}, 7))
     database.ask(check_and_record({ConflictRange("b*")}, {}, 3))
     assert times(database) == {"": 8, "a*": 7, "b*": 8}
 
 
-def test_only_what_is_newer_is_a_conflict(database: Database) -> None:
+def test_only_newer_versions_conflict(database: Database) -> None:
     database.ask(check_and_record({ConflictRange("a*"), ConflictRange("a:1")}, {}, 5))
     before = times(database)
     with pytest.raises(sqlite3.OperationalError) as caught:
@@ -108,7 +108,7 @@ def test_writes_wait_while_the_lock_counter_is_closed(database: Database) -> Non
     assert times(database)["b*"] == 9
 
 
-def test_a_note_with_its_watermark_does_not_look_like_a_restore(
+def test_watermarked_version_bump_is_not_a_restore(
     database: Database, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     clock = Clock()

@@ -45,7 +45,7 @@ def stopped(error: BaseException) -> Any:
 
 @pytest.mark.parametrize(("io_operation", "sent"), [(SEND, True), (Sleep(1.0), False)])
 @pytest.mark.parametrize("error", [KeyboardInterrupt(), SystemExit(), RuntimeError("a bug")])
-def test_flow_is_told_whether_something_may_have_left(
+def test_flow_learns_whether_the_request_may_have_been_sent(
     io_operation: Send | Sleep, sent: bool, error: BaseException
 ) -> None:
     noted: list[bool] = []
@@ -54,7 +54,7 @@ def test_flow_is_told_whether_something_may_have_left(
     assert (caught.value, noted) == (error, [sent])
 
 
-def test_what_provably_did_not_leave() -> None:
+def test_interruption_before_sending() -> None:
     noted: list[bool] = []
     error = KeyboardInterrupt()
     error.__cause__ = NotSent("not yet")
@@ -103,7 +103,7 @@ def connection(transport: Stopping, **options: Any) -> pyrqlite.Connection:
     return made
 
 
-def test_interrupted_write_is_told_of_once() -> None:
+def test_interrupted_write_is_reported_once() -> None:
     made = connection(Stopping("/db/execute"), exactly_once=False)
     with pytest.raises(KeyboardInterrupt):
         made.execute("DELETE FROM t")
@@ -115,7 +115,7 @@ def test_interrupted_write_is_told_of_once() -> None:
     made.close()
 
 
-def test_interrupted_read_is_nothing_to_tell() -> None:
+def test_interrupted_read_is_not_reported() -> None:
     made = connection(Stopping("/db/query"))
     with pytest.raises(KeyboardInterrupt):
         made.execute("SELECT 1")
@@ -124,7 +124,7 @@ def test_interrupted_read_is_nothing_to_tell() -> None:
     made.close()
 
 
-def test_error_that_is_not_the_drivers_is_an_interruption() -> None:
+def test_foreign_exception_counts_as_an_interruption() -> None:
     """As those are that handlers of signals raise."""
 
     class TimeLimit(Exception):

@@ -129,7 +129,7 @@ class TestDryRun:
         "response",
         [(), (WROTE,), (WROTE, WROTE), (WROTE, {"error": "something else"}), (WROTE, ABORT, ABORT)],
     )
-    def test_that_does_not_end_so_is_an_alarm(
+    def test_missing_abort_raises_internal_error(
         self, response: tuple[dict[str, Any], ...], made: EngineSession
     ) -> None:
         assert isinstance(failure(made, UPDATE, applied(*response)), InternalError)
@@ -173,7 +173,7 @@ class TestCommit:
         assert sent.own_statements == [UPDATE]
         assert made.transaction is None
 
-    def test_is_sent_again_if_what_is_newer_looks_the_same(self, made: EngineSession) -> None:
+    def test_commit_is_resent_after_revalidation(self, made: EngineSession) -> None:
         nodes = Nodes(NEWER, ROW, TRIED, applied(WROTE))
         nodes.play(commit_open(made))
         first, newer, again, last = nodes.sent
@@ -196,7 +196,7 @@ class TestCommit:
         assert isinstance(error, SerializationError)
         assert "faster than" in str(error)
 
-    def test_others_wait_if_they_write_too_often(self, made: EngineSession) -> None:
+    def test_repeated_version_conflicts_take_the_lock(self, made: EngineSession) -> None:
         freely: list[Answering] = [NEWER, ROW, TRIED]
         nodes = Nodes(*(freely * 10)[:-2], nobody_first, ROW, TRIED, applied(WROTE))
         nodes.play(commit_open(made))
@@ -223,7 +223,7 @@ class TestCommit:
     @pytest.mark.parametrize(
         "text", ["database or disk is full", "disk I/O error", "interrupted", "database is locked"]
     )
-    def test_trouble_of_the_node_is_no_conflict(
+    def test_server_failure_is_not_a_conflict(
         self, text: str, place: int, made: EngineSession
     ) -> None:
         do(made, SECOND, applied(WROTE, WROTE, ABORT))
@@ -288,13 +288,13 @@ class TestOthersWhoWait:
         Nodes(results(KEY, WROTE, NOBODY_WAITS, WROTE)).play(commit_open(made))
         assert "t:1" in made.retry_hints.contended_names
 
-    def test_nobody(self, made: EngineSession) -> None:
+    def test_no_contention(self, made: EngineSession) -> None:
         made.database.locks.join(frozenset({"t:2"}))
         Nodes(results(KEY, WROTE, NOBODY_WAITS, WROTE)).play(commit_open(made))
         assert not made.retry_hints.contended_names
 
     @pytest.mark.parametrize(("times", "waits"), [(2, False), (3, True)])
-    def test_who_had_to_look_again_often_waits_the_next_time(
+    def test_repeated_revalidation_records_contention(
         self, times: int, waits: bool, made: EngineSession
     ) -> None:
         newer = results(KEY, WROTE, NOBODY_WAITS, {"error": "bad JSON path: 'pyrqlite:t!'"})
@@ -309,7 +309,7 @@ class TestOthersWhoWait:
         nodes.play(commit_open(made))
 
 
-def test_nothing_is_sent_for_nothing(made: EngineSession) -> None:
+def test_empty_commit_sends_no_request(made: EngineSession) -> None:
     nodes = Nodes()
     nodes.play(commit_open(made))
     assert (nodes.sent, made.transaction) == ([], None)

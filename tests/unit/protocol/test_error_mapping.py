@@ -112,12 +112,12 @@ def test_statements(text: str, kind: str, name: str) -> None:
 
 
 @pytest.mark.parametrize("function", ["regexp", "REGEXP", "sqrt", "POWER", "log2"])
-def test_missing_functions_name_the_cure(function: str) -> None:
+def test_missing_functions_get_an_extension_hint(function: str) -> None:
     assert "-extensions-path" in str(statement_error(f"no such function: {function}"))
 
 
 @pytest.mark.parametrize("function", ["sqrty", "my_pow", "explain"])
-def test_misspelt_functions_do_not(function: str) -> None:
+def test_misspelled_functions_get_no_extension_hint(function: str) -> None:
     assert "-extensions-path" not in str(statement_error(f"no such function: {function}"))
 
 
@@ -153,7 +153,7 @@ CLASSES = [
 
 
 @pytest.mark.parametrize("name", CLASSES)
-def test_tree_is_pep_249s_and_the_standard_librarys(name: str) -> None:
+def test_exception_hierarchy_matches_sqlite3(name: str) -> None:
     ours, theirs = getattr(pyrqlite, name), getattr(sqlite3, name)
     assert issubclass(ours, theirs)
     assert issubclass(ours, pyrqlite.Error)
@@ -193,7 +193,7 @@ def test_a_wrong_statement_is_caught_as_by_sqlite3_and_pep_249(kind: str) -> Non
     assert isinstance(error, getattr(pyrqlite, kind))
 
 
-def test_programs_for_sqlite_know_a_conflict() -> None:
+def test_serialization_error_looks_like_sqlite_busy() -> None:
     error = pyrqlite.SerializationError("run it again", "SELECT 1")
     assert "database is locked" in str(error)
     assert (error.sqlite_errorcode or 0) & 0xFF == 5  # SQLITE_BUSY

@@ -38,7 +38,7 @@ STANDARD = _standard()
 each_way = pytest.mark.parametrize("module", [fast, STANDARD], ids=["orjson", "standard library"])
 
 
-def test_there_are_two() -> None:
+def test_both_codecs_are_under_test() -> None:
     pytest.importorskip("orjson")
     assert vars(STANDARD)["orjson"] is None
     assert vars(fast)["orjson"] is not None
@@ -65,7 +65,7 @@ VALUES = (
 
 
 @given(st.lists(VALUES | st.lists(VALUES)))
-def test_what_goes_out_means_the_same(values: list[Any]) -> None:
+def test_round_trip_between_codecs(values: list[Any]) -> None:
     bodies = [fast.dumps(values), STANDARD.dumps(values)]
     for body in bodies:
         for read in (fast.loads, STANDARD.loads, json.loads):
@@ -98,7 +98,7 @@ class TestEachWay:
             module.dumps([text])
 
     @pytest.mark.parametrize("value", [object(), {1, 2}, b"x", 1j])
-    def test_values_that_json_has_not(self, module: ModuleType, value: object) -> None:
+    def test_unserializable_values(self, module: ModuleType, value: object) -> None:
         with pytest.raises(TypeError):
             module.dumps([value])
 
@@ -125,10 +125,10 @@ class TestEachWay:
     @pytest.mark.parametrize(
         "text", ["", "{", "[1,]", "nope", "[1] x", "'a'", b"\xff", b'["\xff"]']
     )
-    def test_what_is_no_json(self, module: ModuleType, text: str | bytes) -> None:
+    def test_invalid_json(self, module: ModuleType, text: str | bytes) -> None:
         with pytest.raises(ValueError, match=r".*"):
             module.loads(text)
 
-    def test_what_is_nested_deeper_than_python_reads(self, module: ModuleType) -> None:
+    def test_excessive_nesting(self, module: ModuleType) -> None:
         with pytest.raises(ValueError, match="nested too deeply"):
             module.loads("[" * 100_000)

@@ -78,7 +78,7 @@ def test_each_read_sees_the_latest_commit(file: ReplicaReader, writer: sqlite3.C
     assert rows(file, BY_KEY, 1) == [(1, "uno")]
 
 
-def test_it_only_reads(file: ReplicaReader) -> None:
+def test_connection_is_read_only(file: ReplicaReader) -> None:
     assert rows(file, BY_KEY, 1)
     assert file._connection is not None
     with pytest.raises(apsw.ReadOnlyError):
@@ -86,7 +86,7 @@ def test_it_only_reads(file: ReplicaReader) -> None:
     assert file._connection.execute("PRAGMA query_only").fetchone() == (1,)
 
 
-def test_it_makes_no_files_beside_a_closed_one(
+def test_closed_database_gets_no_wal_files(
     file: ReplicaReader, writer: sqlite3.Connection, tmp_path: Path
 ) -> None:
     writer.close()
@@ -116,7 +116,7 @@ def test_a_missing_file_is_not_made(file: ReplicaReader, tmp_path: Path) -> None
     assert not (tmp_path / "db.sqlite-wal").exists()
 
 
-def test_who_may_open_it(
+def test_access_check(
     writer: sqlite3.Connection, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     path = str(tmp_path / "db.sqlite")
@@ -145,7 +145,7 @@ def test_one_connection_for_the_process(file: ReplicaReader, tmp_path: Path) -> 
     assert file._connection is not None
 
 
-def test_it_is_closed_at_a_fork(file: ReplicaReader) -> None:
+def test_connection_is_closed_on_fork(file: ReplicaReader) -> None:
     assert rows(file, BY_KEY, 1)
     generation = file.generation
     child = os.fork()
@@ -157,7 +157,7 @@ def test_it_is_closed_at_a_fork(file: ReplicaReader) -> None:
     assert file.generation == generation + 2
 
 
-def test_an_older_file_and_that_of_another_cluster(
+def test_stale_or_foreign_replica_is_not_read(
     file: ReplicaReader, writer: sqlite3.Connection
 ) -> None:
     assert rows(file, BY_KEY, 1, known=(5, 11)) is None
@@ -184,7 +184,9 @@ def test_an_older_file_and_that_of_another_cluster(
         "SELECT row_number() OVER (ORDER BY name DESC), ? FROM t",
     ],
 )
-def test_queries_for_the_file(file: ReplicaReader, writer: sqlite3.Connection, sql: str) -> None:
+def test_queries_served_by_the_replica(
+    file: ReplicaReader, writer: sqlite3.Connection, sql: str
+) -> None:
     planned, expected = file.query_for(query(sql, 1)), writer.execute(sql, (1,))
     assert planned is not None
     assert rows(file, sql, 1) == expected.fetchall()
@@ -241,7 +243,7 @@ def test_a_schema_that_changes(file: ReplicaReader, writer: sqlite3.Connection) 
     assert file.read(planned, [1], *KNOWN) is None
 
 
-def test_columns_from_before_another_thread_has_opened_it_again(
+def test_stale_plan_is_rejected_after_reopening(
     file: ReplicaReader, writer: sqlite3.Connection
 ) -> None:
     asked = query("SELECT * FROM u WHERE id = ?", 1)
@@ -275,7 +277,7 @@ def test_an_interrupt_leaves_no_transaction(
     assert not file._connection.in_transaction
 
 
-def test_after_an_error_it_pauses(
+def test_backoff_after_an_error(
     file: ReplicaReader, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     now = 100.0
@@ -376,9 +378,7 @@ def test_two_threads_fork_at_once(file: ReplicaReader, monkeypatch: pytest.Monke
     assert all(lock.acquire(blocking=False) for _ in range(3))
 
 
-def test_the_right_to_open_it_is_checked_each_time(
-    file: ReplicaReader, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_access_is_checked_on_open(file: ReplicaReader, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(os, "geteuid", lambda: os.stat(file.path).st_uid + 1)
     assert rows(file, BY_KEY, 1) is None
 

@@ -56,7 +56,7 @@ def test_a_row_without_its_parent_leaves_keys_enforced_and_statements_compiled()
     assert apsw.SQLITE_UPDATE not in compiled
 
 
-def test_a_sandbox_keeps_its_own_rows_and_gives_back_those_of_the_server() -> None:
+def test_temp_rows_are_kept_and_fetched_rows_are_discarded() -> None:
     database = apsw.Connection(":memory:")
     database.execute("""
         PRAGMA foreign_keys = ON;

@@ -141,7 +141,7 @@ def test_statements_with_one_token_changed(oracle: Syntaqlite) -> None:
 
 
 @pytest.mark.parametrize("rule", ["control", "pragma"])
-def test_what_the_server_may_never_see_is_read_exactly(rule: str) -> None:
+def test_client_side_statements_are_parsed_strictly(rule: str) -> None:
     random = Random(3)
     for _ in range(COUNT):
         verb, *words = words_of(rule, random)

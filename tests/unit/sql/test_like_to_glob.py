@@ -66,7 +66,7 @@ def test_statements(databases: list[sqlite3.Connection], sql: str) -> None:
     assert databases[1].execute(with_case_sensitive_like(parse(sql)).text).fetchall() == theirs
 
 
-def test_escape_has_to_be_a_text() -> None:
+def test_escape_must_be_a_literal() -> None:
     with pytest.raises(NotSupportedError, match="ESCAPE"):
         with_case_sensitive_like(parse("SELECT 'a' LIKE 'a' ESCAPE ?"))
 

@@ -75,7 +75,7 @@ class TestSequences:
             ("SELECT ? /* ? */, x'3f', '?''?'", (1,), [1]),
         ],
     )
-    def test_fit(self, sql: str, parameters: Any, expected: list[Any]) -> None:
+    def test_matching_parameters(self, sql: str, parameters: Any, expected: list[Any]) -> None:
         assert arranged(sql, parameters) == expected
 
     @pytest.mark.parametrize(
@@ -106,7 +106,7 @@ class TestSequences:
             ("SELECT ?", object()),
         ],
     )
-    def test_do_not_fit(self, sql: str, parameters: Any) -> None:
+    def test_mismatched_parameters(self, sql: str, parameters: Any) -> None:
         with pytest.raises(ProgrammingError):
             arranged(sql, parameters)
 
@@ -115,7 +115,7 @@ class TestSequences:
             arranged("SELECT ?, ?", (1, 2, 3))
 
     @pytest.mark.parametrize("sql", ["SELECT ?0", "SELECT ?32767", "SELECT ?99999999999"])
-    def test_numbers_that_sqlite_has_not(self, sql: str) -> None:
+    def test_placeholder_number_out_of_range(self, sql: str) -> None:
         with pytest.raises(ProgrammingError, match="32766"):
             arranged(sql, ())
 
@@ -137,7 +137,7 @@ class TestMappings:
             OwnMapping(),
         ],
     )
-    def test_of_any_kind(self, parameters: Any) -> None:
+    def test_any_mapping_type(self, parameters: Any) -> None:
         for sql in ("SELECT :a, :b, :a", "SELECT @a, @b", "SELECT $a, $b", "SELECT :a, @b"):
             assert arranged(sql, parameters) == [1, 2]
 
@@ -171,7 +171,7 @@ class TestMappings:
             (":a", {"A": 1}),
         ],
     )
-    def test_that_do_not_fit(self, sql: str, parameters: dict[str, Any]) -> None:
+    def test_mismatched_named_parameters(self, sql: str, parameters: dict[str, Any]) -> None:
         with pytest.raises(ProgrammingError):
             arranged(f"SELECT {sql}", parameters)
 
@@ -181,17 +181,17 @@ class TestMappings:
 
 
 class TestTemplates:
-    def test_stand_at_every_occurrence(self) -> None:
+    def test_template_applies_to_every_occurrence(self) -> None:
         statement = parse("SELECT ?1, ?2, '?1', ?1 + 1 -- ?1")
         text = apply_templates(statement.text, statement.placeholders, {1: "f({})"})
         assert text == "SELECT f(?1), ?2, '?1', f(?1) + 1"
 
-    def test_none(self) -> None:
+    def test_no_templates(self) -> None:
         statement = parse("SELECT ?, {}, '{0}'")
         assert apply_templates(statement.text, statement.placeholders, {}) == statement.text
 
     @given(st.text(st.sampled_from("xX'6h0 \t\n\u00a0\u2003a"), max_size=12))
-    def test_every_text_that_the_server_takes_for_a_blob_has_one(self, text: str) -> None:
+    def test_blob_like_strings_get_a_template(self, text: str) -> None:
         taken = re.fullmatch(r"[xX]'(?:[0-9a-fA-F]{2})*'", text.strip()) is not None
         assert bool(bind([text], adapt).templates) == taken
 

@@ -66,7 +66,7 @@ def _rowid_column(table: Table) -> str | None:
     return table.rowid_column.name if table.rowid_column is not None else None
 
 
-def test_names_are_found_however_their_ascii_case(schema: Schema) -> None:
+def test_lookup_ignores_ascii_case(schema: Schema) -> None:
     assert _table(schema, "PLAIN").name == "plain"
     assert schema.table("tábla") is not None
     assert schema.table("TÁBLA") is None  # SQLite knows the cases of ASCII only
@@ -99,9 +99,7 @@ def test_columns_are_as_defined(schema: Schema) -> None:
         ("generated", None),
     ],
 )
-def test_the_rowid_is_a_column_where_sqlite_makes_it_one(
-    schema: Schema, table: str, column: str | None
-) -> None:
+def test_rowid_alias(schema: Schema, table: str, column: str | None) -> None:
     assert _rowid_column(_table(schema, table)) == column
 
 
@@ -139,7 +137,7 @@ def test_keys_have_no_nulls_no_conditions_and_the_columns_collations(schema: Sch
     assert keys("strict_one") == {("id",)}
 
 
-def test_what_defaults_read(schema: Schema) -> None:
+def test_default_volatility(schema: Schema) -> None:
     sources = {c.name: c.default_source for c in _table(schema, "defaults").columns}
     assert sources == {
         "a": Volatility.CLOCK,
@@ -164,7 +162,7 @@ def test_triggers_and_views(schema: Schema) -> None:
     assert clocked.sources == Volatility.CLOCK
 
 
-def test_the_same_answers_give_the_same_schema() -> None:
+def test_unchanged_schema_is_reused() -> None:
     connection = apsw.Connection(":memory:")
     connection.execute(DEFINITIONS)
     first = schema_of(connection)
@@ -298,7 +296,7 @@ def test_reading_a_create_trigger(sql: str, event: str, writes: set[str], ignore
     assert unknown.writes >= writes
 
 
-def test_answers_are_json_texts() -> None:
+def test_schema_queries_return_json() -> None:
     connection = apsw.Connection(":memory:")
     connection.execute("CREATE TABLE a(x DEFAULT '\u00e9\"\\\n')")
     for query in SCHEMA_QUERIES:

@@ -117,7 +117,7 @@ NOTHING_TO_DO = {"DROP TABLE IF EXISTS nowhere", "REINDEX"}
 
 
 @pytest.mark.parametrize("sql", [sql for sql in STATEMENTS if sql not in NOTHING_TO_DO])
-def test_what_changes_the_database_is_of_a_kind_that_says_so(sql: str) -> None:
+def test_kind_matches_sqlite_readonly_flag(sql: str) -> None:
     details = query_details(DATABASE, sql)
     kind = parse(sql).kind
     assert kind is not StatementKind.UNKNOWN
@@ -142,7 +142,7 @@ WORDS = st.sampled_from(
 @given(st.lists(WORDS, min_size=1, max_size=9).map(" ".join))
 @examples(330)
 @pytest.mark.slow
-def test_whatever_sqlite_takes_is_of_the_right_kind(sql: str) -> None:
+def test_valid_statements_are_classified_correctly(sql: str) -> None:
     try:
         details = query_details(DATABASE, sql)
     except apsw.Error:
@@ -177,13 +177,13 @@ def test_only_a_call_reads_the_state_of_the_connection() -> None:
     assert not parse('SELECT "Changes" /* */ ()').is_stateless
 
 
-def test_nothing_is_an_empty_statement() -> None:
+def test_blank_sql_is_an_empty_statement() -> None:
     for sql in ("", " ;; -- a", "/* b */"):
         assert parse(sql).kind is StatementKind.EMPTY
         assert split(sql) == []
 
 
-def test_what_sqlite_cannot_hold_is_refused() -> None:
+def test_nul_and_surrogates_are_rejected() -> None:
     with pytest.raises(ProgrammingError, match="null character"):
         parse("SELECT '\0'")
     with pytest.raises(UnicodeEncodeError):

@@ -77,13 +77,13 @@ def test_values_names_and_parts() -> None:
     ],
     ids=repr,
 )
-def test_what_is_refused(template: Template) -> None:
+def test_invalid_templates(template: Template) -> None:
     with pytest.raises(ProgrammingError):
         bind_template(template)
 
 
 @given(st.text(alphabet="ab'\"`[]-/*?;\n ", max_size=8), st.text(alphabet="a'\"`[]-/*?;\n "))
-def test_no_name_changes_the_statement(before: str, written: str) -> None:
+def test_identifiers_cannot_inject_sql(before: str, written: str) -> None:
     """Whatever stands before it, a name is refused, or is one token; so the text after it stays what it is."""
     from pyrqlite._sql.tokenizer import significant
 

@@ -123,7 +123,7 @@ def test_kinds(sql: str, kinds: list[TokenKind]) -> None:
 
 @given(TEXTS)
 @examples(100)
-def test_quoting_comes_back(text: str) -> None:
+def test_quoting_round_trip(text: str) -> None:
     for quoted in (quote_name(text), quote_string(text), f"`{text.replace('`', '``')}`"):
         [token] = tokenize(quoted)
         assert unquote(token.text) == token.name == text

@@ -66,7 +66,7 @@ def test_all_conflict_ranges_have_the_earliest_time_until_a_probe_moves_it() -> 
     assert log.read_set.has_consistent_snapshot
 
 
-def test_a_probe_moves_the_time_of_no_step_that_it_has_not_asked_for() -> None:
+def test_probe_does_not_advance_later_reads() -> None:
     log = opened(read("SELECT * FROM t WHERE id = 1", 5))
     probe = log.read_set.probe()
     log.add_read(read("SELECT * FROM u", 6))  # of another task
@@ -82,7 +82,7 @@ def test_with_very_many_conflict_ranges_anything_is_a_change(
     assert log.asserted() == {READS_ALL: 5, WRITES_ALL: 5}
 
 
-def test_the_steps_of_newer_conflict_ranges_are_possibly_stale() -> None:
+def test_entries_in_changed_ranges_are_possibly_stale() -> None:
     one, other = read("SELECT * FROM t WHERE id = 1", 5), read("SELECT * FROM u", 5)
     log = opened(one, other)
     assert possibly_stale_after(log, 6, ["t:2", 6]) == []
@@ -92,12 +92,12 @@ def test_the_steps_of_newer_conflict_ranges_are_possibly_stale() -> None:
     assert possibly_stale_after(log, 9) == [other]
 
 
-def test_after_a_restore_all_steps_are_possibly_stale() -> None:
+def test_all_entries_are_possibly_stale_after_a_restore() -> None:
     entry = read("SELECT * FROM u", 5)
     assert possibly_stale_after(opened(entry), 4) == [entry]
 
 
-def test_of_too_many_reads_the_conflict_ranges_are_kept(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_compaction_keeps_conflict_ranges(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(log_module, "_MAX_READ_ONLY_ENTRIES", 0)
     log = opened(read("SELECT * FROM u", 5, (1,), (2,)))
     assert log.entries == []
@@ -106,7 +106,7 @@ def test_of_too_many_reads_the_conflict_ranges_are_kept(monkeypatch: pytest.Monk
     assert possibly_stale_after(log, 7, ["u*", 7]) == [log.compacted]
 
 
-def test_comparing_what_looks_the_same() -> None:
+def test_result_comparison() -> None:
     seen = read("SELECT x FROM t WHERE id = 1", 5, (1,), (2,))
     seen.compare([result([2], [1])])
     for other in (result([1]), result([1], [2.0]), result(error="no such table: t")):
@@ -127,13 +127,13 @@ def test_own_writes_change_what_is_read() -> None:
     assert log.has_changed(frozenset({ConflictRange("u*")}))
 
 
-def test_what_follows_a_write_that_was_not_seen_depends_on_what_that_has_read() -> None:
+def test_read_inherits_dependencies_of_an_unobserved_write() -> None:
     update = write("UPDATE t SET x = (SELECT max(a) FROM u) WHERE id = 1", has_result=False)
     log = opened(update, read("SELECT * FROM t WHERE id = 1", 5, follows_writes=True))
     assert log.asserted() == {"t!": 5, "t:1": 5, "t*": 5, "u*": 5, WRITES_ALL: 5}
 
 
-def test_rolling_back_to_a_savepoint_forgets_writes_alone() -> None:
+def test_savepoint_rollback_discards_writes_but_keeps_reads() -> None:
     log = opened(write("INSERT INTO t VALUES (1, 1)"))
     log.savepoint("Inner")
     log.add_write(write("INSERT INTO u VALUES (1)"))

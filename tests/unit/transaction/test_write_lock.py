@@ -131,7 +131,7 @@ def test_statements(connection: Connection, sql: str) -> None:
 @pytest.mark.parametrize(
     "sql", [sql for sql in STATEMENTS if not sql.startswith(("SELECT", "EXPLAIN"))]
 )
-def test_statements_of_their_own(connection: Connection, sql: str) -> None:
+def test_autocommit_statements(connection: Connection, sql: str) -> None:
     connection.autocommit = True
     carried = counting(connection)
     connection.execute(sql)

@@ -28,7 +28,7 @@ def received(*chunks: bytes) -> Response:
         return connection.send(Request("GET", "/", None, RequestKind.READ, None))
 
 
-def test_what_comes_behind_a_response_ends_the_connection() -> None:
+def test_trailing_data_prevents_connection_reuse() -> None:
     answer = received(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nabHTTP/1.1 200 OK\r\n\r\n")
     assert (answer.body, answer.reusable) == (b"ab", False)
 
@@ -40,7 +40,7 @@ def test_a_response_that_ends_early(sent: int) -> None:
         received(data[:sent])
 
 
-def test_the_end_of_the_connection_is_that_of_the_response() -> None:
+def test_body_delimited_by_connection_close() -> None:
     answer = received(b"HTTP/1.1 200 OK\r\n\r\n", b"ab", b"cd")
     assert (answer.body, answer.reusable) == (b"abcd", False)
 

@@ -37,7 +37,7 @@ async def waiting(
     return tasks
 
 
-def test_places_are_handed_on_in_order() -> None:
+def test_slots_are_granted_in_order() -> None:
     async def main() -> None:
         limit = ConnectionLimit(2)
         await limit.acquire(None)
@@ -57,7 +57,7 @@ def test_places_are_handed_on_in_order() -> None:
 
 
 @pytest.mark.parametrize("given", [False, True])
-def test_a_place_is_not_lost_with_a_cancellation(given: bool) -> None:
+def test_cancellation_does_not_leak_a_slot(given: bool) -> None:
     """Nor where both come at once."""
 
     async def main() -> None:
@@ -94,7 +94,7 @@ def test_nobody_waits_longer_than_the_deadline() -> None:
     run(main())
 
 
-def test_all_are_skipped() -> None:
+def test_fail_waiting_skips_all_waiters() -> None:
     async def main() -> None:
         limit = ConnectionLimit(1)
         await limit.acquire(None)
@@ -113,7 +113,7 @@ def test_all_are_skipped() -> None:
     run(main())
 
 
-def test_a_node_that_was_given_up_is_waited_for_no_longer() -> None:
+def test_waiters_skip_an_unresponsive_node() -> None:
     """Of more requests than it has places, those that were never sent go elsewhere at once."""
 
     async def main() -> None:

@@ -69,7 +69,7 @@ def hasty_node() -> Iterator[tuple[Node, list[socket.socket]]]:
                 client.close()
 
 
-def test_half_a_request_is_not_followed_by_another() -> None:
+def test_connection_is_not_reused_after_a_partial_request() -> None:
     """Nor is its end waited for, when all is closed."""
 
     async def main() -> None:
@@ -134,7 +134,7 @@ def test_connection_that_ends_before_it_is_used() -> None:
         run(main(listener))
 
 
-def test_connection_that_the_kernel_gives_up() -> None:
+def test_kernel_connection_timeout() -> None:
     """With a time-out of its own, which is not the silence that is looked into."""
 
     async def watch() -> bool:
@@ -157,7 +157,7 @@ def test_connection_that_the_kernel_gives_up() -> None:
         run(main())
 
 
-def test_closing_that_is_cancelled_closes_all_the_same() -> None:
+def test_cancelled_close_still_closes_connections() -> None:
     async def main() -> None:
         transport = AsyncioTransport(TransportOptions({}, SECONDS))
         await transport.send(node(server), post())
@@ -275,7 +275,7 @@ class Slow:
         """Nothing is open."""
 
 
-def test_a_database_is_let_go_behind_its_last_call() -> None:
+def test_database_is_released_after_its_last_call() -> None:
     """Even if nobody waits for that: a loop that cancels again and again."""
 
     async def main() -> None:
@@ -301,7 +301,7 @@ def test_a_database_is_let_go_behind_its_last_call() -> None:
     run(main())
 
 
-def test_calls_in_a_thread_end_before_it_is_closed() -> None:
+def test_close_waits_for_running_calls() -> None:
     """Even if the last of them never began."""
 
     async def main() -> None:

@@ -86,7 +86,7 @@ class TestRequests:
         ]
         assert server.bodies == [b"[]", body or b"", b"[]"]
 
-    def test_large_bodies_go_and_come(self, make: MakeTransport) -> None:
+    def test_large_body_round_trip(self, make: MakeTransport) -> None:
         body = os.urandom(1 << 20) * 12
         with SocketServer([echo]) as server:
             assert post(make(), server, body).body == body
@@ -99,7 +99,7 @@ class TestRequests:
                 post(make(headers={"X": value}), server)
             assert server.received == []
 
-    def test_threads_get_their_own_answers(self, make: MakeTransport) -> None:
+    def test_threads_get_their_own_responses(self, make: MakeTransport) -> None:
         with SocketServer(*[[echo] * 200] * 8) as server:
             transport = make()
             with ThreadPoolExecutor(8) as pool:
@@ -111,7 +111,7 @@ class TestRequests:
 
 class TestResponses:
     @pytest.mark.parametrize("status", [200, 204, 301, 302, 307, 400, 401, 404, 500, 503])
-    def test_statuses_are_handed_on(self, make: MakeTransport, status: int) -> None:
+    def test_status_codes_are_passed_through(self, make: MakeTransport, status: int) -> None:
         body = b"" if status == 204 else b"text"
         location = "Location: http://127.0.0.1:1/elsewhere"
         with SocketServer([answer(body, f"{status} Words", location)]) as server:
@@ -143,7 +143,7 @@ class TestResponses:
             assert post(make(), server).body == b"abcde"
 
     @pytest.mark.parametrize("status", ["103 Early Hints", "102 Processing"])
-    def test_interim_answers_are_none(self, make: MakeTransport, status: str) -> None:
+    def test_interim_responses_are_not_final(self, make: MakeTransport, status: str) -> None:
         """Some libraries take them for the answer, which would then be taken for that to the next request."""
         interim = raw(f"HTTP/1.1 {status}\r\nLink: </x>\r\n\r\n".encode())
         script = [together(interim, answer(b"first")), answer(b"second")]
@@ -166,7 +166,7 @@ class TestResponses:
                 post(transport, server)
 
     @pytest.mark.parametrize("name", ["urllib3", "loop"])
-    def test_answer_that_does_not_wait_for_the_request(self, make: MakeTransport) -> None:
+    def test_early_response(self, make: MakeTransport) -> None:
         """A node refuses without having read a large body, and then ends the connection."""
         with socket.create_server(("127.0.0.1", 0)) as listener:
             hasty = Node("http", "127.0.0.1", listener.getsockname()[1])
@@ -187,14 +187,14 @@ class TestResponses:
 
 
 class TestKeptConnections:
-    def test_one_serves_many_requests(self, make: MakeTransport) -> None:
+    def test_connection_is_reused(self, make: MakeTransport) -> None:
         with SocketServer([answer()] * 5) as server:
             transport = make()
             for _ in range(5):
                 post(transport, server)
             assert server.opened == 1
 
-    def test_announced_end(self, make: MakeTransport) -> None:
+    def test_connection_close_header(self, make: MakeTransport) -> None:
         closing = answer(b"{}", "200 OK", "Connection: close")
         with SocketServer([closing], [answer()]) as server:
             transport = make()
@@ -220,7 +220,7 @@ class TestKeptConnections:
             post(transport, server, b"third")
         assert server.bodies == [b"first", b"second", b"third"]
 
-    def test_garbage_behind_a_response(self, make: MakeTransport) -> None:
+    def test_garbage_after_a_response(self, make: MakeTransport) -> None:
         both = b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nfirst" + b"HTTP/1.1 200 OK\r\n\r\nbad"
         with SocketServer([raw(both), answer(b"second")], [answer(b"second")]) as server:
             transport = make()
@@ -228,7 +228,7 @@ class TestKeptConnections:
             assert post(transport, server).body == b"second"
 
     @pytest.mark.parametrize("name", ["urllib3", "loop"])
-    def test_closing_lets_go(self, make: MakeTransport) -> None:
+    def test_close_releases_sockets(self, make: MakeTransport) -> None:
         with SocketServer([answer(), answer()]) as server:
             transport = make()
             post(transport, server)
@@ -271,7 +271,7 @@ CUT = [
 class TestLostResponses:
     @pytest.mark.parametrize("end", [nothing, reset], ids=["end", "reset"])
     @pytest.mark.parametrize("data", CUT)
-    def test_cut(self, make: MakeTransport, data: bytes, end: Act) -> None:
+    def test_truncated_response(self, make: MakeTransport, data: bytes, end: Act) -> None:
         with SocketServer([together(raw(data), end)], [answer()]) as server:
             with pytest.raises(ResponseLost) as caught:
                 post(make(), server)
@@ -282,7 +282,7 @@ class TestLostResponses:
     @pytest.mark.parametrize(
         "data", [b"HTTP/1.1 200 OK\r\n", b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\n"]
     )
-    def test_cut_in_the_head(self, make: MakeTransport, data: bytes) -> None:
+    def test_truncated_headers(self, make: MakeTransport, data: bytes) -> None:
         """Some libraries take that for an answer without a body, which is no answer of rqlite's."""
         with SocketServer([raw(data)]) as server, contextlib.suppress(ResponseLost):
             assert post(make(), server).body == b""
@@ -295,7 +295,7 @@ class TestLostResponses:
             wait_until(lambda: len(server.received) == 1, what="the server reads the request")
             assert caught.value.timed_out
 
-    def test_a_connection_that_breaks_is_no_silence(self, make: MakeTransport) -> None:
+    def test_broken_connection_is_not_a_timeout(self, make: MakeTransport) -> None:
         with SocketServer([raw(b"")]) as server, pytest.raises(ResponseLost) as caught:
             post(make(), server)
         assert not caught.value.timed_out
@@ -314,7 +314,7 @@ class TestLostResponses:
             post(make(), server, timeout=0.15)
 
     @pytest.mark.slow
-    def test_timeout_is_for_each_sign_of_life(self, make: MakeTransport) -> None:
+    def test_timeout_restarts_when_data_arrives(self, make: MakeTransport) -> None:
         def drip(server: SocketServer, connection: socket.socket, received: Received) -> None:
             connection.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: 6\r\n\r\n")
             for number in range(6):
@@ -329,7 +329,7 @@ class TestLostResponses:
             assert post(make(connect_timeout=None), server, timeout=None).status == 200
 
     @pytest.mark.parametrize("name", ["urllib3", "loop"])  # those of a session are out of reach
-    def test_given_up_request_is_reset(self, make: MakeTransport) -> None:
+    def test_abandoned_request_resets_the_connection(self, make: MakeTransport) -> None:
         """So that the kernel does not go on sending it: the node sees a reset, not an orderly end."""
         ended = threading.Event()
         seen: list[object] = []
@@ -400,7 +400,7 @@ class TestNotSent:
             )
 
     @pytest.mark.parametrize("by", ["connect_timeout", "deadline"])
-    def test_nobody_accepts(self, make: MakeTransport, by: str) -> None:
+    def test_connect_times_out(self, make: MakeTransport, by: str) -> None:
         until = None if by == "connect_timeout" else time.monotonic() + 0.2
         seconds = 0.2 if by == "connect_timeout" else 60.0
         with ExitStack() as stack:
@@ -462,7 +462,7 @@ def test_netrc_does_not_replace_the_users_credentials(
 
 @pytest.mark.parametrize("name", ["urllib3", "loop"])  # a session has its own mind
 @pytest.mark.parametrize("variable", ["HTTP_PROXY", "http_proxy", "ALL_PROXY", "all_proxy"])
-def test_proxies_of_the_environment_are_for_the_web(
+def test_proxy_environment_variables_are_ignored(
     make: MakeTransport, monkeypatch: pytest.MonkeyPatch, variable: str
 ) -> None:
     monkeypatch.setenv(variable, "http://127.0.0.1:1")

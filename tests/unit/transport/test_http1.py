@@ -110,7 +110,7 @@ PLACES = st.lists(st.integers(0, 200), max_size=6)
 @given(FIRST_LINES, st.lists(HEADERS, max_size=4), BODIES, PLACES)
 @example(b"HTTP/1.1 200 OK", [b"Transfer-Encoding: chunked"], b"5\r\nabcde\r\n0\r\n\r\n", [])
 @example(b"http/1.1 200 OK", [b"content-length:5"], b"abcde", [])
-def test_as_the_library_reads_it(
+def test_parser_matches_http_client(
     first: bytes, headers: Sequence[bytes], body: bytes, places: Sequence[int]
 ) -> None:
     """Where it takes something for an answer that leaves doubt, we may see none."""
@@ -181,7 +181,7 @@ def test_an_error_that_the_caller_handles_is_not_raised_again() -> None:
 
 
 @given(PLACES)
-def test_the_same_wherever_it_is_cut(places: Sequence[int]) -> None:
+def test_chunk_boundaries_do_not_matter(places: Sequence[int]) -> None:
     interim = b"HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 103 Early\r\nLink: x\r\n\r\n"
     data = (
         interim + b"HTTP/1.1 503 No leader\r\nContent-Length: 5\r\nConnection: Close\r\n\r\nabcde"
@@ -213,7 +213,7 @@ def test_the_same_wherever_it_is_cut(places: Sequence[int]) -> None:
         b"HTTP/1.1 200 OK\r\nX: " + b"x" * (1 << 17),
     ],
 )
-def test_nonsense_is_noticed_at_once(data: bytes) -> None:
+def test_invalid_response_is_rejected_immediately(data: bytes) -> None:
     with pytest.raises(InvalidResponse):
         ResponseParser(EMBEDDED).feed(data)
 
@@ -235,7 +235,7 @@ def test_many_small_chunks_of_a_large_response() -> None:
         (b"HTTP/1.1 200 OK\r\n", False),
     ],
 )
-def test_whether_the_connection_can_go_on(head: bytes, reusable: bool) -> None:
+def test_connection_reusability(head: bytes, reusable: bool) -> None:
     assert arrived([head + b"\r\nx"]).reusable is reusable
 
 

@@ -107,7 +107,7 @@ class TestUploads:
             assert received.header("Transfer-Encoding") is None
 
     @pytest.mark.parametrize("error", [Local(), Stop()])
-    def test_failure_on_this_side(self, make: MakeTransport, error: BaseException) -> None:
+    def test_local_upload_error(self, make: MakeTransport, error: BaseException) -> None:
         with SocketServer([answer()], [answer()]) as server:
             transport = make()
             with pytest.raises(type(error)) as caught:
@@ -119,17 +119,17 @@ class TestUploads:
             assert load(transport, server, Source(b"again")).status == 200
         assert server.bodies == [b"again"]
 
-    def test_cut_before_its_end_it_was_not_sent(self, make: MakeTransport) -> None:
+    def test_partial_upload_counts_as_not_sent(self, make: MakeTransport) -> None:
         """A node that goes away in the middle; it must not look as if it might have been applied."""
         with HalfReader(lambda connection: None) as server, pytest.raises(NotSent):
             load(make(), server, Source(os.urandom(5 * SIZE)))
 
-    def test_whole_without_a_response_it_may_have_been_applied(self, make: MakeTransport) -> None:
+    def test_reset_after_upload_is_a_lost_response(self, make: MakeTransport) -> None:
         with SocketServer([reset]) as server, pytest.raises(ResponseLost):
             load(make(), server, Source(os.urandom(1000)))
 
     @pytest.mark.parametrize("status", ["401 Unauthorized", "503 Service Unavailable"])
-    def test_answer_before_all_was_sent(self, make: MakeTransport, status: str) -> None:
+    def test_early_response(self, make: MakeTransport, status: str) -> None:
         """A node that refuses does not read on; some time later it closes."""
 
         def refuse(connection: socket.socket) -> None:
@@ -198,14 +198,16 @@ class TestDownloads:
         ],
     )
     @pytest.mark.parametrize("end", ["close", "reset"])
-    def test_cut(self, make: MakeTransport, head: str, body: bytes, end: str) -> None:
+    def test_truncated_download(
+        self, make: MakeTransport, head: str, body: bytes, end: str
+    ) -> None:
         data = f"HTTP/1.1 200 OK\r\n{head}\r\n\r\n".encode() + body
         acts: list[Act] = [raw(data)] if end == "close" else [together_reset(data)]
         with SocketServer(acts) as server, pytest.raises(ResponseLost):
             fetch(make(), server, Sink())
 
     @pytest.mark.parametrize("status", [204, 301, 400, 401, 500, 503])
-    def test_other_bodies_are_not_the_downloads(self, make: MakeTransport, status: int) -> None:
+    def test_non_200_body_is_not_downloaded(self, make: MakeTransport, status: int) -> None:
         body = b"" if status == 204 else b"text"
         sink = Sink()
         with SocketServer([answer(body, f"{status} Words")]) as server:
@@ -214,7 +216,7 @@ class TestDownloads:
         assert (bytes(sink.taken), sink.lengths) == (b"", [])
 
     @pytest.mark.parametrize("error", [Local(), Stop()])
-    def test_failure_on_this_side(self, make: MakeTransport, error: BaseException) -> None:
+    def test_local_download_error(self, make: MakeTransport, error: BaseException) -> None:
         with SocketServer([answer(os.urandom(SIZE))], [answer(b"again")]) as server:
             transport = make()
             with pytest.raises(type(error)) as caught:
@@ -290,7 +292,7 @@ class Zeros(Source):
         return bytes(count)
 
 
-def test_nothing_large_is_held(make: MakeTransport) -> None:
+def test_memory_is_bounded(make: MakeTransport) -> None:
     size = 40_000_000
     chunk = bytes(1 << 16)
 

@@ -103,7 +103,7 @@ def test_missing_files_are_named(
     assert server.received == []
 
 
-def test_garbage_behind_a_response(make: MakeTransport, certificates: Certificates) -> None:
+def test_garbage_after_a_response(make: MakeTransport, certificates: Certificates) -> None:
     """Where it comes in one record with the answer's end, the system knows of nothing more to read."""
     rest = b"first" + b"HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\nbad"
     head = raw(b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\n")
@@ -116,7 +116,7 @@ def test_garbage_behind_a_response(make: MakeTransport, certificates: Certificat
 
 @pytest.mark.parametrize("end", [no_tls, nothing, reset])
 @pytest.mark.parametrize("earlier", [0, 1])
-def test_broken_behind_the_request(
+def test_failure_after_sending_is_a_lost_response(
     make: MakeTransport, certificates: Certificates, end: object, earlier: int
 ) -> None:
     """The node has the whole request: whatever breaks now must not count as never sent."""

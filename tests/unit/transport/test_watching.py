@@ -87,13 +87,13 @@ def ask(make: MakeTransport, watch: Watch, *acts: Act, timeout: float | None = N
         return make().send(node, request)
 
 
-def test_it_says_that_waiting_is_worth_it(make: MakeTransport, name: str) -> None:
+def test_true_keeps_waiting(make: MakeTransport, name: str) -> None:
     watch = Watch(name, True)
     assert ask(make, watch, together(watch.seen, answer(b"late"))).body == b"late"
     assert watch.calls >= 1
 
 
-def test_it_says_that_it_is_not(make: MakeTransport, name: str) -> None:
+def test_false_abandons_the_request(make: MakeTransport, name: str) -> None:
     watch = Watch(name, False)
     with pytest.raises(NodeUnresponsive, match="frozen or unreachable"):
         ask(make, watch, no_response)
@@ -158,7 +158,7 @@ def test_kernel_watches_the_socket(make: MakeTransport, name: str) -> None:
     assert (socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, 7000) in options
 
 
-def test_it_fails(make: MakeTransport, name: str) -> None:
+def test_watch_errors_propagate(make: MakeTransport, name: str) -> None:
     def fail() -> None:
         raise RuntimeError("interrupted")
 
@@ -166,14 +166,14 @@ def test_it_fails(make: MakeTransport, name: str) -> None:
         ask(make, Watch(name, True, fail), no_response)
 
 
-def test_it_is_not_asked_behind_the_timeout(make: MakeTransport, name: str) -> None:
+def test_watch_is_not_called_after_the_timeout(make: MakeTransport, name: str) -> None:
     watch = Watch(name, True)
     with pytest.raises(ResponseLost, match=r"0\.009 s"):
         ask(make, watch, no_response, timeout=0.009)
     assert watch.calls == 0
 
 
-def test_time_goes_on_behind_it(make: MakeTransport, name: str) -> None:
+def test_watch_does_not_extend_the_timeout(make: MakeTransport, name: str) -> None:
     watch = Watch(name, True)
     with pytest.raises(ResponseLost, match=r"within 1 s"):
         ask(make, watch, no_response, timeout=1)
@@ -186,12 +186,12 @@ def test_half_a_response_may_take_its_time(make: MakeTransport, name: str) -> No
     assert ask(make, watch, together(watch.seen, head, raw(b"te"))).body == b"late"
 
 
-def test_half_a_response_may_take_longer_than_a_look(make: MakeTransport, name: str) -> None:
+def test_response_may_stall_beyond_the_probe_interval(make: MakeTransport, name: str) -> None:
     head = raw(b"HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\nla")
     assert ask(make, Watch(name, True), together(head, pause, raw(b"te"))).body == b"late"
 
 
-def test_half_a_request_may_take_longer_than_a_look(make: MakeTransport, name: str) -> None:
+def test_request_may_stall_beyond_the_probe_interval(make: MakeTransport, name: str) -> None:
     body, watch = b"x" * (1 << 25), Watch(name, True)
     with socket.create_server(("127.0.0.1", 0)) as listener:
 
@@ -213,7 +213,7 @@ def test_half_a_request_may_take_longer_than_a_look(make: MakeTransport, name: s
 
 
 @pytest.mark.parametrize("name", ["urllib3"])
-def test_answer_that_comes_meanwhile_counts(make: MakeTransport, name: str) -> None:
+def test_response_during_the_watch_is_accepted(make: MakeTransport, name: str) -> None:
     sent = threading.Event()
 
     def note(server: SocketServer, connection: socket.socket, received: Received) -> None:
@@ -223,7 +223,7 @@ def test_answer_that_comes_meanwhile_counts(make: MakeTransport, name: str) -> N
     assert ask(make, watch, together(watch.seen, answer(b"late"), note)).body == b"late"
 
 
-def test_pauses() -> None:
+def test_probe_delays() -> None:
     _transport.PROBE_INTERVAL = 1.0
     assert _transport.next_probe_delay(5.0, 10.0) == 1.0
     assert _transport.next_probe_delay(9.5, 10.0) == 0.5

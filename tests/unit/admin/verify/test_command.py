@@ -31,7 +31,7 @@ def cluster() -> Iterator[FakeCluster]:
         yield fake
 
 
-def test_what_it_prints(cluster: FakeCluster, capsys: pytest.CaptureFixture[str]) -> None:
+def test_text_output(cluster: FakeCluster, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["verify", URL]) == 1
     printed = capsys.readouterr()
     assert printed.out.splitlines() == [
@@ -64,7 +64,7 @@ def test_what_it_prints(cluster: FakeCluster, capsys: pytest.CaptureFixture[str]
     assert not printed.err
 
 
-def test_the_json_that_it_prints(cluster: FakeCluster, capsys: pytest.CaptureFixture[str]) -> None:
+def test_json_output(cluster: FakeCluster, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["verify", URL, "--json", "--table", "t"]) == 1
     report = json.loads(capsys.readouterr().out)
     assert report == {
@@ -145,6 +145,6 @@ def test_the_embedded_server(capsys: pytest.CaptureFixture[str]) -> None:
     assert "The cluster has only one node: nothing to compare." in capsys.readouterr().out
 
 
-def test_a_cluster_that_is_not_there(capsys: pytest.CaptureFixture[str]) -> None:
+def test_unreachable_cluster(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["verify", "http://127.0.0.1:1?connect_timeout=1"]) == 1
     assert "Error" in capsys.readouterr().err

@@ -194,13 +194,13 @@ def test_large_rows_are_read_a_few_at_a_time() -> None:
     assert max(sizes) < 3_000_000
 
 
-def test_other_rowids_are_no_difference() -> None:
+def test_implicit_rowids_are_ignored() -> None:
     cluster = FakeCluster("CREATE TABLE t (a); INSERT INTO t VALUES (1), (2), (3)")
     cluster[2].script("UPDATE t SET rowid = rowid + 100")
     assert cluster.verify().equal
 
 
-def test_rows_without_a_key_are_told_as_changed() -> None:
+def test_keyless_rows_are_reported_as_changed() -> None:
     cluster = FakeCluster(
         "CREATE TABLE t (message, at DEFAULT CURRENT_TIMESTAMP); INSERT INTO t VALUES ('a', 1), ('b', 2), ('b', 3)"
     )
@@ -228,7 +228,7 @@ def test_chosen_tables_only() -> None:
     assert [each.name for each in report.schema] == [{"type": "index", "name": "i"}]
 
 
-def test_what_each_node_has_of_its_own_is_no_difference() -> None:
+def test_node_local_statistics_are_ignored() -> None:
     cluster = FakeCluster(
         "CREATE TABLE t (a); CREATE INDEX i ON t (a); INSERT INTO t VALUES (1);"
         "CREATE VIEW v AS SELECT a FROM t; CREATE VIRTUAL TABLE f USING fts5(x)"
@@ -243,7 +243,7 @@ class TestSchema:
         "CREATE TRIGGER g AFTER INSERT ON t BEGIN SELECT 1; END; INSERT INTO t VALUES (1, 1)"
     )
 
-    def test_all_its_differences(self) -> None:
+    def test_schema_differences(self) -> None:
         cluster = FakeCluster(self.SCRIPT)
         cluster[2].script(
             "DROP INDEX i; DROP VIEW v; CREATE VIEW v AS SELECT 2; CREATE INDEX j ON t (id)"
@@ -263,7 +263,7 @@ class TestSchema:
         }
         assert seen["index", "j"].leader is None
 
-    def test_a_table_with_a_column_more(self) -> None:
+    def test_extra_column(self) -> None:
         cluster = FakeCluster(self.SCRIPT)
         cluster[2].script("ALTER TABLE t ADD COLUMN b; UPDATE t SET a = 4")
         cluster[3].script("UPDATE t SET a = 5")

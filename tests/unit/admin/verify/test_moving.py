@@ -66,7 +66,7 @@ def fall_behind(cluster: FakeCluster, node: FakeNode, *writes: str) -> None:
 
 
 class TestLag:
-    def test_is_no_difference(self) -> None:
+    def test_lag_is_not_a_difference(self) -> None:
         cluster = FakeCluster(TABLE)
         fall_behind(
             cluster, cluster[2], "UPDATE t SET a = 10 WHERE id = 2", "DELETE FROM t WHERE id = 3"
@@ -75,7 +75,7 @@ class TestLag:
         assert not cluster[2].slow
         assert cluster.slept > 0
 
-    def test_beside_a_difference(self) -> None:
+    def test_difference_is_found_despite_lag(self) -> None:
         cluster = FakeCluster(TABLE)
         cluster[2].script("UPDATE t SET a = 5 WHERE id = 1")
         fall_behind(cluster, cluster[2], "UPDATE t SET a = 10 WHERE id = 2")
@@ -111,7 +111,7 @@ class TestWriters:
         assert found(report, "t") == {"(1,)": "n3 changed a"}
         assert report.complete
 
-    def test_rows_that_change_on_every_node_are_none(self) -> None:
+    def test_replicated_writes_are_not_differences(self) -> None:
         cluster = FakeCluster(TABLE)
         each_time(
             cluster,
@@ -122,7 +122,7 @@ class TestWriters:
         )
         assert cluster.verify().equal
 
-    def test_a_row_that_never_stands_still(self) -> None:
+    def test_difference_in_a_constantly_updated_row(self) -> None:
         cluster = FakeCluster(TABLE)
         cluster[2].script("UPDATE t SET a = 1000 WHERE id = 2")
         each_time(
@@ -140,7 +140,7 @@ class TestWriters:
 
 class TestNodesThatGo:
     @pytest.mark.parametrize("when", [is_read, is_read_of_copy])
-    def test_one_that_dies_in_the_middle(self, when: When) -> None:
+    def test_node_dies_during_verification(self, when: When) -> None:
         cluster = FakeCluster(TABLE)
         cluster[2].script("UPDATE t SET a = 5 WHERE id = 1")
 
@@ -165,7 +165,7 @@ class TestNodesThatGo:
         with pytest.raises(OperationalError, match="n1:4001: connection refused"):
             cluster.verify()
 
-    def test_one_that_answers_too_late(self) -> None:
+    def test_node_times_out(self) -> None:
         cluster = FakeCluster(TABLE)
 
         def hang(node: FakeNode, request: Request) -> None:
@@ -175,7 +175,7 @@ class TestNodesThatGo:
         cluster.events.append(hang)
         assert "timed out" in str(cluster.verify().nodes[1].problem)
 
-    def test_one_that_restarts(self) -> None:
+    def test_node_restarts(self) -> None:
         cluster = FakeCluster(TABLE)
         said = iter([b'{"results":[],"error":"store not open"}'] * 3)
 
@@ -188,7 +188,7 @@ class TestNodesThatGo:
         assert cluster.verify().equal
         assert cluster.slept > 0
 
-    def test_one_whose_database_is_damaged(self) -> None:
+    def test_corrupt_database(self) -> None:
         cluster = FakeCluster(TABLE)
 
         def damage(node: FakeNode, request: Request) -> Response | None:
@@ -221,7 +221,7 @@ class TestNodesThatCannotBeCompared:
         assert report.nodes[2].problem == "cannot be reached: connection refused"
         assert not report.equal
 
-    def test_a_single_one(self) -> None:
+    def test_single_node(self) -> None:
         cluster = FakeCluster(TABLE, size=1)
         assert cluster.verify().equal
         assert cluster.log == []
@@ -267,6 +267,6 @@ class TestSchemaChanges:
         assert not report.differing_nodes
         assert report.tables[0].problems["n1"] == "no such table: t"
 
-    def test_a_table_that_nobody_has(self) -> None:
+    def test_unknown_table(self) -> None:
         with pytest.raises(ProgrammingError, match="no table nope"):
             FakeCluster(TABLE).verify("nope")

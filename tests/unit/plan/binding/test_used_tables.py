@@ -144,7 +144,7 @@ def test_updated_columns() -> None:
     assert found.updated == ("id", "parent")
 
 
-def test_what_is_not_understood_has_no_used_tables() -> None:
+def test_unknown_table_returns_none() -> None:
     assert UsedTablesFinder(SCHEMA).find(parse("SELECT * FROM nowhere")) is None
 
 
@@ -157,7 +157,7 @@ def test_foreign_keys_do_nothing_where_they_are_not_enforced() -> None:
     assert found.is_direct
 
 
-def test_the_copy_of_a_schema_goes_with_it() -> None:
+def test_finder_is_garbage_collected() -> None:
     finder = UsedTablesFinder(SCHEMA)
     assert finder.find(parse("SELECT 1")) is not None
     gone = weakref.ref(finder)

@@ -112,7 +112,7 @@ def check_covers(seed: int) -> None:
 
 @examples(60)
 @given(st.integers(0, 1 << 32))
-def test_conflict_ranges_meet_if_a_write_changes_a_result_or_a_cover(seed: int) -> None:
+def test_ranges_overlap_if_a_write_changes_a_result_or_cover(seed: int) -> None:
     check_statements(seed)
     check_covers(seed)
 
@@ -141,7 +141,7 @@ MUTATIONS: dict[str, tuple[object, str, object]] = {
 
 @pytest.mark.slow
 @pytest.mark.parametrize("left_out", MUTATIONS)
-def test_finds_what_is_left_out(left_out: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_mutations_are_detected(left_out: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(*MUTATIONS[left_out])
     with pytest.raises(AssertionError, match="Sql"):
         [each(seed) for seed in range(300) for each in (check_statements, check_covers)]

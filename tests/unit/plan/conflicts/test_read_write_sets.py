@@ -86,7 +86,7 @@ def test_without_a_schema_nothing_is_known() -> None:
     assert rw_sets_of(parse("DROP TABLE t"), [()], None) is DDL
 
 
-def test_rows_after_a_column_are_read_by_their_keys() -> None:
+def test_column_lookup_depends_on_matching_row_keys() -> None:
     found = rw_sets_of(parse("SELECT * FROM orders WHERE customer = ?"), [(7,)], SHOP)
     keys = 'SELECT "orders"."id" FROM "orders" "orders" WHERE "orders"."customer" IN (?) LIMIT 101'
     assert found.keys == [keys, 7]
@@ -132,7 +132,7 @@ def test_errors_depend_on_whole_tables() -> None:
     assert UNKNOWN.wide == {READS_ALL}
 
 
-def test_many_rows_have_the_names_of_each() -> None:
+def test_executemany_combines_the_ranges_of_all_rows() -> None:
     statement = parse("INSERT INTO orders VALUES (?, ?, ?)")
     found = rw_sets_of(statement, [(1, 7, "a"), (2, None, "b")], SHOP)
     assert found.read_set == frozenset()
@@ -188,7 +188,7 @@ def check_random(seed: int) -> bool:
 
 @examples(60)
 @given(st.integers(0, 1 << 32))
-def test_names_meet_if_a_write_changes_what_was_read(seed: int) -> None:
+def test_sets_overlap_if_a_write_changes_a_read(seed: int) -> None:
     check_random(seed)
 
 
@@ -209,7 +209,7 @@ MUTATIONS: dict[str, tuple[object, str, object]] = {
 
 
 @pytest.mark.parametrize("left_out", MUTATIONS)
-def test_finds_what_is_left_out(left_out: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_mutations_are_detected(left_out: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(*MUTATIONS[left_out])
     with pytest.raises(AssertionError, match="Sql"):
         all(map(check_random, range(1000)))
@@ -225,7 +225,7 @@ def check_joins(seed: int) -> bool:
 
 @examples(30)
 @given(st.integers(0, 1 << 32))
-def test_names_meet_if_a_write_changes_a_join(seed: int) -> None:
+def test_sets_overlap_if_a_write_changes_a_join(seed: int) -> None:
     check_joins(seed)
 
 
@@ -247,7 +247,7 @@ JOIN_MUTATIONS = {
 
 @pytest.mark.slow
 @pytest.mark.parametrize("left_out", JOIN_MUTATIONS)
-def test_finds_what_joins_leave_out(left_out: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_join_mutations_are_detected(left_out: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(predicate_ranges, *JOIN_MUTATIONS[left_out])
     with pytest.raises(AssertionError, match="JOIN"):
         all(map(check_joins, range(1000)))
@@ -295,7 +295,7 @@ def test_unusual_statements(definitions: list[str], read: str, write: str) -> No
     assert check(Database(*definitions), [Sql(read)], [Sql(write)])
 
 
-def test_nocase_looks_at_nothing_after_a_nul() -> None:
+def test_nocase_ignores_characters_after_a_nul() -> None:
     database = Database("CREATE TABLE t(id TEXT PRIMARY KEY COLLATE NOCASE, x)")
     database.show(Sql("INSERT INTO t VALUES (?, 1)", ("a\0b",)))
     write = Sql("UPDATE t SET x = 2 WHERE id = ?", ("a\0d",))

@@ -130,9 +130,7 @@ UPDATES = [
     st.integers(0, 4_102_444_800_000),
 )
 @examples(80)
-def test_writes_store_what_they_store_at_that_instant(
-    sql: str, value: Value, milliseconds: int
-) -> None:
+def test_frozen_defaults_match_the_original(sql: str, value: Value, milliseconds: int) -> None:
     statement = parse(sql)
     values = [value] * statement.placeholders.count
     result = prepared(sql, *values, now=time_at(milliseconds))
@@ -155,12 +153,12 @@ def test_writes_store_what_they_store_at_that_instant(
         "SELECT 1",
     ],
 )
-def test_all_else_stays_as_it_is(sql: str) -> None:
+def test_other_statements_are_unchanged(sql: str) -> None:
     statement = parse(sql)
     assert expand_defaults(statement, SCHEMA) is statement
 
 
-def test_completing_again_adds_nothing() -> None:
+def test_expanding_defaults_twice_adds_no_columns() -> None:
     for sql in INSERTS:
         once = expand_defaults(parse(sql), SCHEMA)
         again = expand_defaults(once, SCHEMA)
@@ -225,7 +223,7 @@ def test_many_rows_get_the_instant_as_a_constant_and_random_values_as_parameters
     assert len(set(connection.execute("SELECT token, n FROM chance"))) == 2
 
 
-def test_a_local_time_is_let_pass_in_a_default_only() -> None:
+def test_localtime_is_allowed_only_in_defaults() -> None:
     text = prepared("INSERT INTO zoned(id) VALUES (1)").text
     assert "'localtime'" in text
     assert "'now'" not in text

@@ -287,7 +287,7 @@ INSTANTS = st.one_of(
 
 @given(queries(), INSTANTS)
 @examples(200)
-def test_queries_give_what_they_give_at_that_instant(query: Fragment, milliseconds: int) -> None:
+def test_frozen_queries_match_the_original(query: Fragment, milliseconds: int) -> None:
     statement = parse(query.sql)
     result = freeze(statement, [query.values], context(time_at(milliseconds)))
     wanted = ask(DATABASE, milliseconds, statement.text, query.values)
@@ -374,7 +374,7 @@ def _after(
 
 @given(writes(), INSTANTS)
 @examples(130)
-def test_writes_do_what_they_do_at_that_instant(write: Fragment, milliseconds: int) -> None:
+def test_frozen_writes_match_the_original(write: Fragment, milliseconds: int) -> None:
     result = freeze(parse(write.sql), [write.values], context(time_at(milliseconds)))
     wanted = _after(milliseconds, write.sql, write.values)
     assert _after(milliseconds + 86_400_000_000, result.text, result.rows[0]) == wanted, result
@@ -403,7 +403,7 @@ SAME = [
 
 
 @pytest.mark.parametrize("sql", SAME)
-def test_what_reads_no_clock_stays_as_it_is(sql: str) -> None:
+def test_deterministic_statements_are_unchanged(sql: str) -> None:
     values: list[Value] = ["now"]
     assert not calls_in(parse(sql)).all
     result = freeze(parse(sql), [values], context())
@@ -448,7 +448,7 @@ T = "2026-11-23 12:00:00.123Z"
         ("SELECT 1,CURRENT_TIME FROM t", [], "SELECT 1,'12:00:00' AS \"CURRENT_TIME\" FROM t", []),
     ],
 )
-def test_texts_and_values(
+def test_rewritten_sql_and_parameters(
     sql: str, values: list[Value], text: str | None, bound: list[Value]
 ) -> None:
     result = freeze(parse(sql), [values], context())
@@ -564,9 +564,7 @@ def test_queries_stay_random(sql: str) -> None:
         ("INSERT INTO t VALUES (randomblob(9999999))", [], "os.urandom"),
     ],
 )
-def test_what_cannot_be_made_constant_is_refused(
-    sql: str, values: list[Value], message: str
-) -> None:
+def test_unfreezable_calls_are_rejected(sql: str, values: list[Value], message: str) -> None:
     with pytest.raises(NotSupportedError, match=message):
         run_frozen(sql, *values)
 
@@ -613,7 +611,7 @@ def test_a_computed_time_never_reads_the_clock_of_a_node(sql: str, values: list[
     assert _after(0, result.text, result.rows[0]) == wanted
 
 
-def test_the_start_of_a_date_and_a_choice_of_numbers_need_no_test() -> None:
+def test_date_prefix_and_numeric_case_need_no_guard() -> None:
     sql = "UPDATE t SET a = date(substr('2020-01-01 x', 1, 10), CASE WHEN b THEN 1 END || ' days')"
     assert frozen(sql).text == sql
 
@@ -644,7 +642,7 @@ def test_a_time_in_double_quotes_must_not_be_a_column_too() -> None:
 # The connection's state.
 
 
-def test_the_state_of_the_connection_is_what_the_driver_knows() -> None:
+def test_connection_functions_use_driver_state() -> None:
     sql = "SELECT last_insert_rowid(), changes() AS c FROM t ORDER BY total_changes(), a"
     evaluation = ask(DATABASE, 0, frozen(sql).text, ())
     assert evaluation == Evaluation(["last_insert_rowid()", "c"], [(7, 2), (7, 2)])
@@ -654,7 +652,7 @@ def test_the_state_of_the_connection_is_what_the_driver_knows() -> None:
     )
 
 
-def test_what_the_driver_does_not_know_is_refused() -> None:
+def test_unknown_connection_state_is_rejected() -> None:
     unknown = Context(NOON, random.Random().randbytes, ConnectionValues(None, None, None))
     with pytest.raises(NotSupportedError, match="pipeline"):
         freeze(parse("SELECT changes()"), [()], unknown)
@@ -675,7 +673,7 @@ def test_rows_share_the_instant_and_have_random_values_of_their_own() -> None:
     assert [len(str(row[1])) for row in stored[1::2]] == [5, 5]
 
 
-def test_random_values_behind_the_placeholders_need_no_numbers() -> None:
+def test_trailing_random_parameters_are_not_numbered() -> None:
     rows = freeze(parse("INSERT INTO t VALUES (?, random())"), [[1], [2]], context())
     assert rows.text == "INSERT INTO t VALUES (?, ?)"
     assert [len(row) for row in rows.rows] == [2, 2]
@@ -697,7 +695,7 @@ def test_a_value_that_is_now_is_replaced_row_by_row() -> None:
             freeze(parse(sql), [["2020-01-01"], row], context())
 
 
-def test_rows_of_what_is_constant_already_stay() -> None:
+def test_constant_rows_are_unchanged() -> None:
     rows = freeze(parse("INSERT INTO t VALUES (?, 'now')"), [["now"]], context())
     assert rows.text == "INSERT INTO t VALUES (?, 'now')"
     assert rows.rows == [["now"]]

@@ -143,7 +143,7 @@ def test_tables_whose_rows_get_keys(definitions: list[str], is_keyed: bool) -> N
         "INSERT INTO t(x) VALUES (1) ON CONFLICT DO UPDATE SET x = 5",
     ],
 )
-def test_a_taken_key_is_an_error_and_no_conflict_to_resolve(sql: str) -> None:
+def test_key_collision_bypasses_conflict_resolution(sql: str) -> None:
     database = Database(T, "INSERT INTO t VALUES (3, 1, 'other')")
     insert = unkeyed_insert(parse(sql), database.schema)
     assert insert is not None
@@ -167,7 +167,7 @@ def test_one_check_covers_the_keys_of_all_rows_and_no_others(taken: int) -> None
         assert database.ask("SELECT id, x FROM t WHERE x") == [(3, 30), (4, 40), (5, 50)]
 
 
-def test_values_that_give_the_key() -> None:
+def test_explicit_keys_are_detected() -> None:
     insert = unkeyed_insert(parse("INSERT INTO t(id) VALUES (?)"), Database(T).schema)
     assert insert is not None
     assert not insert.has_keys([[None]])
@@ -207,7 +207,7 @@ def test_a_key_outside_of_transactions_keeps_out_of_reserved_ones() -> None:
     assert database.ask(f"SELECT {next_key(table(database))}") == [(6,)]
 
 
-def test_a_new_table_of_an_old_name_begins_anew() -> None:
+def test_recreated_table_restarts_its_keys() -> None:
     database = Database(T)
     reserve(database, 5)
     database.ask("DROP TABLE t")
@@ -219,7 +219,7 @@ def test_a_new_table_of_an_old_name_begins_anew() -> None:
 class TestRanges:
     TABLE = "t"
 
-    def test_are_used_up_in_order(self) -> None:
+    def test_keys_are_taken_in_order(self) -> None:
         ranges = KeyRanges()
         assert ranges.take(self.TABLE, 1, 0) is None
         ranges.put(self.TABLE, 5, 8, 3)
@@ -241,7 +241,7 @@ class TestRanges:
         assert ranges.take(self.TABLE, 1, 0) is None
         assert ranges.size(self.TABLE, 1) == 1
 
-    def test_are_forgotten(self) -> None:
+    def test_clear_discards_reserved_keys(self) -> None:
         ranges = KeyRanges()
         ranges.put(self.TABLE, 5, 8, 3)
         ranges.clear()

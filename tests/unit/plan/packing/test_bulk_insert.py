@@ -147,7 +147,7 @@ def test_no_rows_no_statements() -> None:
     assert packed("INSERT INTO t VALUES (?, ?)", []) == []
 
 
-def test_what_only_a_list_can_carry() -> None:
+def test_infinities_cannot_be_packed() -> None:
     for rows in ([(math.inf, 1)], [(1, 2), (-math.inf, 2)]):
         with pytest.raises(bulk_insert.NotPackable):
             packed("INSERT INTO t VALUES (?, ?)", rows)
@@ -160,7 +160,7 @@ def test_limit() -> None:
         bulk_insert.pack(statement, [("x" * 100,)] * 10, limit=500)
 
 
-def test_a_wide_row_is_printed_once_in_sql_that_all_servers_know() -> None:
+def test_wide_row_is_extracted_once_with_portable_sql() -> None:
     [[sql, rows]] = packed(f"INSERT INTO t VALUES ({', '.join('?' * 6)})", [("x",) * 6] * 2)
     assert parse(sql).feature is None
     with closing(apsw.Connection(":memory:")) as database:

@@ -214,7 +214,7 @@ def test_any_values(rows: list[tuple[Any, Any]]) -> None:
             )
 
 
-def test_texts_that_are_no_utf8() -> None:
+def test_invalid_utf8() -> None:
     names = [("name", "")]
     with pytest.raises(WrongForm):
         unpack_columns(['["a\ufffd"]'], names)
@@ -255,7 +255,7 @@ TABLES = """
         "SELECT EXISTS (SELECT a FROM t), a IN (1, 2), a BETWEEN 1 AND a FROM t",
     ],
 )
-def test_known_columns_are_those_of_sqlite(sql: str) -> None:
+def test_known_columns_match_sqlite(sql: str) -> None:
     connection = apsw.Connection(":memory:")
     connection.execute(TABLES)
     schema = schema_from_rows([connection.execute(query).get for query in SCHEMA_QUERIES])
@@ -286,7 +286,7 @@ def test_known_columns_are_those_of_sqlite(sql: str) -> None:
         ),
     ],
 )
-def test_columns_that_only_the_server_can_tell(sql: str) -> None:
+def test_columns_that_cannot_be_inferred(sql: str) -> None:
     connection = apsw.Connection(":memory:")
     connection.execute(TABLES)
     schema = schema_from_rows([connection.execute(query).get for query in SCHEMA_QUERIES])
