@@ -1,4 +1,4 @@
-"""Run the PEP 249 suite (PyPI: dbapi-compliance) for both interfaces, on both servers."""
+"""Run the PEP 249 suite (PyPI: dbapi-compliance) for each interface, on both servers."""
 
 from __future__ import annotations
 

@@ -1,1 +1,1 @@
-"""Transaction tests that need no server."""
+"""Tests for transaction state, the statement log and the write lock."""
