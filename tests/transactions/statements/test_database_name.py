@@ -19,7 +19,7 @@ from tests.transactions.clients import Connect, counting, query
 
 io_mode = asyncio_is_slow
 INSERT = "INSERT INTO plain VALUES (1, 1)"
-REFUSED = "has the name 'app', not 'test': nothing was applied"
+REFUSED = "has the name 'app', not 'test'; nothing was applied"
 WRITES: dict[str, Callable[[Connection], Any]] = {
     "insert": lambda each: each.execute(INSERT),
     "returning": lambda each: each.execute(f"{INSERT} RETURNING x"),
