@@ -11,6 +11,7 @@ from hypothesis import strategies as st
 
 import pyrqlite
 from tests.replica.sites import from_replica, replica_of, without_polls
+from tests.support.servers import RunningServer
 from tests.transactions.clients import Connect, counting, query
 
 AT_NODE = "SELECT count(*) FROM t WHERE sqlite_version() IS NOT NULL"
@@ -96,20 +97,32 @@ VALUES = st.one_of(
 
 
 @given(row=st.tuples(VALUES, VALUES, VALUES, VALUES, VALUES))
-def test_values_match_server(connect: Connect, path: str, row: tuple[Any, ...]) -> None:
+def test_values_match_server(
+    server: RunningServer, connect: Connect, path: str, row: tuple[Any, ...]
+) -> None:
     over_http, local = connect(), connect(replica=path)
+    # The replica treats blobs in LIKE as strings, as rqlited does. The embedded server does not.
+    like = "data LIKE name"
+    if server.kind == "embedded":
+        like = "CAST(data AS TEXT) LIKE CAST(name AS TEXT)"
     over_http.execute("REPLACE INTO t VALUES (1, ?, ?, ?, ?, ?)", row)
     local.execute("UPDATE line SET n = n WHERE 0")
     for text in (
         BY_KEY,
         "SELECT * FROM t WHERE id = ?",
         "SELECT data d, day, 1.5 FROM t WHERE id=?",
-        "SELECT hex(size), data LIKE name, (day), substr(data, ?), date(day), length(name) FROM t",
+        f"SELECT hex(size), {like}, (day), substr(data, ?), date(day), length(name) FROM t",
         "SELECT * FROM (SELECT day, max(size) FROM t GROUP BY 1) UNION ALL SELECT flag, ? FROM t",
     ):
         one, other = over_http.execute(text, (1,)), local.execute(text, (1,))
         assert one.description == other.description
         assert list(map(repr, one.fetchall())) == list(map(repr, other.fetchall()))
+
+
+def test_like_treats_blobs_as_strings(connect: Connect, path: str) -> None:
+    connection = connect(replica=path)
+    connection.execute("INSERT INTO t (id, name, data) VALUES (1, 'a%', x'6162'), (2, NULL, x'')")
+    assert query(connection, "SELECT data LIKE name FROM t ORDER BY id") == [(1,), (None,)]
 
 
 @pytest.mark.parametrize(
