@@ -651,10 +651,12 @@ def check_policy(name: str, policy: object) -> None:
 
 def describe() -> str:
     """Format the list of options for the `connect` docstring."""
-    return "\n".join(
-        f"- `{f.name}`: {f.metadata['doc']} Default: {f.default!r}."
-        for f in dataclasses.fields(Options)
-    )
+    lines = []
+    for option in dataclasses.fields(Options):
+        # If the default is None, the description says what applies instead.
+        default = "" if option.default is None else f" Default: `{option.default!r}`."
+        lines.append(f"- `{option.name}`: {option.metadata['doc']}{default}")
+    return "\n".join(lines)
 
 
 def takes_options(
