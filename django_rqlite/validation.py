@@ -29,7 +29,7 @@ class DatabaseValidation(BaseDatabaseValidation):
         """
         alias = self.connection.alias
         diagnosis = check(
-            **self.connection.get_connection_params(), trials=False, wait=_WAIT_SECONDS
+            **self.connection.get_connection_params(), probes=False, wait=_WAIT_SECONDS
         )
         found: list[checks.CheckMessage] = [
             checks.Warning(each.problem, hint=each.remedy, obj=alias, id=f"rqlite.{each.kind}")

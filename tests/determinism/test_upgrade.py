@@ -187,7 +187,7 @@ def test_a_restarted_node_is_not_taken_for_down(
     leader.send("GET", "/nodes")  # the old node keeps these connections
     upgrade(cluster.followers()[0], rqlited_binary)
     if asker == "check":
-        assert "down" not in {each.kind for each in check(leader.url, trials=False).findings}
+        assert "down" not in {each.kind for each in check(leader.url, probes=False).findings}
         return
     with closing(connect(cluster.urls)) as connection:
         if asker == "nodes":

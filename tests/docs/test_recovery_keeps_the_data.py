@@ -53,7 +53,7 @@ def test_one_node_is_left(has_restarted: bool, rqlited_binary: Path, tmp_path: P
         return False
 
     def diagnosis() -> str:
-        return " ".join(str(check(f"http://{','.join(addresses)}", trials=False, wait=2)).split())
+        return " ".join(str(check(f"http://{','.join(addresses)}", probes=False, wait=2)).split())
 
     with reader(tmp_path) as operator:
         operator.ports["4001"] = str(http)

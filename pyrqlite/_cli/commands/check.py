@@ -17,9 +17,13 @@ def add_commands(commands: Commands) -> None:
         "affect it."
     )
     parser.add_argument(
-        "--no-trials",
+        "--no-probes",
         action="store_true",
         help="read-only mode: skip the compatibility checks and the check for lost writes",
+    )
+    # The flag's former name, which scripts may still use.
+    parser.add_argument(
+        "--no-trials", action="store_true", dest="no_probes", help=argparse.SUPPRESS
     )
     parser.add_argument(
         "--wait",
@@ -35,7 +39,7 @@ def _check(options: argparse.Namespace) -> int:
     diagnosis = check(
         options.url,
         password=password_of(options.url),
-        trials=not options.no_trials,
+        probes=not options.no_probes,
         wait=options.wait,
     )
     print(diagnosis)

@@ -47,7 +47,7 @@ def _verify(options: argparse.Namespace) -> int:
         options.url,
         password=password_of(options.url),
         tables=options.table,
-        most_rows=options.rows,
+        max_rows=options.rows,
         wait=options.wait,
         watch=options.watch,
     )

@@ -35,13 +35,13 @@ class Diagnosis:
         summary: A one-line description of the cluster.
         findings: All findings, errors first.
         nodes: The ID of each examined node, or its address if the ID is unknown.
-        tried: The names of the compatibility checks that ran.
+        probes: The names of the compatibility checks that ran.
     """
 
     summary: str
     findings: tuple[Finding, ...]
     nodes: tuple[str, ...]
-    tried: tuple[str, ...]
+    probes: tuple[str, ...]
 
     @property
     def errors(self) -> tuple[Finding, ...]:
@@ -54,7 +54,7 @@ class Diagnosis:
             label = "error" if finding.is_error else "advice"
             lines += ["", *_wrap(finding.problem, f"{label:8}"), *_wrap(finding.remedy, " " * 8)]
         errors = pluralize(len(self.errors), "error") if self.errors else "No errors"
-        checks = pluralize(len(self.tried), "compatibility check")
+        checks = pluralize(len(self.probes), "compatibility check")
         return "\n".join([*lines, "", f"{errors}. Ran {checks}."])
 
 

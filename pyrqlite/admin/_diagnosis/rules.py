@@ -104,7 +104,7 @@ def _availability(survey: Survey) -> Iterator[Finding]:
         )
     if survey.foreign_nodes:
         yield Finding(
-            "stranger",
+            "non-member",
             "The URL includes a node that is not in this cluster: "
             f"{abbreviate(map(str, survey.foreign_nodes))}.",
             "The node was removed or never joined, so its data differs. Remove it from the URL.",

@@ -39,9 +39,9 @@ from pyrqlite.admin._diagnosis.findings import Finding
 from pyrqlite.admin._diagnosis.survey import OWN_DATA, Survey, reason_of, sql_request
 from pyrqlite.errors import InternalError
 
-_TABLE = f"{INTERNAL_PREFIX}trial"
+_TABLE = f"{INTERNAL_PREFIX}trial"  # keep this name: a failed run may leave the table behind
 _CREATE = f"CREATE TABLE {_TABLE} (id INTEGER PRIMARY KEY)"
-_MARK = "pyrqlite:trial"
+_MARK = "pyrqlite:probe"
 _FAIL = f"SELECT {fail_with(_MARK)}"
 _ASSERT_UNDONE = f"{_FAIL} FROM sqlite_schema WHERE name = '{_TABLE}'"
 _WRITE_ENDPOINTS = (EXECUTE, REQUEST._replace(is_parsed=False, is_transaction=False))
@@ -113,7 +113,7 @@ def _commit(server: _ProbeClient) -> bool:
     # A real COMMIT discards the savepoint, so RELEASE must fail. The two requests check that the
     # server can both roll back and commit the second transaction.
     endpoint, server.has_begun = as_transaction(EXECUTE), True
-    failed = server.failures(endpoint, ["SAVEPOINT trial", COMMIT_AND_BEGIN, "RELEASE trial"])
+    failed = server.failures(endpoint, ["SAVEPOINT probe", COMMIT_AND_BEGIN, "RELEASE probe"])
     return failed == [False, False, True] and server.failures(endpoint, [COMMIT_AND_BEGIN]) == [
         False
     ]
@@ -154,7 +154,7 @@ def _recursive_triggers(server: _ProbeClient) -> bool:
 
 
 def _counts(server: _ProbeClient) -> bool:
-    insert = f"{AS_WRITE}; INSERT INTO {_TABLE} VALUES (5), (7); SAVEPOINT trial"
+    insert = f"{AS_WRITE}; INSERT INTO {_TABLE} VALUES (5), (7); SAVEPOINT probe"
     results = server.send(as_transaction(EXECUTE), [_CREATE, insert, _FAIL])
     return [(each.rows_affected, each.last_insert_id) for each in results[1:2]] == [(2, 7)]
 
@@ -227,7 +227,7 @@ BEHAVIOURS = (
         is_basic=True,
     ),
     Behaviour(
-        "every item",
+        "continue after error",
         "Without `transaction`, the request continues after an error.",
         _every_statement,
         is_basic=True,
@@ -288,7 +288,7 @@ BEHAVIOURS = (
 def run_probes(survey: Survey) -> tuple[list[str], list[Finding]]:
     """Return the names of the probes that ran, and a finding for each failure."""
     server = _ProbeClient(survey)
-    tried: list[str] = []
+    probed: list[str] = []
     findings: list[Finding] = []
     for name, rule, probe, is_basic in BEHAVIOURS:
         try:
@@ -300,12 +300,12 @@ def run_probes(survey: Survey) -> tuple[list[str], list[Finding]]:
             )
             findings.append(
                 Finding(
-                    "trial", f'The compatibility check "{name}" did not complete: {error}.', remedy
+                    "probe", f'The compatibility check "{name}" did not complete: {error}.', remedy
                 )
             )
             break
         if has_it is not None:
-            tried.append(name)
+            probed.append(name)
         if has_it is False:
             problem = (
                 f'The server failed the compatibility check "{name}". Expected behaviour: {rule}'
@@ -320,7 +320,7 @@ def run_probes(survey: Survey) -> tuple[list[str], list[Finding]]:
         server.has_begun = False
     if findings:
         findings += _clean_up(server)
-    return tried, findings
+    return probed, findings
 
 
 def _clean_up(server: _ProbeClient) -> list[Finding]:
@@ -333,4 +333,4 @@ def _clean_up(server: _ProbeClient) -> list[Finding]:
         if server.failures(EXECUTE, [drop]) == [False]:
             return []
     problem = "The compatibility checks may have left an empty table."
-    return [Finding("trial", problem, f"Run `{drop}`.", is_error=False)]
+    return [Finding("probe", problem, f"Run `{drop}`.", is_error=False)]

@@ -62,7 +62,7 @@ def verify(
     target: str | None = None,
     *,
     tables: Sequence[str] = (),
-    most_rows: int = 20,
+    max_rows: int = 20,
     wait: float = 30.0,
     watch: float = 0.0,
     **options: Any,
@@ -75,7 +75,7 @@ def verify(
     Args:
         target: The cluster URL, as in :func:`pyrqlite.connect`.
         tables: The names of the tables to compare. Defaults to all tables.
-        most_rows: The maximum number of differing rows to keep per table. All differences are
+        max_rows: The maximum number of differing rows to keep per table. All differences are
             counted regardless.
         wait: Seconds to wait for a lagging node.
         watch: Seconds to watch for writes to untracked tables by other programs. 0 skips this
@@ -106,7 +106,7 @@ def verify(
                 member.id: stack.enter_context(closing(_reader(resolved, member)))
                 for member in report.compared
             }
-            comparison = _Comparison(connection, readers, report, most_rows, wait)
+            comparison = _Comparison(connection, readers, report, max_rows, wait)
             stack.callback(comparison.drop_copy)
             comparison.run(tables)
             reader = readers[leader.id]
@@ -196,13 +196,13 @@ class _Comparison:
         connection: Connection,
         readers: dict[str, Connection],
         report: Report,
-        most_rows: int,
+        max_rows: int,
         wait: float,
     ) -> None:
         self._connection = connection
         self._readers = readers
         self._report = report
-        self._max_rows = most_rows
+        self._max_rows = max_rows
         self._wait = wait
         self._run = f"{COPY}{uuid.uuid4().hex[:8]}_"
         self._copies = 0

@@ -91,7 +91,7 @@ class TableReport:
         differing: The number of rows that differ on at least one node.
         nodes: The counts of `changed`, `missing` and `extra` rows, by node ID.
         columns: The number of changed rows, by column name.
-        shown: The first differing rows, up to the `most_rows` limit passed to :func:`verify`.
+        shown: The first differing rows, up to the `max_rows` limit passed to :func:`verify`.
         problems: Error messages from nodes that could not read the table, by node ID.
     """
 

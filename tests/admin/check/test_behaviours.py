@@ -77,7 +77,7 @@ FAULTS: list[tuple[str, Fault]] = [
     ("values", with_statements(blobs_as_texts)),
     ("rollback", with_calls(lambda call: setattr(call, "transaction", False))),
     ("rollback", replacing("^CREATE TABLE .*", r"\g<0>; COMMIT; BEGIN")),
-    ("every item", with_calls(lambda call: setattr(call, "roll_back_on_error", True))),
+    ("continue after error", with_calls(lambda call: setattr(call, "roll_back_on_error", True))),
     ("several statements", replacing("(?<=.);.*", "")),
     ("counts", without_counts),
     ("returning", replacing("(?<=RETURNING 1);.*", "")),
@@ -138,7 +138,7 @@ def test_forwarding_follower_fails_the_redirect_probe(three: Stage) -> None:
 def test_each_probe_has_a_fault_and_passes_without_it(three: Stage) -> None:
     assert {name for name, _ in FAULTS} | {"redirect"} == {*NAMES}
     diagnosis = three.check()
-    assert ([*diagnosis.tried], diagnosis.findings) == (NAMES, ())
+    assert ([*diagnosis.probes], diagnosis.findings) == (NAMES, ())
 
 
 def test_probes_commit_nothing(fk_server: str) -> None:
@@ -147,11 +147,11 @@ def test_probes_commit_nothing(fk_server: str) -> None:
     before = state(fk_server), post(fk_server, "/db/query", version)
     diagnosis = check(fk_server)
     assert kinds(diagnosis) == {"voters": False}
-    assert {*NAMES} - {*diagnosis.tried} == {"redirect"}
+    assert {*NAMES} - {*diagnosis.probes} == {"redirect"}
     assert (state(fk_server), post(fk_server, "/db/query", version)) == before
 
 
-@pytest.mark.since(8, 43, reason="on 8.31 the check reports a failed trial instead")
+@pytest.mark.since(8, 43, reason="on 8.31 the check reports a failed probe instead")
 def test_transaction_of_another_client_is_left_alone(rqlited_factory: NodeFactory) -> None:
     url = rqlited_factory().url
     post(url, "/db/execute", ["BEGIN", "CREATE TABLE theirs (a)"])

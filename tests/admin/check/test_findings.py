@@ -25,7 +25,7 @@ SHORT = 0.7
 def test_embedded_server_in_the_process() -> None:
     diagnosis = check(":memory:")
     assert diagnosis.findings == ()
-    assert "chain" in diagnosis.tried
+    assert "chain" in diagnosis.probes
 
 
 def test_only_errors_set_the_exit_code(stage: Stage, capsys: pytest.CaptureFixture[str]) -> None:
@@ -50,7 +50,7 @@ def test_without_probes_nothing_enters_the_log(stage: Stage) -> None:
         return post(url, "/db/execute?raft_index", ["CREATE TABLE IF NOT EXISTS t (a)"])
 
     before = write()["raft_index"]
-    assert check(url, trials=False).tried == ()
+    assert check(url, probes=False).probes == ()
     assert write()["raft_index"] == before + 1
 
 
@@ -64,7 +64,7 @@ def test_refused_and_unresponsive_addresses() -> None:
 
 def test_two_voters_and_a_replica(three: Stage) -> None:
     three.nodes[2].listed = {"voter": False}
-    assert kinds(three.check(trials=False)) == {"voters": True}
+    assert kinds(three.check(probes=False)) == {"voters": True}
 
 
 def test_no_leader_and_nodes_that_are_down(three: Stage) -> None:
@@ -72,7 +72,7 @@ def test_no_leader_and_nodes_that_are_down(three: Stage) -> None:
     for node in three.nodes[1:]:
         node.listed = {"reachable": False, "api_addr": ""}
     diagnosis = three.check()
-    assert (kinds(diagnosis), diagnosis.tried) == ({"leader": True, "down": True}, ())
+    assert (kinds(diagnosis), diagnosis.probes) == ({"leader": True, "down": True}, ())
     assert "pyrqlite remove" not in str(diagnosis)
 
 
@@ -81,20 +81,20 @@ def test_nodes_that_are_behind(three: Stage) -> None:
     three.nodes[1].edit_store = lambda store: store.update(fsm_index=next(applied))
     three.nodes[2].edit_store = lambda store: store["raft"].update(applied_index=7)
     post(three.nodes[0].server.url, "/db/execute", ["CREATE TABLE not_yet_everywhere (a)"])
-    stuck, lag = three.check(wait=SHORT, trials=False).findings
+    stuck, lag = three.check(wait=SHORT, probes=False).findings
     assert (stuck.kind, lag.kind) == ("stuck", "lag")
     assert "node 3 by 93" in stuck.problem
 
 
 def test_node_that_is_stuck_in_a_write(three: Stage) -> None:
     three.nodes[2].is_blocked = True
-    assert kinds(three.check(wait=SHORT, trials=False)) == {"blocked": True}
+    assert kinds(three.check(wait=SHORT, probes=False)) == {"blocked": True}
 
 
 def test_node_that_is_catching_up_has_no_finding(three: Stage) -> None:
     applied = itertools.count(98)
     three.nodes[1].edit_store = lambda store: store.update(fsm_index=next(applied))
-    assert three.check(trials=False).findings == ()
+    assert three.check(probes=False).findings == ()
 
 
 def test_nodes_that_differ(three: Stage) -> None:
@@ -113,7 +113,7 @@ def test_nodes_that_differ(three: Stage) -> None:
 def test_advertised_address_of_another_cluster(three: Stage) -> None:
     with EmbeddedServer(None, Options(raft_addr="n1:4002")) as counterpart:
         three.nodes[0].listed = {"api_addr": counterpart.url}
-        diagnosis = three.check(trials=False)
+        diagnosis = three.check(probes=False)
     assert (kinds(diagnosis), diagnosis.nodes) == ({"unexamined": False}, ("1",))
 
 
@@ -122,7 +122,7 @@ def test_all_nodes_advertise_the_same_address(three: Stage) -> None:
         node.listed = {"api_addr": three.nodes[0].server.url}
     diagnosis = three.check()
     assert (kinds(diagnosis), diagnosis.nodes) == ({"unexamined": False}, ("1",))
-    assert "chain" in diagnosis.tried
+    assert "chain" in diagnosis.probes
 
 
 @pytest.mark.parametrize(
@@ -139,7 +139,7 @@ def test_automatic_maintenance_is_advice(stage: Stage, flags: str, is_on: bool) 
     node.arguments = ["rqlited", *flags.split(), "data"]
     node.edit_store = lambda store: store.update(auto_vacuum={})
     optimize = {"optimize": False} if is_on else {}
-    assert kinds(stage.check(trials=False)) == {"voters": False, "vacuum": False, **optimize}
+    assert kinds(stage.check(probes=False)) == {"voters": False, "vacuum": False, **optimize}
 
 
 def test_clock_of_the_client(stage: Stage) -> None:
@@ -154,9 +154,9 @@ def test_permissions(stage: Stage, tmp_path: Path) -> None:
     (tmp_path / "users").write_text(json.dumps(users))
     url = stage.add(auth=str(tmp_path / "users")).server.url
     app = check(url, user="app", password=lambda: "p")
-    assert (kinds(app), "chain" in app.tried) == ({"status": False}, True)
+    assert (kinds(app), "chain" in app.probes) == ({"status": False}, True)
     reader = check(url, user="reader", password="p")
-    assert (kinds(reader), reader.tried) == ({"read-only": False, "voters": False}, ())
+    assert (kinds(reader), reader.probes) == ({"read-only": False, "voters": False}, ())
     assert kinds(check(url, user="probe", password="p")) == {"login": True}
     assert kinds(check(url, user="app", password="wrong")) == {"login": True}
 
@@ -175,4 +175,4 @@ def test_schema_lag_without_the_status_permission(
 
     monkeypatch.setattr(survey, "_examine", examine_too_early)
     both = f"{first},{late.removeprefix('http://')}"
-    assert kinds(check(both, trials=False)) == {"status": False}
+    assert kinds(check(both, probes=False)) == {"status": False}

@@ -18,7 +18,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.cluster]
 def test_local_cluster_has_no_finding() -> None:
     with LocalCluster(flags=["-fk"]) as cluster:
         diagnosis = check(cluster.url)
-    assert (diagnosis.findings, len(diagnosis.tried)) == ((), len(BEHAVIOURS))
+    assert (diagnosis.findings, len(diagnosis.probes)) == ((), len(BEHAVIOURS))
 
 
 def test_nodes_that_differ_and_fail(rqlited_binary: Path, tmp_path: Path) -> None:

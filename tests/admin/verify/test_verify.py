@@ -242,7 +242,7 @@ def test_a_cluster_in_use(
         quiet = verify(leader.url)
         # Rows that are counted up, and others.
         change_file(follower, "UPDATE t SET at = 'now' WHERE id % 20 = 0")
-        found = verify(leader.url, most_rows=1000)
+        found = verify(leader.url, max_rows=1000)
         join_anew(empty_cluster, follower, capsys)
         again = sum(done)
         wait_until(lambda: sum(done) > again + 20, what="the writers go on")

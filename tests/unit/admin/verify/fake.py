@@ -189,9 +189,9 @@ class FakeCluster:
         ):
             yield
 
-    def verify(self, *tables: str, wait: float = 5.0, most_rows: int = 1000) -> Report:
+    def verify(self, *tables: str, wait: float = 5.0, max_rows: int = 1000) -> Report:
         with self.connected():
-            return verify(self.leader.address, tables=tables, wait=wait, most_rows=most_rows)
+            return verify(self.leader.address, tables=tables, wait=wait, max_rows=max_rows)
 
 
 def found(report: Report, table: str) -> dict[str, str]:

@@ -215,7 +215,7 @@ def test_only_the_first_rows_are_shown_and_all_are_counted() -> None:
         f"CREATE TABLE t (id INTEGER PRIMARY KEY, a); INSERT INTO t {NUMBERS.format(300)} i, i FROM n"
     )
     cluster[2].script("UPDATE t SET a = -1")
-    [table] = cluster.verify(most_rows=5).tables
+    [table] = cluster.verify(max_rows=5).tables
     assert (table.differing, len(table.shown), table.columns) == (300, 5, {"a": 300})
 
 
