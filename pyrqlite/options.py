@@ -356,7 +356,8 @@ class Options(Generic[R]):
         # Never quote the address in a message: any part of a malformed address could be a password.
         if not isinstance(self.target, str | None):
             raise InterfaceError(
-                f"the target must be a str: a URL, :memory: or file:PATH. {_SEVERAL_IN_URL}"
+                f"the connection target must be a str, not {type(self.target).__name__}. Pass a "
+                f"URL, ':memory:' or 'file:PATH'. {_SEVERAL_IN_URL}"
             )
         if not isinstance(self.host, str):
             raise InterfaceError(f"the host must be a str. {SEVERAL_NODES}")
@@ -372,8 +373,8 @@ class Options(Generic[R]):
             )
         if self.scheme == "http" and self._tls_options and not self.is_embedded:
             raise InterfaceError(
-                f"{self._tls_options[0]} is a TLS option, but http sends everything in clear "
-                "text: use https"
+                f"{self._tls_options[0]} is a TLS option, but the scheme is http, which is not "
+                "encrypted: use https"
             )
         self.nodes()
 
@@ -472,7 +473,8 @@ def resolve(options: Options, keywords: Collection[str] = ()) -> Options:
         is_given = given != f.default or (f.name in keywords and given is not None)
         if is_given and _normalize(f.name, found.get(f.name, given)) != _normalize(f.name, given):
             raise InterfaceError(
-                f"the URL and the keyword {f.name} have different values: set only one of them"
+                f"{f.name} has different values in the URL and in the keyword argument: set only "
+                "one of them"
             )
     merged = dataclasses.replace(options, target=None, **found)
     is_manual = merged.autocommit == 0 and ("autocommit" in keywords or "autocommit" in found)

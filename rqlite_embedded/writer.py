@@ -199,7 +199,10 @@ class Writer:
             self._session.roll_back()
             for job in jobs:
                 if not job.finished:
-                    job.results, job.error = [], "stopped by a signal, perhaps after the commit"
+                    job.results, job.error = (
+                        [],
+                        "stopped by a signal: the write may have been committed",
+                    )
                     self._finish(job)
             raise
 

@@ -35,7 +35,11 @@ def add_url_command(
     `run` returns the exit code; None means 0. A destructive command ignores RQLITE_URL, because a
     forgotten variable could point it at the wrong cluster.
     """
-    default = "Required: RQLITE_URL is not used" if is_destructive else "Default: RQLITE_URL"
+    default = (
+        "Required, because this command ignores RQLITE_URL"
+        if is_destructive
+        else "Default: RQLITE_URL"
+    )
     parser: argparse.ArgumentParser = commands.add_parser(
         name, help=help, description=f"{help[0].upper()}{help[1:]}."
     )

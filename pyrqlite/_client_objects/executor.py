@@ -217,7 +217,7 @@ class _ClientRun:
                 return cursor_result
         if given.locking.wait_policy:
             warn_of_wait(
-                session, given, self._options, "it uses something that only this connection has"
+                session, given, self._options, "it uses a client-side table, function or authorizer"
             )
         found = yield from self._fetch(query, values, placement, schema, given.locks)
         sandbox = client.open(session)

@@ -117,7 +117,7 @@ def _refuse_broken_link(session: EngineSession, statement: Statement, placement:
             if placement.target is not None and module.folded in ("fts5vocab", "fts4aux"):
                 raise NotSupportedError(
                     f"a TEMP {module.folded} table cannot read a full-text index in the cluster: create it in "
-                    "the main database, without the first argument"
+                    "the main database, and omit the database name argument"
                 )
 
 

@@ -235,7 +235,7 @@ class GroupQueues:
                 return None
             if member.is_taken:
                 if now >= member.end:
-                    late = reason(TimeoutError(), "answer", member.request.timeout)
+                    late = reason(TimeoutError(), "response", member.request.timeout)
                     member.outcome, member.is_done = ResponseLost(late, timed_out=True), True
                 seconds = member.end - now
             elif (queue := self._queues.get(member.queue_key)) is None:

@@ -189,8 +189,8 @@ def _freeze_calls(
 def _refuse_changing_state(plan: WritePlan, runs: int) -> None:
     if function := changing_call(plan.statement, plan.calls, plan.counts, runs):
         raise NotSupportedError(
-            f"this write changes {function}() from row to row, so the driver cannot replace it with a constant: "
-            f"run SELECT {function}() first, and bind the result"
+            f"the value of {function}() changes from row to row in this write, so the driver "
+            f"cannot replace it with a constant: run SELECT {function}() first, and bind the result"
         )
 
 

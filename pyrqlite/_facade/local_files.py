@@ -43,8 +43,8 @@ def warn_if_written(record: str) -> None:
         if _state_of(path) not in ([], first_state):
             os.mkdir(f"{record}-warned")  # succeeds only in the first process
             print(
-                f"pyrqlite: warning: the program has written {path}, which is not redirected, so that data "
-                "is only on this machine. If you need it, redirect the file to a cluster of its own",
+                f"pyrqlite: warning: the application has written {path}, which is not redirected, so its data "
+                "is only on this machine. To replicate the file, redirect it to a separate cluster",
                 file=sys.stderr,
                 flush=True,
             )

@@ -32,7 +32,7 @@ _CONTENT = f"""
     PRAGMA page_size = {_PAGE_SIZE};
     PRAGMA application_id = {PLACEHOLDER_ID};
     CREATE TABLE placeholder_of_pyrqlite AS
-    SELECT 'This file has no data, and a copy of it is no backup. The data is on an rqlite cluster. '
+    SELECT 'This file has no data, and a copy of it is not a backup. The data is on an rqlite cluster. '
         || 'To make a backup, run: pyrqlite backup URL FILE' AS note;
 """
 # SQLite treats a file with a write version above 2 as read-only, which prevents accidental writes
@@ -126,7 +126,7 @@ def check_placeholder(path: str) -> None:
             raise NotSupportedError(
                 f"{path} was replaced or written while redirected, so the cluster does not have "
                 "its data. To replace the cluster's data with this file, run the following "
-                f"command and restart the program: pyrqlite load {shell_quote(route.url)} "
+                f"command and restart the application: pyrqlite load {shell_quote(route.url)} "
                 f"{shell_quote(path)}"
             )
         if known != NO_FILE and _has_old_tables(path, route):
@@ -134,7 +134,7 @@ def check_placeholder(path: str) -> None:
             raise NotSupportedError(
                 f"{path} was deleted or replaced, but it is redirected, and the cluster still has "
                 "its tables. To start over, drop the tables or use an empty cluster. To keep "
-                "them, restart the program and do not let it remove the file. To restore a "
+                "them, restart the application and do not let it remove the file. To restore a "
                 "backup, use `pyrqlite load`"
             )
     elif recorded == route.state != NO_FILE:
@@ -185,7 +185,7 @@ def leave_tombstone(path: str) -> None:
     """Record for the next run that the application deleted its database file."""
     with suppress(OSError), open(f"{path}-deleted", "w") as file:
         file.write(
-            "pyrqlite: a program has deleted its redirected file, but the cluster has kept its data.\n"
+            "pyrqlite: an application deleted its redirected file, but the cluster has kept its data.\n"
         )
 
 

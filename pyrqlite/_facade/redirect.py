@@ -131,7 +131,7 @@ class Redirection:
             shutil.rmtree(folder)
         if has_marker and recorded is None:
             _print_message(
-                f"warning: the program has never opened {self._path} with sqlite3, so the cluster "
+                f"warning: the application has never opened {self._path} with sqlite3, so the cluster "
                 "was not used: check the path"
             )
         if is_unchanged(self._path, known := recorded or route.state):
@@ -175,7 +175,7 @@ def _prepare_file(path: str, connection: pyrqlite.Connection, cluster: str) -> b
         make_placeholder(path)
         if not has_content(path):
             _print_message(
-                f"warning: cannot create {path}. A program that checks for this file may show no "
+                f"warning: cannot create {path}. An application that checks for this file may show no "
                 "data or repeat its initial setup: make the directory writable for this user"
             )
         return is_missing

@@ -292,12 +292,12 @@ def read_with_head(
         wire_statements.append(subset.newest_after(position.last if subset.anchor else 0))
     while True:
         first, *results = (yield from send_query(session, wire_statements, level)).results
-        why = "the change log is gone: the tables were untracked, or the database was replaced"
+        why = "the change log is gone (the tables were untracked or the database was replaced)"
         if not (first.error or "").startswith("no such table") and first.check().values:
             *last, version, database, clock, mark, count, changed, resets = first.values[0]
             has_gap = count < min(stop, last[0]) - position.seq
             if has_gap or (mark is None and position.last < last[0]):
-                why = "the change log has dropped the next changes"
+                why = "the next changes have expired from the change log"
             elif mark is None or _digest(mark) != position.mark:
                 why = "the database was restored or replaced"
             else:

@@ -82,7 +82,7 @@ class FeedPosition(NamedTuple):
         # Re-encoding verifies the checksum. A corrupted token could otherwise skip changes.
         if found is None or found.text() != text.strip():
             raise ProgrammingError(
-                f"{text!r} is not a position: pass the `position` of a change, or 'now'"
+                f"{text!r} is not a valid feed position: pass the `position` of a change, or 'now'"
             )
         return found
 

@@ -212,14 +212,14 @@ def _access_denied(server_message: str, node: str, path: str) -> errors.AccessDe
     if permission is None:
         lacking = "a permission"
     elif " " in permission:
-        lacking = f"one of the permissions {permission.replace(' ', ' and ')} that {path} needs"
+        lacking = f"the {permission.replace(' ', ' or ')} permission, both of which {path} requires"
     else:
-        lacking = f"the permission {permission} that {path} needs"
+        lacking = f"the {permission} permission, which {path} requires"
     error = errors.AccessDeniedError(
         f"{node} returned HTTP 401"
         + (f" ({server_message})" if server_message else "")
-        + f": the credentials are wrong, or the user lacks {lacking}; check user and password, and the node's "
-        "credential file"
+        + f": the credentials are wrong, or the user lacks {lacking}; check the user name, the "
+        "password and rqlited's -auth file"
     )
     error.permission = permission
     return error

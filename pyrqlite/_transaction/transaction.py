@@ -382,8 +382,8 @@ class Transaction:
         if joined is not None or self.log.writes:
             self.fail(
                 OperationalError(
-                    "this transaction was open at the fork and belongs to the parent process, "
-                    "so the child has applied nothing. Open a new connection after forking"
+                    "this transaction was open at the fork, so only the parent process can commit "
+                    "it. The child has applied nothing. Open a new connection after forking"
                 )
             )
 

@@ -95,7 +95,7 @@ def step_down(
 ) -> Flow[None]:
     """Transfer leadership to the node with ID `to`, or to any voter if `to` is None.
 
-    rqlite reports success even if `to` is a read replica, so we check the member list first. If the
+    rqlite reports success even if `to` is a read-only node, so we check the member list first. If the
     user lacks permission to list nodes, we check who the leader is afterwards.
     """
     try:
@@ -103,7 +103,7 @@ def step_down(
     except AccessDeniedError:
         listed = []
     if any(node.id == to and not node.voter for node in listed):
-        raise ProgrammingError(f"{to!r} is a read replica, which cannot lead: choose a voter")
+        raise ProgrammingError(f"{to!r} is a read-only node, which cannot lead: choose a voter")
     body = None if to is None else json.dumps({"id": to}).encode()
     parameters: Parameters = {"timeout": "30s", "wait": bool(wait)}
     request = Request(
@@ -186,7 +186,7 @@ def snapshot(
     """Trigger a Raft snapshot. Return False if there is nothing new to snapshot."""
     if trailing_logs < 0:
         raise InterfaceError(
-            f"trailing_logs={trailing_logs} is not a number of log entries: pass 0 or more"
+            f"trailing_logs={trailing_logs} is invalid: pass the number of log entries to keep, 0 or more"
         )
     parameters = {"trailing_logs": str(trailing_logs)}
     request = Request(

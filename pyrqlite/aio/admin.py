@@ -46,7 +46,7 @@ class AsyncAdmin:
         self._session = connection._session
 
     async def nodes(self, *, wait: float = 5.0, timeout: float | None = DEFAULT) -> list[NodeInfo]:
-        """Return all cluster members, including non-voting read replicas.
+        """Return all cluster members, including read-only (non-voting) nodes.
 
         See rqlite's `monitoring guide <https://rqlite.io/docs/guides/monitoring-rqlite/>`__.
 
@@ -131,7 +131,7 @@ class AsyncAdmin:
 
         Raises:
             ~pyrqlite.ProgrammingError: The node `to` is unknown, is already the leader, or is a
-                read replica.
+                read-only node.
             ~pyrqlite.OperationalError: There is no other voter.
             ~pyrqlite.OutcomeUnknownError: The response was lost. Call :meth:`leader` before
                 retrying.

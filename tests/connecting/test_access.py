@@ -181,12 +181,12 @@ class TestAuthentication:
                 assert (refused is None) == (permission == user)
                 if refused is not None:
                     assert refused.permission == permission
-                    assert f"lacks the permission {permission}" in str(refused)
+                    assert f"lacks the {permission} permission" in str(refused)
 
     def test_boot(self, guarded: RqlitedNode, connect: Connect, tmp_path: Path) -> None:
         file = tmp_path / "copy"
         connect(guarded.url, user="backup", password=PASSWORD).admin.backup(file)
-        with pytest.raises(AccessDeniedError, match="permission load"):
+        with pytest.raises(AccessDeniedError, match="load permission"):
             connect(guarded.url, user="backup", password=PASSWORD).admin.boot(file)
         connect(guarded.url, user="load", password=PASSWORD).admin.boot(file)
 

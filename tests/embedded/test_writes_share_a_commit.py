@@ -192,7 +192,7 @@ def test_an_interrupt_leaves_the_writer_sound(crowd: Crowd) -> None:
         assert job.finished
         # An error of SQLite would tell the driver that nothing was applied.
         assert not is_sqlite_error(job.error)
-        assert job.error == "stopped by a signal, perhaps after the commit"
+        assert job.error == "stopped by a signal: the write may have been committed"
         assert errors(crowd.send(insert(number), insert(number))) == [
             None,
             "UNIQUE constraint failed: t.a",

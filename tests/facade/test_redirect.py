@@ -174,7 +174,7 @@ def test_a_python_without_the_driver_does_not_get_the_file(embedded_server: Runn
     only_first = 'PYTHONPATH="${PYTHONPATH%%:*}" exec bare/bin/python -c "$0"'
     done = run(embedded_server.url, "sh", "-c", only_first, WRITE)
     assert done.returncode == 1
-    assert "install it in the program's Python environment" in done.stderr
+    assert "install it in the application's Python environment" in done.stderr
     assert not Path("app.db").exists() or b"placeholder" in Path("app.db").read_bytes()
 
 

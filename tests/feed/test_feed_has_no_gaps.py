@@ -264,7 +264,7 @@ def test_a_damaged_position_is_refused(url: str, consumer: Consumer) -> None:
     text = consumer.position or ""
     wrong: list[Any] = ["", "1.", text[:-1], text.replace("W1s", "W1t"), json.dumps(text), 5]
     for position in wrong:
-        with pytest.raises(ProgrammingError, match="is not a position"):
+        with pytest.raises(ProgrammingError, match="is not a valid feed position"):
             consumer.connection.changes(after=position)
 
 

@@ -189,7 +189,7 @@ def test_the_log_trims_itself(
         assert len(catch_up(url, consumer)) == 2
     outside(url, *["UPDATE t SET b = b + 1"] * 10)
     assert query(consumer.connection, "SELECT count(*) < 20 FROM _pyrqlite_changes") == [(1,)]
-    with pytest.raises(pyrqlite.PositionLostError, match="has dropped"):
+    with pytest.raises(pyrqlite.PositionLostError, match="have expired"):
         consumer.read()
 
 

@@ -46,7 +46,7 @@ def test_a_dropped_change_is_an_error(url: str, consumer: Consumer, handled: int
     outside(url, WRITE, WRITE, WRITE)
     consumer.read(handled)
     outside(url, BULK, WRITE)
-    with pytest.raises(PositionLostError, match="has dropped"):
+    with pytest.raises(PositionLostError, match="have expired"):
         consumer.read()
 
 

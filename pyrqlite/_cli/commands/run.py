@@ -23,8 +23,8 @@ def add_commands(commands: Commands) -> None:
     """Register this module's subcommands."""
     parser = commands.add_parser(
         "run",
-        help="run a Python program with a cluster in place of its SQLite file",
-        description="Run a Python program with a cluster in place of its SQLite file.",
+        help="run a Python application on a cluster instead of its SQLite file",
+        description="Run a Python application on a cluster instead of its SQLite file.",
         usage="pyrqlite run --database FILE=URL -- PROGRAM [ARGUMENT ...]",
     )
     parser.add_argument(
@@ -42,7 +42,7 @@ def add_commands(commands: Commands) -> None:
         "program",
         nargs="+",
         metavar="PROGRAM",
-        help="the program to run, followed by its arguments",
+        help="the command that starts the application, followed by its arguments",
     )
     parser.set_defaults(run=_run)
 
@@ -58,7 +58,7 @@ def _file_and_url(text: str) -> tuple[str, str]:
 
 
 def _run(options: argparse.Namespace) -> int:
-    """Exec the program, so that signals and the exit code need no forwarding."""
+    """Exec the application, so that signals and the exit code need no forwarding."""
     from pyrqlite._database.state.database import forget_clusters
     from pyrqlite._facade.redirect import Redirection
 
@@ -79,7 +79,7 @@ def _run(options: argparse.Namespace) -> int:
 
 
 def _run_as_child(program: str, *arguments: str) -> int:
-    """Run the program as a subprocess and return its exit code. Windows has no true exec."""
+    """Run the application as a subprocess and return its exit code. Windows has no true exec."""
     import subprocess
 
     # The console also sends these signals to the child, which decides whether to exit.
@@ -92,9 +92,9 @@ def _run_as_child(program: str, *arguments: str) -> int:
 
 
 def _report_at_end(redirections: Sequence[Redirection]) -> None:
-    """Fork a watcher that prints the redirection warnings when the program exits.
+    """Fork a watcher that prints the redirection warnings when the application exits.
 
-    The watcher waits for EOF on a pipe whose write end the program inherits.
+    The watcher waits for EOF on a pipe whose write end the application inherits.
     """
     reader, writer = os.pipe()
     os.set_inheritable(writer, True)
@@ -103,8 +103,8 @@ def _report_at_end(redirections: Sequence[Redirection]) -> None:
         os.waitpid(child, 0)
         return
     try:
-        os.setsid()  # avoid signals sent to the program's process group
-        if not os.fork():  # double fork, in case the program waits for all its children
+        os.setsid()  # avoid signals sent to the application's process group
+        if not os.fork():  # double fork, in case the application waits for all its children
             for descriptor in (0, 1, writer):
                 os.close(descriptor)
             os.read(reader, 1)

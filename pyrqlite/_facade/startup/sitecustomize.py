@@ -22,7 +22,7 @@ def _refuse_files(paths: "list[str]", reason: str) -> None:
             if os.path.normcase(os.path.realpath(name)) in map(os.path.normcase, paths):
                 raise RuntimeError(
                     f"{name} is redirected, but {sys.executable} cannot import pyrqlite "
-                    f"({reason}): install it in the program's Python environment"
+                    f"({reason}): install it in the application's Python environment"
                 )
 
     sys.addaudithook(refuse)

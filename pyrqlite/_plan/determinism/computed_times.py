@@ -36,7 +36,8 @@ _Guard = tuple[str, str]  # the SQL before and after an argument
 _NOW = "strftime('%Y-%m-%d %H:%M:%fZ')"
 _NO_SUBSEC = refuse_with("subsec cannot be a computed time value: use a literal or bind it")
 _NO_ZONE = refuse_with(
-    "a computed modifier depends on the time zone of each node: convert the time in Python"
+    "a computed date modifier uses the local time zone, which can differ between nodes: "
+    "convert the time in Python"
 )
 # Like the date functions, printf stops at a NUL. The trailing dot keeps `freeze` from treating
 # these strings as time values.
@@ -72,7 +73,8 @@ def guard_computed_times(statement: Statement, schema: Schema | None) -> Stateme
         if sources_of(argument) & Volatility.RANDOM:
             raise NotSupportedError(
                 f"the random argument {statement.text_of(argument)} could make a date function "
-                "read the clock of each node: compute the time in the application and bind it"
+                "read the clock, which differs between nodes: compute the time in the application "
+                "and bind it"
             )
         before, after = guards[argument]
         copy = _copy(statement, argument, edits)

@@ -186,7 +186,7 @@ def _freeze_bound_clocks(
             edits += _show_milliseconds(call, meaning)
             if edits and len(rows) > 1:  # the edits would affect the other rows too
                 raise NotSupportedError(
-                    f"a value bound to {statement.text_of(time)} means the current time, which "
+                    f"a value bound to {statement.text_of(time)} requests the current time, which "
                     "is different on every node: bind an explicit timestamp"
                 )
     return edits
@@ -228,8 +228,8 @@ def unknown_state(function: str) -> NotSupportedError:
         "cursor.rowcount instead",
     }
     return NotSupportedError(
-        f"{function}() is not known here. The server does not report it for queued, pipelined, "
-        f"retried or rolled-back writes. {advice[function]}"
+        f"the value of {function}() is not known. The server does not report it for queued, "
+        f"pipelined, retried or rolled-back writes. {advice[function]}"
     )
 
 
@@ -336,6 +336,6 @@ def _refuse_zones(statement: Statement, calls: VolatileCalls, values: Sequence[V
             if known_meaning(modifier, values) is TimeArgument.ZONE:
                 raise NotSupportedError(
                     f"{call.function}() with the modifier {statement.text_of(modifier)} "
-                    "depends on the time zone of each node: convert the time in the "
-                    "application and bind it"
+                    "uses the local time zone, which can differ between nodes: convert the time "
+                    "in the application and bind it"
                 )

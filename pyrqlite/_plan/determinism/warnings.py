@@ -26,7 +26,8 @@ from pyrqlite._sql.volatile_functions import EXTENSION_CLOCKS, Volatility, sourc
 _VARIES = Volatility.CLOCK | Volatility.RANDOM | Volatility.ZONE
 _INSTEAD = "compute the value in the application and bind it"
 _MESSAGES = {
-    "extension": "{}() reads the clock of each node, and the driver cannot replace it: " + _INSTEAD,
+    "extension": "{}() reads the clock, which differs between nodes, and the driver cannot "
+    "replace it with a constant: " + _INSTEAD,
     "trigger": "trigger {} reads a clock, a random source or a time zone, directly or through "
     "a DEFAULT, so the values it writes can differ between nodes and change after "
     "a restart: " + _INSTEAD,
@@ -38,7 +39,8 @@ _MESSAGES = {
     "check": "a CHECK constraint on {} reads a clock, a random source or a time zone, so "
     "one node may reject a row that another accepts: validate the value in the "
     "application",
-    "zone": "the DEFAULT of {}.{} depends on the time zone of each node: " + _INSTEAD,
+    "zone": "the DEFAULT of {}.{} uses the local time zone, which can differ between nodes: "
+    + _INSTEAD,
     "default": "a NULL for {}.{} would be replaced by its DEFAULT, which can differ between "
     "nodes: supply a non-NULL value",
     "order": "INSERT ... SELECT into {} has no ORDER BY, so nodes may generate different "

@@ -47,7 +47,7 @@ def run_split(
     if split.statement.calls_state and (
         name := changing_call(split.statement, original.calls, original.counts, len(rows))
     ):
-        raise NeedsServer(f"it changes {name}() from row to row")
+        raise NeedsServer(f"the value of {name}() changes from row to row")
     if transaction is not None and transaction.log.provisional:
         check_use(original, transaction.log.provisional)
     if len(rows) == 1 or split.is_of_values:

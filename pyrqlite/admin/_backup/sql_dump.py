@@ -75,7 +75,7 @@ def dump(
 
 def _not_restorable(reason: str) -> NotSupportedError:
     return NotSupportedError(
-        f"a SQL dump could not restore this database ({reason}): make a binary backup"
+        f"this database could not be restored from a SQL dump ({reason}): make a binary backup"
     )
 
 

@@ -177,7 +177,7 @@ class Report:
 
     def _lines(self) -> Iterator[str]:
         for member in self.nodes:
-            role = " (leader)" if member.leader else "" if member.voter else " (read replica)"
+            role = " (leader)" if member.leader else "" if member.voter else " (read-only)"
             problem = f": NOT COMPARED, {member.problem}" if member.problem else ""
             yield f"node {member.id} at {member.address}{role}{problem}"
         if self.untracked is None:
@@ -230,7 +230,8 @@ class Report:
             yield from self._rejoin_advice(node)
 
     def _verdict(self) -> str:
-        counts = f"{len(self.compared)} nodes, {len(self.tables)} tables"
+        nodes, tables = len(self.compared), len(self.tables)
+        counts = f"{nodes} node{'s' * (nodes != 1)}, {tables} table{'s' * (tables != 1)}"
         if self.differing_nodes:
             return f"The nodes DIFFER ({counts})."
         if not self.complete:

@@ -298,7 +298,7 @@ def test_a_read_replica_and_users(rqlited_binary: Any, tmp_path: Any) -> None:
         assert [member.voter for member in report.nodes if member.id == node.raft_address] == [
             False
         ]
-        with pytest.raises(pyrqlite.OperationalError, match="the permission status"):
+        with pytest.raises(pyrqlite.OperationalError, match="the status permission"):
             verify(leader.url.replace("//", "//reader:r@"))
 
 

@@ -376,7 +376,7 @@ def test_a_temp_table_and_a_null_key_warn(one: Connection, other: Connection) ->
     with pytest.warns(PerformanceWarning, match="is NULL"):
         assert query(one, "SELECT * FROM task FOR UPDATE SKIP LOCKED") == [(None,)]
     one.execute("CREATE TEMP TABLE mine AS SELECT 2 AS id")
-    with pytest.warns(PerformanceWarning, match="only this connection"):
+    with pytest.warns(PerformanceWarning, match="client-side table"):
         assert query(one, "SELECT id FROM job JOIN mine USING (id) FOR UPDATE NOWAIT") == [(2,)]
 
 

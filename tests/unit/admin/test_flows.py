@@ -172,7 +172,7 @@ class TestStepDown:
     def test_to_a_read_replica(self) -> None:
         error = failure(_node_operations.step_down(session(), "4", True, None), self.MEMBERS)
         assert type(error) is ProgrammingError
-        assert "read replica" in str(error)
+        assert "read-only node" in str(error)
 
     def test_user_who_may_not_list_nodes(self) -> None:
         replies = Reply(401), OK, Reply(200, b'{"id": "3"}')
@@ -436,7 +436,7 @@ class TestBoot:
             (Reply(503, b"error swapping database file\n"), OutcomeUnknownError, "old or the new"),
             (ResponseLost("reset"), OutcomeUnknownError, "reset"),
             (NotSent("refused"), UnreachableError, "refused"),
-            (Reply(401), AccessDeniedError, "permission load"),
+            (Reply(401), AccessDeniedError, "load permission"),
         ],
     )
     def test_refusals(self, tmp_path: Path, reply: Answering, kind: type[Error], text: str) -> None:

@@ -242,7 +242,7 @@ class TestNodesThatCannotBeCompared:
             return Response(401, {}, b"", None) if refused else None  # type: ignore[arg-type]
 
         cluster.events.append(refuse)
-        with pytest.raises(AccessDeniedError, match="the permission status"):
+        with pytest.raises(AccessDeniedError, match="the status permission"):
             cluster.verify()
 
 
