@@ -44,7 +44,10 @@ class DatabaseCreation(BaseDatabaseCreation):
         self.is_creating = False
 
     def create_test_db(self, *arguments: Any, **options: Any) -> Any:
-        """Create the test database and return its name. Data migrations get gapless keys."""
+        """Create the test database and return its name.
+
+        Rows inserted by data migrations get consecutive primary keys, as on SQLite.
+        """
         self.is_creating = True
         try:
             return super().create_test_db(*arguments, **options)

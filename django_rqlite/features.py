@@ -51,7 +51,7 @@ class DatabaseFeatures(SQLiteFeatures):
 
     @cached_property
     def can_clone_databases(self) -> bool:
-        """Whether tests can run in parallel. They cannot if TEST NAME is the URL of a server."""
+        """Whether tests can run in parallel. False if TEST NAME is the URL of a server."""
         name = self.connection.settings_dict["TEST"]["NAME"] or ":memory:"
         return not str(name).startswith(("http://", "https://"))
 

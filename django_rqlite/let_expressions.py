@@ -84,7 +84,7 @@ _CACHES = ((2000, lru_cache(256)(_inline_text)), (30_000, lru_cache(16)(_inline_
 
 
 def _items(tokens: Iterator[str], place: Place) -> list[str]:
-    """Read up to the closing parenthesis, and return the parts between commas."""
+    """Consume tokens up to the closing parenthesis, and return the comma-separated items."""
     items = [""]
     for token in tokens:
         if token == ")":

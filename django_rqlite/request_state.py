@@ -91,7 +91,10 @@ def _holders(arguments: Iterable[object]) -> list[Any]:
 
 
 def _is_rolled_back(session: SessionBase) -> bool:
-    """Return whether a failed attempt also undoes `session.save()`. Caches and files keep it."""
+    """Return whether a rollback undoes `session.save()`.
+
+    A session that is stored in a cache or a file stays saved.
+    """
     if isinstance(session, cached_db.SessionStore):
         return False
     return isinstance(session, (db.SessionStore, signed_cookies.SessionStore))

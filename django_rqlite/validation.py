@@ -22,7 +22,9 @@ class DatabaseValidation(BaseDatabaseValidation):
 
     @hides_locals
     def check(self, **kwargs: Any) -> list[checks.CheckMessage]:
-        """Run read-only checks and return warnings. Errors would prevent `migrate` from running.
+        """Run read-only checks and report their findings as warnings.
+
+        They are never reported as errors, because an error would prevent `migrate` from running.
 
         The result includes the findings of `pyrqlite check`, rqlite.W001 (foreign keys not
         enforced) and rqlite.W002 (missing extensions).

@@ -59,7 +59,10 @@ T = TypeVar("T")
 
 
 def _invalidate_orphans(session: EngineSession) -> Flow[None]:
-    """Invalidate interrupted writes from finished tasks and threads, so they cannot apply late."""
+    """Invalidate the interrupted writes of finished tasks and threads.
+
+    Otherwise, these writes could still be applied later.
+    """
     for caller, writes in session.interrupted_writes.copy().items():
         if caller.is_alive() if isinstance(caller, threading.Thread) else not caller.done():
             continue
@@ -192,7 +195,11 @@ class BaseConnection(Generic[R]):
         )
 
     def _use_sqlite3_interface(self) -> None:
-        """Follow `sqlite3` for foreign keys (off), ATTACH, functions, `lastrowid` and type codes."""
+        """Make the connection behave like a `sqlite3` connection.
+
+        This turns foreign keys off by default, and affects ATTACH, SQL functions, `lastrowid` and
+        type codes.
+        """
         self._session.compatibility = SQLITE3
         self._session.state.foreign_keys = False
         self._session.client_state()
@@ -332,7 +339,7 @@ class BaseConnection(Generic[R]):
             pass
 
     def _may_report(self) -> bool:
-        """Return whether a log handler can write without joining or blocking on a transaction."""
+        """Return whether a log handler could write without joining or awaiting a transaction."""
         transaction = self._transaction
         return transaction is None or (transaction.has_only_read and not transaction.lock.is_taken)
 

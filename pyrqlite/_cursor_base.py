@@ -395,7 +395,7 @@ class BaseCursor(Generic[R]):
         return self._rows
 
     def _show(self, cursor_result: CursorResult) -> None:
-        """Store the result of `execute`, the only method that sets `lastrowid` in `sqlite3`."""
+        """Store the result of `execute`. As in `sqlite3`, no other method sets `lastrowid`."""
         if self._compatibility.connection_lastrowid and not self._connection.closed:
             state = self._connection._session.state
             self._rowid, self._state = cursor_result.pending_rowid or cursor_result.lastrowid, None

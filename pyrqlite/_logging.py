@@ -70,7 +70,7 @@ class LoggedCall:
             _pass_on(self._held)
 
     def _stores_message(self) -> bool:
-        """Return whether this call has written a recent log message of the driver to the database."""
+        """Return whether this call stored one of the driver's recent log messages."""
         return any(each in body for each in [*_beginnings] for body in self.bodies)
 
 
@@ -96,7 +96,10 @@ def _is_in_call() -> bool:
 
 
 def record_request(body: bytes) -> None:
-    """Remember a request body, so that calls that store driver log messages are not logged."""
+    """Remember a request body for `_stores_message`.
+
+    A call that stores one of the driver's log messages must not be logged itself.
+    """
     if _beginnings and (call := _running.get()) is not None:
         call.bodies = [*call.bodies[-3:], body]
 

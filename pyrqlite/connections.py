@@ -86,7 +86,10 @@ class Connection(connection.Connection):
 
     @property
     def _session(self) -> EngineSession:
-        """The session, reopened after `close()` unless it is embedded and its data may be gone."""
+        """The session, which is reopened after `close()`.
+
+        An embedded database is not reopened, because its data may be gone.
+        """
         if self.closed and not self.options.is_embedded:
             with self._lock:
                 self._session_or_none = self._session_or_none or self._new_session()

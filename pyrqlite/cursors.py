@@ -165,6 +165,9 @@ def _values(parameters: Any) -> Any:
 
 
 def _has_only_writes(script: str) -> bool:
-    """Return whether every statement is a write that returns no rows, which a script would lose."""
+    """Return whether every statement is a write that returns no rows.
+
+    Running the statements as a script would discard any rows.
+    """
     kinds = (StatementKind.WRITE, StatementKind.DDL)
     return all(each.kind in kinds and not each.has_returning for each in map(parse, split(script)))

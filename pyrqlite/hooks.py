@@ -65,7 +65,11 @@ def set_lock_timeout(connection: BaseConnection[Any], seconds: float) -> None:
 
 
 def use_sqlite3_interface(connection: BaseConnection[Any]) -> None:
-    """Follow `sqlite3` for foreign keys (off), ATTACH, functions, `lastrowid` and type codes."""
+    """Make the connection behave like a `sqlite3` connection.
+
+    This turns foreign keys off by default, and affects ATTACH, SQL functions, `lastrowid` and type
+    codes.
+    """
     connection._use_sqlite3_interface()
 
 

@@ -37,7 +37,7 @@ class PlanCache:
         self.get = self._plans.get
 
     def put(self, key: Hashable, sql: str, plan: StatementInfo) -> None:
-        """Store the plan of ``sql``, unless the string is too long."""
+        """Store the plan of `sql`, unless the string is too long."""
         if len(sql) > _MAX_SQL_LENGTH or key in self._plans:
             return
         size = _PLAN_BYTES + 2 * sys.getsizeof(sql) + _PARAMETER_BYTES * plan.parameters

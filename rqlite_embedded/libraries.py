@@ -76,6 +76,9 @@ def _unpack(archive: Path, folder: Path) -> None:
 
 
 def remove_folder(folder: str, owner: int) -> None:
-    """Remove a directory if `owner` is the current process ID, so forked children leave it."""
+    """Remove a directory if `owner` is the current process ID.
+
+    This keeps a forked child from removing its parent's directory.
+    """
     if os.getpid() == owner:
         shutil.rmtree(folder, ignore_errors=True)

@@ -68,7 +68,7 @@ class WriteQueue:
             return self._last_number
 
     def wait(self, entry: QueueEntry, timeout: float) -> bool:
-        """Return whether the entry was written within ``timeout`` seconds."""
+        """Return whether the entry was written within `timeout` seconds."""
         with self._changed:
             return self._changed.wait_for(lambda: entry.written, timeout)
 

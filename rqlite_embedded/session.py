@@ -124,7 +124,7 @@ class SqliteSession:
 
     @contextmanager
     def keeping_foreign_keys(self) -> Iterator[None]:
-        """Restore `PRAGMA foreign_keys` if the request is interrupted before it can do so."""
+        """Restore `PRAGMA foreign_keys` if the request is interrupted after changing it."""
         before, is_complete = self.connection.config(apsw.SQLITE_DBCONFIG_ENABLE_FKEY, -1), False
         try:
             yield
@@ -343,7 +343,7 @@ class SqliteSession:
         cursor.close(True)
 
     def _fetch(self, cursor: Iterable[Row], result: QueryResult) -> None:
-        """Read all rows into ``result``. Raises StatementError, UnicodeDecodeError."""
+        """Read all rows into `result`. May raise StatementError or UnicodeDecodeError."""
         try:
             if self._size_limit == inf:
                 result.values = convert_rows(list(cursor), result.types)

@@ -104,7 +104,7 @@ class Workers:
         self._progress = True
 
     def _watch(self) -> None:
-        """When all threads are blocked, wake one thread per ready task, plus one to poll."""
+        """When all threads are blocked, wake one thread per ready task and one more to poll."""
         while not self._closed:
             if not self._progress:
                 self._active.clear()

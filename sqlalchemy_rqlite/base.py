@@ -477,7 +477,7 @@ def _regexp(pattern: str, text: str | None) -> bool | None:
 
 
 def _begin_consistency_scope(connection: Any, *_: object) -> None:
-    """Make replica reads see all commits before this checkout, even if the pool never resets."""
+    """Make replica reads see all commits before this checkout, even without a pool rollback."""
     driver = getattr(connection, "driver_connection", connection)
     if not driver.closed:  # the pool detects a closed connection on first use
         hooks.begin_consistency_scope(driver)

@@ -49,7 +49,7 @@ class Scalar(NamedTuple):
 
 
 class TableInfoCache:
-    """Cached table and view metadata, passed to the SQLite dialect in place of a connection.
+    """Cached table and view metadata, passed to the SQLite dialect instead of a connection.
 
     It queries the server only on a cache miss.
     """

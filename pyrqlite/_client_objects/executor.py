@@ -305,7 +305,7 @@ class _ClientRun:
             yield
 
     def _set_rowid(self, sandbox: ConnectionSandbox, statement: Statement) -> None:
-        """Set the sandbox's last_insert_rowid() to the connection's value, if it may be read.
+        """Give the sandbox the connection's last_insert_rowid(), if the statement may read it.
 
         Otherwise set it to NO_ROWID, so that any insert can be detected.
         """
@@ -441,7 +441,7 @@ class _ClientRun:
     def _write_each(
         self, write: Statement, rows: Rows, sandbox: ConnectionSandbox
     ) -> Flow[CursorResult]:
-        """Fetch and write for each parameter set in turn, since one write can affect the next."""
+        """Fetch rows and write once per parameter set, since one write can affect the next."""
         total = CursorResult(rowcount=0, total_changes=0, is_complete=True)
         for row in rows:
             add_cursor_result(total, (yield from self._write_rows(write, [row], sandbox)))

@@ -85,7 +85,7 @@ class Cluster:
         with_lock(self)
 
     def current_names(self) -> PinnedAddresses | None:
-        """Return `names`. If another thread is in `move`, wait for it and return the new object."""
+        """Return `names`, first waiting for any `move` that another thread is running."""
         with self._lock:
             return self.names
 

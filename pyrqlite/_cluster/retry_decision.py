@@ -50,7 +50,7 @@ class Failure(enum.Enum):
 
 
 class RetryAction(enum.Enum):
-    """What the driver does after a failure. Each value completes the sentence "The driver ..."."""
+    """The action to take after a failure. Each value completes the sentence "The driver ..."."""
 
     FOLLOW = "follows the redirect to the leader"
     WAIT = "tries another node; when none is left, waits for a leader and retries"

@@ -374,7 +374,7 @@ def _calls_writing_function(query: Statement) -> bool:
 
 
 def _is_in_sqlite_transaction(session: EngineSession) -> bool:
-    """Return whether `sqlite3`, where reads do not begin a transaction, would have one open."""
+    """Return whether `sqlite3` would have an open transaction. Its reads do not begin one."""
     if session.compatibility.always_in_transaction and session.mode.is_always_open:
         return True  # `autocommit=False`
     return session.transaction is not None and not session.transaction.has_only_read

@@ -135,7 +135,11 @@ def _one_by_one(
 def _run(
     session: EngineSession, statements: Sequence[Statement], options: CallOptions
 ) -> Flow[None]:
-    """Send the statements before any unclosed BEGIN, then run the rest in an open transaction."""
+    """Run a script on the server.
+
+    If the script has a BEGIN without a COMMIT, the statements from that BEGIN onwards run in a
+    transaction that stays open.
+    """
     begin = _open_begin(statements)
     closed = statements[:begin]
     _check_allowed(statements[: begin + 1])
@@ -423,7 +427,7 @@ def _recurses(settings: Set[str], earlier: set[bool]) -> bool:
 def _plan_with_keys(
     statement: Statement, schema: Schema | None, *, is_after_ddl: bool
 ) -> ReadPlan | WritePlan:
-    """Plan a statement so that an INSERT skips reserved keys, unless DDL has released them."""
+    """Plan a statement. An INSERT avoids reserved keys, unless earlier DDL has released them."""
     if statement.kind is not StatementKind.WRITE or is_after_ddl:
         return plan(statement, schema)
     return with_next_key_in_text(WritePlan.of(statement, schema))

@@ -4,8 +4,9 @@ Applications check for, copy, replace and delete their database files, and none 
 reaches the cluster. Each `connect` therefore compares the file with its last known fingerprint,
 which all processes in a run share through a marker file.
 
-A file that is missing at startup is normal on a new machine. If a run deletes the file and never
-receives an error for it, the run leaves a tombstone so that the next run can report the deletion.
+A file that is missing at startup is normal on a new machine. If the application deletes the file
+and exits without seeing the resulting error, the driver leaves a tombstone so that the next run can
+report the deletion.
 """
 
 from __future__ import annotations
@@ -118,7 +119,7 @@ def recorded_state(route: FileRedirect) -> FileFingerprint | None:
 
 @hides_locals
 def check_placeholder(path: str) -> None:
-    """Raise NotSupportedError if a redirected file was changed in a way the cluster missed."""
+    """Raise NotSupportedError if a redirected file was written, replaced or deleted locally."""
     route = routes[path]
     recorded = recorded_state(route)
     if not is_unchanged(path, known := recorded or route.state):

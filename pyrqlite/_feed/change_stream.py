@@ -196,7 +196,7 @@ class FeedReader:
             raise NewSchemaError
 
     def _changes_in(self, page: LogPage, before: FeedPosition) -> tuple[list[Change], FeedPosition]:
-        """Return the changes of a page up to its first reset, and the position after them."""
+        """Return a page's changes up to its first reset, and the position after them."""
         self._check_resets(page.resets)
         resets = sorted(
             (seq, name)

@@ -354,7 +354,10 @@ def _is_read_by_primary_key(source: _PagedTable) -> bool:
 
 
 def _hidden_rowid(table: Table) -> list[Column]:
-    """Return the rowid as a key, or [] for an unindexed table, which VACUUM may renumber."""
+    """Return the rowid as a key.
+
+    Return [] if the table has no index, because VACUUM may then renumber its rowids.
+    """
     if table.indexes and table.rowid_name:
         return [Column(table.rowid_name, "INTEGER", True, None, 0, 0)]
     return []

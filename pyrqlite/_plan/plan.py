@@ -176,7 +176,10 @@ class Plan:
 
     @cached_property
     def steady_table(self) -> str | None:
-        """The folded target table, unless the write reads tables or triggers also write to it."""
+        """The folded name of the target table.
+
+        None if the write reads any table, or if a trigger also writes to the target.
+        """
         return steady_table(self.statement.tree, self.schema, self.rw_sets.wide)
 
     @cached_property
@@ -274,10 +277,10 @@ class ReadPlan(Plan):
 
     @cached_property
     def repetition(self) -> Callable[[int, bool], str]:
-        """A cached function `repetition(width, long_reals)` that builds the validation query.
+        """A cached function `repetition(width, long_reals)` that builds SQL to rerun the query.
 
-        The validation query reruns this query. It can encode values of any type, because the rows
-        may have changed in the meantime.
+        Validation uses this SQL. It can encode values of any type, because the rows may have
+        changed in the meantime.
         """
         return lru_cache(_MAX_FORMS)(partial(_repeat, self.statement))
 
@@ -417,7 +420,7 @@ class WritePlan(Plan):
         return changed_columns(self.statement.tree, self.schema, self.rw_sets.wide.written)
 
     def is_certain(self, *, has_own_keys: bool) -> bool:
-        """Return whether every successful execution has the same result, needing no validation.
+        """Return whether every successful execution has the same result, which needs no validation.
 
         Set `has_own_keys` if the application sees no SQLite-generated keys, for example because the
         driver supplied them.
@@ -468,7 +471,10 @@ class WritePlan(Plan):
 
 
 def _has_given_rows(write: tree.Write, schema: Schema) -> bool:
-    """Return whether a write lists its rows or targets one row by key, so needs no split."""
+    """Return whether a write lists its rows or targets one row by key.
+
+    Such a write does not need to be split.
+    """
     if isinstance(write, tree.Insert):
         return write.query is None or constant_rows(write) is not None
     if write.has(tree.From):

@@ -33,7 +33,10 @@ ColumnName = tuple[str, str]
 
 
 def provisional_columns(plan: Plan, earlier: frozenset[ColumnName]) -> frozenset[ColumnName]:
-    """Return `earlier` plus the columns that this write's triggers make provisional."""
+    """Return the transaction's provisional columns after this write.
+
+    `earlier` holds the columns that were already provisional. The write's triggers may add more.
+    """
     write, schema = plan.statement, plan.schema
     if schema is None or not isinstance(write.tree, tree.Write):
         return earlier

@@ -134,7 +134,7 @@ class SplitWrite:
 
     @cached_property
     def is_of_values(self) -> bool:
-        """Whether this inserts VALUES without reading a table, so the write's SQL never varies."""
+        """Whether this inserts VALUES without reading a table. If so, its SQL never varies."""
         rows = self._write.rows if isinstance(self._write, tree.Insert) else ()
         size = len(rows) * len(rows[0].items) if rows else 0
         return 0 < size <= _MAX_LISTED_ROWS and not self.query.tree.has(tree.TableRef)
@@ -271,7 +271,10 @@ class SplitWrite:
     # Random values
 
     def _draw(self, place: int, value: tree.Expression) -> bool:
-        """Mark a random, row-independent expression for the client. Return True if marked."""
+        """Mark an expression for evaluation in the client if it is random and uses no row.
+
+        Return whether it was marked.
+        """
         if self._draws and sources_of(value) == Volatility.RANDOM and _needs_no_row(value):
             self._drawn[place] = self._part(value)
         return place in self._drawn
@@ -405,7 +408,7 @@ class SplitWrite:
 
     @cached_property
     def _ends(self) -> tuple[SqlFragment, SqlFragment]:
-        """The original SQL that precedes and follows the rows in the constant write."""
+        """The application's SQL before and after the list of rows, reused by `write`."""
         write, target = self._write, self._write.target
         kept: list[tree.AstNode] = [*write.upserts] if isinstance(write, tree.Insert) else []
         tail = [*map(self._part, kept)]

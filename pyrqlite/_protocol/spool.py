@@ -29,7 +29,7 @@ _REPLACEMENTS = (b"\\ufffd", "\ufffd".encode())
 
 
 class SpooledStatement(list[Any]):
-    """A wire statement whose result may contain `LongString` objects in place of strings."""
+    """A wire statement whose result may contain `LongString` objects instead of strings."""
 
     def __init__(self, wire_statement: WireStatement) -> None:
         super().__init__([wire_statement] if isinstance(wire_statement, str) else wire_statement)

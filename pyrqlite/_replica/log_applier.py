@@ -199,7 +199,10 @@ class LogApplier:
     def _is_enough(
         self, progress: SyncProgress, found: CopyState, began: float, wanted: int | None
     ) -> bool:
-        """Return whether this round can skip polling. Readers need the logical time `wanted`."""
+        """Return whether this round can skip polling.
+
+        `wanted` is the logical time that readers need the replica to reach.
+        """
         if progress.needs_download or progress.polled_at <= began - POLL_SECONDS:
             return False
         # No reader is waiting, so the next regular poll is soon enough.

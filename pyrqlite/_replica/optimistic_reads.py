@@ -122,7 +122,10 @@ class TransactionReads:
         query: ParameterizedStatement,
         options: CallOptions,
     ) -> Flow[ReplicaSnapshot | None]:
-        """Return the transaction's snapshot if it is usable. Only a new snapshot must be fresh."""
+        """Return the transaction's snapshot if it is usable.
+
+        Freshness is checked only when a new snapshot is taken.
+        """
         replica = freshness_of(session)
         self._snapshot = self._snapshot or take_snapshot(session, options)
         if self._snapshot is None:

@@ -270,10 +270,10 @@ class LoadedPredicates:
         return False
 
     def _check_unchanged(self, layout: TableLayout, predicate: Predicate) -> None:
-        """Raise NeedsServer unless a predicate on a stale table is known to be still empty.
+        """Raise NeedsServer unless a predicate on a stale table is known to still match no rows.
 
-        That requires that no sandbox row matches, and that the server-side write neither inserted
-        rows nor updated the predicate's columns.
+        This is known if no sandbox row matches, and the write that ran on the server neither
+        inserted rows nor updated the predicate's columns.
         """
         changed = self.stale[predicate.table]
         if (

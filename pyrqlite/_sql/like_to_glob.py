@@ -25,7 +25,7 @@ _LETTER = re.compile("[A-Za-z]")
 
 
 def with_case_sensitive_like(statement: Statement) -> Statement:
-    """Return the statement with GLOB in place of each LIKE."""
+    """Return the statement with each LIKE replaced by GLOB."""
     return _rewrite_cached(statement) if statement.recurs else _rewrite(statement)
 
 

@@ -30,7 +30,10 @@ def real_literal(value: float) -> str:
 
 
 def string_literal(text: str) -> str:
-    """Return an SQL expression for `text`, escaping NUL (ends the SQL) and CR (shells drop it)."""
+    """Return an SQL expression for `text`.
+
+    NUL is escaped because it would end the SQL, and CR because SQL shells drop it.
+    """
     for special in "\0\r":
         if special in text:
             unused = next(c for c in map(chr, itertools.count(0xE000)) if c not in text)

@@ -137,7 +137,10 @@ def outline(file: BinaryIO, name: str) -> tuple[list[Statement], list[range]]:
 
 
 def _mapped(file: BinaryIO) -> mmap.mmap:
-    """Memory-map a file, preserving its offset. Windows moves it, which breaks buffered reads."""
+    """Memory-map a file, preserving the file offset.
+
+    On Windows, mapping moves the offset, which would break buffered reads.
+    """
     position = os.lseek(file.fileno(), 0, os.SEEK_CUR)
     text = mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ)
     os.lseek(file.fileno(), position, os.SEEK_SET)

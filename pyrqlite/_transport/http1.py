@@ -110,7 +110,10 @@ class ResponseParser:
 
     @property
     def is_refusal(self) -> bool:
-        """Whether the status is 400 or above. A reset may follow if the request was left unread."""
+        """Whether the status is 400 or above.
+
+        The server may then reset the connection, if it did not read the whole request.
+        """
         return self._status >= 400
 
     def end(self) -> Response:

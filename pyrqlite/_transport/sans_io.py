@@ -140,7 +140,7 @@ class Request(_Record):
     wants_redirect: bool = False
     # The path and query string, derived from the fields above.
     target: str = ""
-    # A streamed body, sent in place of `body`.
+    # A streamed body, sent instead of `body`.
     upload: Upload | None = None
     # Receives the body of a response with status 200 while it arrives.
     download: Download | None = None

@@ -180,7 +180,10 @@ def _prepare_tables(session: Session, is_queued: bool) -> Flow[bool]:
 
 
 def _record_name(session: Session) -> Flow[None]:
-    """Store the database name before a queued write, which a name mismatch would not abort."""
+    """Store and check the database name before a queued write.
+
+    This needs a separate request, because a failed check could not abort a queued write.
+    """
     name, recorded = session.options.name, session.database.recorded_names
     if name is not None and recorded.get(name, 0.0) <= _monotonic.now():
         wire_statements = [create(VERSIONS), *database_name.record(session)]
@@ -586,7 +589,7 @@ class IdempotentWrite:
         record_retry()
 
     def _in_time(self, attempt: Flow[BatchResult]) -> Flow[BatchResult]:
-        """After a fault, limit `attempt` to the time left under the default retry policy.
+        """After a failure, limit `attempt` to the time left under the default retry policy.
 
         The policy is only consulted between attempts, but a single attempt can block on an election
         or a frozen node.

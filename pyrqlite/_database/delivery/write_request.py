@@ -58,7 +58,8 @@ def may_join(schema: Schema | None, writes: frozenset[ConflictRange]) -> bool:
 def _written_alone(schema: Schema) -> frozenset[ConflictRange]:
     """Return the conflict ranges that exclude a write from group commit.
 
-    These cover DDL, unknown tables, and virtual tables, whose row counts a savepoint can change.
+    They identify DDL, writes to unknown tables and writes to virtual tables. A group commit uses
+    savepoints, which can change a virtual table's row counts.
     """
     virtual = [name for name, table in schema.tables.items() if table.kind == "virtual"]
     return frozenset({WRITES_ALL, SCHEMA, *map(ConflictRange.whole_table, virtual)})

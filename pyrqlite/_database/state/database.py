@@ -105,7 +105,10 @@ class SchemaCache:
         self.own_ddl_until = _monotonic.now() + _SCHEMA_SECONDS
 
     def forget_refusal(self) -> None:
-        """Discard a cached permission failure after another 401, as the password may be wrong."""
+        """Discard a cached permission failure.
+
+        Call this after another 401 response, because the real cause may be a wrong password.
+        """
         if self.schema is None:
             self.expire()
 

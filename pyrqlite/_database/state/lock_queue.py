@@ -64,7 +64,7 @@ class Ticket:
 
     @property
     def is_of_caller(self) -> bool:
-        """Whether the current thread or task took this ticket, so waiting for it would block."""
+        """Whether the current thread or task took this ticket. Waiting for it would deadlock."""
         return self._taker() is current_caller()
 
     @property

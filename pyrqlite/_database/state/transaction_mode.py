@@ -50,7 +50,7 @@ class CompatibilityFlags:
 
     # `lastrowid` reports the connection's last rowid, and only `execute` updates it.
     connection_lastrowid: bool = False
-    # `description` has None in place of each type.
+    # `description` has None instead of each type.
     hides_type_codes: bool = False
     # Foreign keys are off by default, so turning them off may cover a transaction's earlier writes.
     keys_start_off: bool = False

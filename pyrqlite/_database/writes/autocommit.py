@@ -212,7 +212,10 @@ def record_if_idle(plan: WritePlan, rows: Rows, cursor_result: CursorResult) -> 
 def _is_still_idle(
     session: Session, plan: WritePlan, rows: Rows, options: CallOptions
 ) -> Flow[bool]:
-    """Return whether a write matched no rows last time, and a read confirms it still would not."""
+    """Return whether a write that matched no rows last time would still match no rows.
+
+    A read determines this, so the check adds nothing to the Raft log.
+    """
     if plan.idle_values is None or plan.probe is None:
         return False
     if session.state.settings:
@@ -299,7 +302,7 @@ def _with_counts(cursor_result: CursorResult, plan: WritePlan, runs: int) -> Cur
 
 
 def _check_schema_before_queuing(session: Session, plan: WritePlan) -> Flow[None]:
-    """Raise OldSchemaError if the plan is stale, which a queued write could not report itself."""
+    """Raise OldSchemaError if the plan is stale. A queued write cannot report this itself."""
     if (yield from has_changed(session, _expected(plan))):
         raise OldSchemaError
 
@@ -460,7 +463,10 @@ def _with_options(endpoint: Endpoint, options: CallOptions) -> Endpoint:
 def _queued_version_bumps(
     session: Session, rw_sets: ReadWriteSets, schema_time: int
 ) -> list[WireStatement]:
-    """Return a queued write's version bumps, without checks, which could not abort the write."""
+    """Return a queued write's version bumps.
+
+    They check nothing, because a failed check could not abort a queued write.
+    """
     write_set = rw_sets.write_set
     if rw_sets.inserted is not None:
         # The bump runs even if the INSERT fails, and last_insert_rowid() then differs between

@@ -91,7 +91,9 @@ def reserve_keys(
 
 
 def key_to_follow(session: Session, table: Table, piggyback: Piggyback) -> Flow[int]:
-    """Return the value that new keys must exceed. Discard the local range if it was overtaken.
+    """Return the value that new keys must exceed.
+
+    Discard this process's reserved range if another client has used or reserved a higher key.
 
     Keys must increase over time. Otherwise a reader polling with `WHERE id > last` would miss rows,
     even if writers never overlap.
@@ -127,7 +129,7 @@ def key_to_follow(session: Session, table: Table, piggyback: Piggyback) -> Flow[
 
 
 def _wait_for_range(session: Session, table: str) -> Flow[None]:
-    """Wait briefly for a concurrent reservation, which a second reservation would invalidate."""
+    """Wait briefly for a reservation that is in flight. Starting another would invalidate it."""
     for seconds in _DELAYS:
         if not session.database.row_keys.is_reserving(table):
             return
@@ -230,8 +232,8 @@ def avoid_reserved_keys(
 ) -> Flow[KeyedRows]:
     """Use reserved keys if a multi-row INSERT could otherwise collide with a reservation.
 
-    If it cannot, return `keyed`, the result of `with_next_key`. Do not use this for queued writes,
-    where a failure on a taken key would go unnoticed.
+    If no collision is possible, return `keyed`, the result of `with_next_key`. Do not use this for
+    queued writes, where a failure on a taken key would go unnoticed.
     """
     insert = keyed.unkeyed
     # Only the first row gets an explicit key. Later rows follow it, unless that row is skipped.

@@ -9,7 +9,7 @@ import sys
 
 
 def _refuse_files(paths: "list[str]", reason: str) -> None:
-    """Block access to redirected files when pyrqlite is missing, so no write stays local."""
+    """Block access to redirected files if pyrqlite is missing, to prevent local writes."""
 
     def refuse(event: str, arguments: "tuple[str, ...]") -> None:
         if event == "sqlite3.connect":

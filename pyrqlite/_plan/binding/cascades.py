@@ -80,7 +80,7 @@ def consequences(schema: Schema, changes: Iterable[TableChange]) -> list[TableCh
 
 
 def side_effects(schema: Schema, change: TableChange) -> list[TableChange]:
-    """Return the changes that `change` may cause. It is included itself only if it recurs."""
+    """Return the changes that `change` may cause, including `change` only if it causes itself."""
     return consequences(schema, _caused_by(schema, change))
 
 

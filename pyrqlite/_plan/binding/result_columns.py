@@ -142,7 +142,7 @@ def count_columns(statement: Statement) -> int | None:
 
 
 def shows_columns(statement: Statement) -> bool:
-    """Return whether the query selects a plain column, so `known_columns` needs the schema."""
+    """Return whether the query selects a plain column. If so, `known_columns` needs the schema."""
     return any(isinstance(entry.value, tree.Reference) for entry in _select_list(statement.tree))
 
 

@@ -191,7 +191,7 @@ class UsedTablesFinder:
     def _vacated(
         self, node: tree.AstNode, fired: Sequence[Trigger], writes: list[_AuthorizerAction]
     ) -> frozenset[str]:
-        """Return the tables in which a row may be deleted, or lose a unique value."""
+        """Return the tables in which a row may be deleted or a unique value may change."""
         written = frozenset(each.table for each in writes)
         triggers = [each.definition for each in fired]
         for step in (node, *triggers, *(step for each in triggers for step in each.children())):

@@ -270,7 +270,11 @@ def is_unconverted(column: Column, value: Value) -> bool:
 
 
 def has_buckets(table: Table, column: Column | None) -> bool:
-    """Return whether a column can be partitioned: it is not generated and hashes consistently."""
+    """Return whether a column's values can be hashed into buckets.
+
+    Equal values must get the same hash. This rules out REAL, ANY and generated columns, and custom
+    collations.
+    """
     return (
         column is not None
         and column.affinity != "REAL"
@@ -289,7 +293,7 @@ def key_partition(table: Table) -> Partition | None:
 
 
 def lookup_partitions(table: Table) -> list[Partition]:
-    """Return a partition for each foreign key and index prefix, widest first."""
+    """Return a partition for each foreign key and index prefix, with the most columns first."""
     if (key := key_partition(table)) is None:
         return []
     found = [

@@ -103,7 +103,10 @@ class PredicateShape:
 def _partition_entries(
     layout: TableLayout, key: Partition, columns: Collection[str]
 ) -> list[Partition]:
-    """Return partitions that together detect every newly matching row, or [] if none can."""
+    """Return partitions that together detect every newly matching row.
+
+    Return [] if no combination of partitions can do so.
+    """
     if {*columns}.issuperset(key.names):
         return [key]
     # Updating any one column may make a row match. Key updates bump `unspecified_rows`.
@@ -179,7 +182,10 @@ class TableLayout:
         return keys if rowid is None else [(fold(rowid.name),), *keys]
 
     def key_of(self, index: Index) -> tuple[str, ...] | None:
-        """Return an index's sorted columns, or None if it is partial or compares unlike `=`."""
+        """Return an index's columns, sorted.
+
+        Return None if the index is partial, or compares values differently from `=`.
+        """
         names = set()
         for name, collation in zip(index.columns, index.collations, strict=True):
             column = None if name is None else self.table.column(name)

@@ -185,7 +185,7 @@ def _join(
 
 
 def _shares_buckets(term: EqualityTerm, partner: ResolvedColumn) -> bool:
-    """Return whether two columns are equal only if their values share a bucket."""
+    """Return whether equal values in the two columns always hash to the same bucket."""
     return compare_unconverted(term.column, partner.column) and has_buckets(
         partner.table, partner.column
     )

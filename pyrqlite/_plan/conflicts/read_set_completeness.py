@@ -69,7 +69,10 @@ def _is_allowed_node(node: tree.AstNode, root: tree.AstNode, schema: Schema) -> 
 
 
 def table_of_certain_rows(statement: Statement, schema: Schema) -> Table | None:
-    """Return an INSERT's table if its result, apart from new keys, is independent of the data."""
+    """Return an INSERT's target table, or None if the result may depend on existing rows.
+
+    Generated keys do not count as part of the result.
+    """
     insert, table = statement.tree, written_table(statement, schema)
     if not isinstance(insert, tree.Insert) or table is None:
         return None
@@ -110,7 +113,10 @@ def is_volatile(statement: Statement, schema: Schema | None) -> bool:
 
 
 def steady_table(root: tree.AstNode, schema: Schema | None, rw_sets: ReadWriteSets) -> str | None:
-    """Return a write's target, unless the write reads tables or triggers also write to it."""
+    """Return a write's target table.
+
+    Return None if the write reads any table, or if a trigger also writes to the target.
+    """
     if schema is None or not isinstance(root, tree.Write) or not rw_sets.has_known_tables:
         return None
     name = root.target.name.folded

@@ -104,7 +104,10 @@ def _single_calls(part: tree.AstNode) -> set[tree.FunctionCall]:
 
 
 def _allow_one_row(statement: Statement, loop: _Loop) -> list[Edit]:
-    """Append the guard to WHERE, after the SQL it copies, so that placeholder numbers hold."""
+    """Return the edits that append the guard to WHERE.
+
+    The guard goes after the SQL that it copies, so the placeholders keep their numbers.
+    """
     tables, end = [], 0
     if isinstance(loop, tree.Update):
         tables, end = [statement.text_of(loop.target)], loop.assignments[-1].stop

@@ -111,7 +111,10 @@ def _only_times(statement: Statement, calls: Iterable[tree.FunctionCall]) -> fro
 
 
 def unnamed_results(root: tree.AstNode) -> list[tree.ResultColumn]:
-    """Return the unaliased result columns, except an INSERT's, whose names are never visible."""
+    """Return the unaliased result columns whose names the application can see.
+
+    This excludes the columns of the SELECT in an INSERT ... SELECT.
+    """
     cores = root.query.cores if isinstance(root, tree.Insert) and root.query else []
     stored = {child for core in cores for child in core.children()}
     return [each for each in root.walk(tree.ResultColumn) if not each.alias and each not in stored]

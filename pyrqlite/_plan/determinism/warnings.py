@@ -154,7 +154,10 @@ def _of_triggers(triggers: Iterable[Trigger], schema: Schema) -> Iterator[Cause]
 
 
 def _reads_shared_counter(trigger: tree.CreateTrigger | tree.Unknown, schema: Schema) -> bool:
-    """Return whether a trigger reads a change counter, other than a just-inserted row's rowid."""
+    """Return whether a trigger reads a change counter.
+
+    Reading the rowid of a row that was just inserted is safe, and does not count.
+    """
     if isinstance(trigger, tree.Unknown):
         return bool(sources_of(trigger) & Volatility.STATE)
     is_after_insert = (trigger.timing, trigger.event) == ("AFTER", "INSERT")

@@ -163,7 +163,7 @@ def _is_linked(table: str, schema: Schema) -> bool:
 
 
 def appended_table(statement: Statement, schema: Schema | None) -> str | None:
-    """Return the folded table name if every counted row gets the next implicit rowid, or None."""
+    """Return the folded table name if every inserted row gets the next implicit rowid, or None."""
     node, table = statement.tree, written_table(statement, schema)
     if not isinstance(node, tree.Insert) or node.has_update or schema is None or table is None:
         return None

@@ -111,7 +111,10 @@ def _fires_itself(schema: Schema, trigger: Trigger) -> bool:
 
 
 def definition_with_like(statement: Statement, schema: Schema) -> str | None:
-    """Name a schema object whose case-dependent LIKE the statement may run, or return None."""
+    """Return the name of a schema object that makes the statement run a case-dependent LIKE.
+
+    Return None if there is no such object.
+    """
     used = [*_run_by_writes(statement, schema)]
     if ddl_may_run_like(statement.tree):
         used.append(("this statement", statement.tree))

@@ -209,7 +209,10 @@ def _resolves_conflicts(insert: tree.Insert, table: Table) -> bool:
 
 
 def consumes_every_key(table: Table) -> bool:
-    """Return whether even skipped rows consume a key, and no BEFORE INSERT trigger exists."""
+    """Return whether every row of an INSERT consumes a key, even a row that is skipped.
+
+    This requires AUTOINCREMENT, and a table without BEFORE INSERT triggers.
+    """
     definitions = (each.definition for each in table.triggers if each.fires_on("INSERT"))
     return table.autoincrement and all(
         isinstance(each, tree.CreateTrigger) and each.timing == "AFTER" for each in definitions

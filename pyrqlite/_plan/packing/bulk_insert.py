@@ -101,7 +101,10 @@ def has_independent_rows(statement: Statement, schema: Schema | None) -> bool:
 def _only_aborts(
     code: Sequence[tree.AstNode], changes: Sequence[TableChange], schema: Schema
 ) -> bool:
-    """Return whether all errors use ABORT, like foreign key errors, so their order is harmless."""
+    """Return whether every possible error has the ABORT resolution.
+
+    Foreign key errors also abort, so it then does not matter which error comes first.
+    """
     tables = filter(None, (schema.tables.get(change.table) for change in changes))
     return not any(table.resolves_conflicts for table in tables) and not any(
         node.resolution in ("ROLLBACK", "FAIL")
@@ -119,7 +122,7 @@ def _keeps_orphans(
     *,
     only_aborts: bool,
 ) -> bool:
-    """Return whether a violation of this foreign key is certain to persist to the last row.
+    """Return whether no later row in the batch can repair a violation of this foreign key.
 
     SQLite checks foreign keys at the end of a statement. If a later row could repair the violation,
     the packed INSERT would succeed where separate INSERTs fail.

@@ -342,7 +342,10 @@ def unpack_spooled(
 
 
 def _count_without_decoding(texts: Iterable[str | LongString]) -> int | None:
-    """Count rows by counting commas in a column without strings. Return None if there is none."""
+    """Count rows by counting the commas in a column that has no strings.
+
+    Return None if every column has strings.
+    """
     for text in texts:
         if isinstance(text, str) and '"' not in text:
             return 0 if text == "[]" else text.count(",") + 1

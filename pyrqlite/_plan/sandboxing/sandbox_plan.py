@@ -217,8 +217,8 @@ def _shows(write: tree.Write, table: Table, scans: Scans) -> ResultScope:
 def _has_certain_keys(write: tree.Write, target: TableLayout, found: UsedTables | None) -> bool:
     """Return whether the table's unique values after a write are independent of other columns.
 
-    If not, a trigger might delete the row before it is counted, or `SET id = n` might move the row
-    out of a later UPDATE's reach.
+    Otherwise, a trigger might delete the row before it is counted, or `SET id = n` might move the
+    row out of a later UPDATE's reach.
     """
     if found is None or target.table.resolves_conflicts:
         return False

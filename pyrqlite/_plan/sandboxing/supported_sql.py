@@ -187,7 +187,10 @@ def check_upsert(upsert: tree.Upsert, table: Table) -> None:
 def _meets_own_column(
     node: tree.AstNode, parents: Mapping[tree.AstNode, tree.AstNode], column: Column
 ) -> bool:
-    """Return whether a value is only compared with or stored in its column, which converts it."""
+    """Return whether `excluded.x` is only compared with column x or assigned to column x.
+
+    Both uses apply the column's affinity in every SQLite version.
+    """
     name, is_text = fold(column.name), column.affinity == "TEXT"
     match parents[node]:
         case tree.Binary(tree.Reference() as left, operator, tree.Reference() as right):

@@ -86,7 +86,10 @@ class OwnKeys:
         }
 
     def forget_last(self) -> None:
-        """Discard the predicted next keys after a writer that bypassed the lock has used one."""
+        """Discard the predicted next keys.
+
+        Call this after another writer has bypassed the lock and used a predicted key.
+        """
         self.last = {}
 
     def given(self) -> GivenKeys:

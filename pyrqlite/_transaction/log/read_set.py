@@ -116,7 +116,7 @@ class ReadSet:
         return self.time is None or self.time >= self.latest
 
     def holds_at(self, time: int) -> bool:
-        """Return whether a probe at this time would find nothing new."""
+        """Return whether all entries are known to be valid at `time` without a probe."""
         return not self._conflict_ranges or (
             self.time in (None, time)
             and self.latest <= time

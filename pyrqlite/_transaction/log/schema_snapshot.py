@@ -41,14 +41,20 @@ class UsedSchema:
             self._compare(names, base)
 
     def use_confirmed(self, plan: Plan, base: Schema | None, cache: SchemaCache) -> bool:
-        """Add the names that a plan uses and return True, if `base` is confirmed and still current."""
+        """Record the names that a plan uses, if `base` is confirmed and still current.
+
+        Return whether they were recorded.
+        """
         if not (self.is_confirmed and base is self.latest is cache.schema and cache.expires_at):
             return False
         self.names |= plan.asserted_names
         return True
 
     def follow_cache(self, cache: SchemaCache) -> bool:
-        """Adopt the cached schema and return True, unless it is stale. The transaction must have no DDL."""
+        """Adopt the cached schema unless it is stale, and return whether it was adopted.
+
+        The transaction must not have run DDL.
+        """
         schema = cache.schema
         if schema is None or not cache.is_fresh():
             return False
@@ -57,7 +63,7 @@ class UsedSchema:
         return True
 
     def follow(self, schema: Schema, time: int, *, has_own_ddl: bool) -> None:
-        """Adopt a schema that was loaded at this time, and record whether a used definition has changed."""
+        """Adopt a newly loaded schema, and record whether any definition in use has changed."""
         self.time = time
         if schema is not self.latest:
             self.latest = schema

@@ -460,8 +460,9 @@ class StatementLog:
     def _keep_rows(self, entry: LoggedStatement) -> None:
         """Limit memory use by replacing results with digests.
 
-        Small single-row results and one other result are kept as rows. A digest costs about as much
-        as the read and is rarely compared, so it is computed as late as possible.
+        Small single-row results, and one other result, are kept as rows. Computing a digest costs
+        about as much as the read, and most digests are never compared, so it is postponed for as
+        long as possible.
         """
         if (
             type(entry.observed) is list

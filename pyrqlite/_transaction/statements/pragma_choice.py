@@ -101,7 +101,10 @@ def _would_meet_keys(
     *,
     is_dump: bool,
 ) -> Flow[bool]:
-    """Return whether the server enforces foreign keys on a dump, or on the children of a dropped table."""
+    """Return whether the server's foreign key enforcement would affect these statements.
+
+    With `-fk`, enforcement affects a dump, and a DROP of any table that other tables reference.
+    """
     if dropped and transaction is None:
         session.database.expire_schema()  # another client may have added a table
     schema = yield from current_schema(session)

@@ -256,7 +256,10 @@ def _run(
 def find_rowid(
     session: Session, transaction: Transaction | None, pending: PendingRowid
 ) -> Flow[None]:
-    """Resolve a rowid if its write is part of the open transaction, and have the commit validate it."""
+    """Resolve a pending rowid if its write belongs to the open transaction.
+
+    The commit then validates the rowid.
+    """
     if pending.is_known or transaction is None or not transaction.is_open or session.is_pipelined:
         return
     log = transaction.log

@@ -101,7 +101,7 @@ class KeptRows:
 
 
 class SiblingPrefetch(NamedTuple):
-    """A foreign key that is a prefix of a unique key, so a parent's children are indexed."""
+    """A foreign key that is a prefix of a unique key. The key's index finds a parent's children."""
 
     key: tuple[str, ...]  # sorted
     parent: str
@@ -248,7 +248,10 @@ class FetchedPredicates:
         return True
 
     def take_if_empty(self, predicate: Predicate) -> bool:
-        """Return whether a unique key is known to match no row, and if so, mark it as loaded."""
+        """Return whether a unique key is known to match no row.
+
+        If so, its predicate is marked as loaded.
+        """
         if predicate in self._refused or not self.is_available(predicate):
             return False
         entry = self.entries[predicate]

@@ -93,7 +93,10 @@ class Dependencies:
                     self._with_uncertain_keys.add(layout.name)
 
     def show_undone(self, entry: LoggedStatement) -> None:
-        """Depend on every row that could make an undone write fail, since the commit skips it."""
+        """Add the rows that a rolled-back write's success depended on to the read set.
+
+        The commit does not run the write, so nothing else would check these rows.
+        """
         if entry.is_local and entry.bound_plan is not None and entry.bound_plan.plan.target:
             self._show(entry, self._with_sources(entry.bound_plan.tables))
 

@@ -246,7 +246,7 @@ class Workspace:
             self._extra = False
 
     def show_undone(self, entries: Iterable[LoggedStatement]) -> None:
-        """Make the commit validate the rows on which the success of undone writes depended."""
+        """Make the commit validate the rows that the success of rolled-back writes depended on."""
         if self._log.is_serializable:
             for entry in entries:
                 self._dependencies.show_undone(entry)

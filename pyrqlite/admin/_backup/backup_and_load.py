@@ -148,7 +148,7 @@ def send_file(session: Session, upload: FileUpload, timeout: float | None) -> Fl
 
 
 def is_refusal(error: BaseException) -> bool:
-    """Return whether the node rejected the load as not ready, which makes a retry safe."""
+    """Return whether the node rejected the load because it was not ready. A retry is then safe."""
     cause = error.__cause__
     return isinstance(cause, OutcomeUnknownError) and (cause.body or "").strip() in _NOT_LOADED
 

@@ -330,7 +330,7 @@ def _voters(survey: Survey) -> Iterator[Finding]:
 
 
 def _optimizes(arguments: list[str]) -> bool:
-    """Return whether rqlited's command line enables auto-optimize, which /status omits."""
+    """Return whether rqlited's command line enables auto-optimize. /status does not report this."""
     given = re.findall(r"\0--?auto-optimize-int[=\0]([^\0]*)", "\0".join(arguments))
     return not (given and _NO_TIME.fullmatch(given[-1]))
 

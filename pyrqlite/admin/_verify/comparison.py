@@ -293,7 +293,10 @@ class _Comparison:
                 report.add(ComparedRow(table.columns, table.key, row, others), maximum)
 
     def _members(self, report: TableReport) -> list[ComparedNode]:
-        """Return the readable nodes, leader first, or [] without both a leader and a follower."""
+        """Return the readable nodes, leader first.
+
+        Return [] unless the leader and at least one follower are readable.
+        """
         found = [each for each in self._report.compared if each.id not in report.problems]
         return found if len(found) > 1 and found[0].leader else []
 
