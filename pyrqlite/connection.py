@@ -167,7 +167,8 @@ class Connection(BaseConnection[R]):
         """Define an SQL function for this connection, like `sqlite3.Connection.create_function`.
 
         The function runs in this process, on rows fetched from the cluster. A statement raises
-        `OperationalError` if it needs too many rows, or uses the function in a trigger or an index.
+        `NotSupportedError` if it needs too many rows, or uses the function in a trigger or an
+        index.
 
         Args:
             name: The function's name in SQL. It overrides a built-in function of the same name.
@@ -175,6 +176,9 @@ class Connection(BaseConnection[R]):
             func: A callable that takes and returns None, int, float, str or bytes. Pass None to
                 remove the function.
             deterministic: Whether the same arguments always produce the same result.
+
+        Raises:
+            ~pyrqlite.OperationalError: The number of arguments is out of range.
 
         Example:
             >>> connection = pyrqlite.connect(":memory:")
@@ -196,6 +200,9 @@ class Connection(BaseConnection[R]):
             name: The name in SQL.
             n_arg: The number of arguments, or -1 for any number.
             aggregate_class: A class with `step` and `finalize` methods, or None to remove the function.
+
+        Raises:
+            ~pyrqlite.OperationalError: The number of arguments is out of range.
         """
         self._session.client_state().define("aggregate", name, n_arg, aggregate_class)
 
@@ -211,6 +218,9 @@ class Connection(BaseConnection[R]):
             num_params: The number of arguments, or -1 for any number.
             aggregate_class: A class with `step`, `inverse`, `value` and `finalize` methods, or None to remove
                 the function.
+
+        Raises:
+            ~pyrqlite.ProgrammingError: The number of arguments is out of range.
         """
         self._session.client_state().define("window", name, num_params, aggregate_class)
 
@@ -223,6 +233,10 @@ class Connection(BaseConnection[R]):
             name: The name to use after COLLATE.
             callback: Returns a negative integer, zero or a positive integer if the first string sorts before,
                 with or after the second. Pass None to remove the collation.
+
+        Raises:
+            TypeError: `callback` is neither callable nor None.
+            ~pyrqlite.NotSupportedError: `name` is BINARY, which cannot be overridden.
         """
         self._session.client_state().define("collation", name, None, callback)
 
@@ -248,6 +262,15 @@ class Connection(BaseConnection[R]):
                 to follow.
             AccessDeniedError: The user lacks the `query` permission, or the `execute` permission
                 needed to install missing triggers.
+
+        Example:
+            >>> connection = pyrqlite.connect(":memory:", autocommit=True)
+            >>> _ = connection.execute("CREATE TABLE star (id INTEGER PRIMARY KEY, name TEXT)")
+            >>> with connection.changes(after="now", tables=["star"]) as feed:
+            ...     _ = connection.execute("INSERT INTO star VALUES (1, 'Vega')")
+            ...     next(feed).row["name"]
+            'Vega'
+            >>> connection.close()
         """
         with fork_barrier():
             from pyrqlite.feed import Feed

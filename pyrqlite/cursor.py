@@ -156,9 +156,11 @@ class Cursor(BaseCursor[R]):
     def executescript(self, sql_script: str) -> Self:
         """Execute an SQL script atomically and return this cursor.
 
-        There are two exceptions to atomicity. VACUUM commits the statements before it. A script
-        that combines a TEMP table with PRAGMA, VACUUM or BEGIN runs one statement at a time, like
-        `sqlite3.Cursor.executescript`.
+        As in `sqlite3.Cursor.executescript`, any open transaction is committed first.
+
+        There are two exceptions to atomicity. VACUUM, or a change to `PRAGMA foreign_keys`, commits
+        the statements before it. A script runs one statement at a time if it uses a TEMP table, an
+        attached file or a Python function, and also contains PRAGMA, ATTACH, VACUUM or BEGIN.
 
         Args:
             sql_script: SQL statements separated by semicolons.

@@ -60,7 +60,7 @@ def set_gapless_keys(connection: BaseConnection[Any], enabled: bool) -> None:
 
 
 def set_lock_timeout(connection: BaseConnection[Any], seconds: float) -> None:
-    """Set how long the connection waits for a lock. Pass `math.inf` to wait indefinitely."""
+    """Set how many seconds the connection waits for a lock. `math.inf` waits indefinitely."""
     connection._session.state.lock_timeout = seconds
 
 

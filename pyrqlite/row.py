@@ -74,7 +74,7 @@ class Row(tuple[Any, ...]):
         return list(zip(self._names, self, strict=True))
 
     def get(self, name: str, default: Any = None) -> Any:
-        """Return the value of a column, or the default if there is no such column."""
+        """Return the value of the column `name`, or `default` if there is no such column."""
         try:
             return self[name]
         except IndexError:
@@ -128,7 +128,14 @@ def dict_row(cursor: HasNames, values: tuple[Any, ...], /) -> dict[str, Any]:
 
 
 def namedtuple_row(cursor: HasNames, values: tuple[Any, ...], /) -> Any:
-    """Return a row as a named tuple. Invalid field names become positional: `_0`, `_1`, etc."""
+    """Return a row as a named tuple. Invalid field names become positional: `_0`, `_1`, etc.
+
+    Example:
+        >>> connection = pyrqlite.connect(":memory:", row_factory=pyrqlite.namedtuple_row)
+        >>> connection.execute("SELECT 'Vega' AS name").fetchone().name
+        'Vega'
+        >>> connection.close()
+    """
     return _namedtuple(cursor.column_names)._make(values)
 
 
@@ -138,7 +145,14 @@ def _namedtuple(names: tuple[str, ...]) -> Any:
 
 
 def scalar_row(cursor: HasNames, values: tuple[Any, ...], /) -> Any:
-    """Return only the value in a row's first column."""
+    """Return only the value in a row's first column.
+
+    Example:
+        >>> connection = pyrqlite.connect(":memory:", row_factory=pyrqlite.scalar_row)
+        >>> connection.execute("VALUES (1), (2)").fetchall()
+        [1, 2]
+        >>> connection.close()
+    """
     return values[0]
 
 

@@ -540,7 +540,11 @@ def _sets_value(statement: Statement) -> bool:
 
 
 def _without_rows(create: Statement) -> Statement:
-    """Add LIMIT 0 to a CREATE TABLE AS, so that it creates the same columns but no rows."""
+    """Add LIMIT 0 to a CREATE TABLE AS, so that it creates the same columns but no rows.
+
+    >>> _without_rows(parse("CREATE TABLE copy AS SELECT a FROM t")).text
+    'CREATE TABLE copy AS  SELECT * FROM (SELECT a FROM t) LIMIT 0'
+    """
     root = create.tree
     assert isinstance(root, tree.CreateTableAs)
     return parse_once(

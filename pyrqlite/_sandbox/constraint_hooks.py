@@ -8,7 +8,19 @@ for a unique column looks like this:
     CREATE TRIGGER ... BEFORE INSERT ON user BEGIN SELECT _pyrqlite_need(7, new.email); END
 
 Here, 7 identifies a lookup in `user` by `email`. User-defined triggers are rewritten to make a
-similar call before each statement in their body.
+similar call before each statement in their body:
+
+>>> from pyrqlite._plan.conflicts.predicate import layouts_of
+>>> schema = make_schema(
+...     "CREATE TABLE sale (item INTEGER); CREATE TABLE stock (id INTEGER PRIMARY KEY, n);"
+...     "CREATE TRIGGER sold AFTER INSERT ON sale"
+...     " BEGIN UPDATE stock SET n = n - 1 WHERE id = new.item; END"
+... )
+>>> layouts = layouts_of(schema)
+>>> [trigger] = schema.triggers_on("sale")
+>>> print(Hooks(schema, layouts.__getitem__)._hooked(trigger, layouts["sale"]))
+CREATE TRIGGER sold AFTER INSERT ON sale BEGIN SELECT _pyrqlite_need(0, new."item");
+UPDATE stock SET n = n - 1 WHERE id = new.item; END
 """
 
 from __future__ import annotations

@@ -168,7 +168,11 @@ class Statement(SharedObject):
         return len(self.without_returning) < len(self.text)
 
     def numbered(self, start: int, stop: int) -> str:
-        """Return `text[start:stop]` with each `?` as `?N`, so that the fragment can be repeated."""
+        """Return `text[start:stop]` with each `?` as `?N`, so that the fragment can be repeated.
+
+        >>> parse("SELECT ? FROM t WHERE a = ?").numbered(16, 27)
+        'WHERE a = ?2'
+        """
         numbers = [
             Edit(each.start - start, each.stop - start, f"?{each.number}")
             for each in self.placeholders.all

@@ -225,6 +225,9 @@ class AsyncConnection(BaseConnection[R]):
             func: A regular (not async) callable that takes and returns None, int, float, str or
                 bytes. Pass None to remove the function.
             deterministic: Whether the same arguments always produce the same result.
+
+        Raises:
+            ~pyrqlite.OperationalError: The number of arguments is out of range.
         """
         self._session.client_state().define("scalar", name, num_params, func, deterministic)
 
@@ -240,6 +243,9 @@ class AsyncConnection(BaseConnection[R]):
             n_arg: The number of arguments, or -1 for any number.
             aggregate_class: A class with `step` and `finalize` methods, or None to remove the
                 function.
+
+        Raises:
+            ~pyrqlite.OperationalError: The number of arguments is out of range.
         """
         self._session.client_state().define("aggregate", name, n_arg, aggregate_class)
 
@@ -256,6 +262,9 @@ class AsyncConnection(BaseConnection[R]):
             aggregate_class: A class with `step`, `inverse`, `value` and `finalize` methods, or None
                 to remove
                 the function.
+
+        Raises:
+            ~pyrqlite.ProgrammingError: The number of arguments is out of range.
         """
         self._session.client_state().define("window", name, num_params, aggregate_class)
 
@@ -271,6 +280,10 @@ class AsyncConnection(BaseConnection[R]):
             callback: Returns a negative integer, zero or a positive integer if the first string
                 sorts before,
                 with or after the second. Pass None to remove the collation.
+
+        Raises:
+            TypeError: `callback` is neither callable nor None.
+            ~pyrqlite.NotSupportedError: `name` is BINARY, which cannot be overridden.
         """
         self._session.client_state().define("collation", name, None, callback)
 

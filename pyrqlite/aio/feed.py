@@ -53,6 +53,11 @@ class AsyncFeed(BaseFeed):
         Returns:
             The next change, or None if the wait timed out or the feed is closed. When None is
             returned, `position` is up to date and safe to save.
+
+        Raises:
+            ~pyrqlite.PositionLostError: The feed cannot continue without missing changes.
+            ~pyrqlite.ProgrammingError: `timeout` is negative.
+            ~pyrqlite.OperationalError: The cluster did not respond. You can poll again.
         """
         for delay in self._delays(timeout):
             session = self._connection._session

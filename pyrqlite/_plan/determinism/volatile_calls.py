@@ -123,7 +123,14 @@ def unnamed_results(root: tree.AstNode) -> list[tree.ResultColumn]:
 def keep_names(
     unnamed: Iterable[tree.ResultColumn], changed: Sequence[Edit | tree.AstNode]
 ) -> list[Edit]:
-    """Return edits that alias each rewritten result column to its original name."""
+    """Return edits that alias each rewritten result column to its original name.
+
+    >>> from pyrqlite._sql.text_edits import splice
+    >>> statement = parse("SELECT random()")
+    >>> edits = [Edit(7, 15, "42")]
+    >>> splice(statement.text, edits + keep_names(unnamed_results(statement.tree), edits))
+    'SELECT 42 AS "random()"'
+    """
     return [
         Edit(result.stop, result.stop, f" AS {quote_name(result.label)}")
         for result in unnamed

@@ -110,7 +110,10 @@ class TableReport:
         return any(counts["missing"] or counts["extra"] for counts in self.nodes.values())
 
     def add(self, row: ComparedRow, maximum: int) -> None:
-        """Count a differing row, and append it to `shown` if fewer than `maximum` are there."""
+        """Count a differing row, and append it to `shown` if that has fewer than `maximum` rows.
+
+        :meta private:
+        """
         self.differing += 1
         for node in row.others:
             self.nodes.setdefault(node, Counter())[row.kind(node)] += 1
@@ -119,7 +122,10 @@ class TableReport:
             self.shown.append(row)
 
     def forget(self) -> None:
-        """Reset the counts and sample rows so that the table can be compared again."""
+        """Reset the counts and sample rows so that the table can be compared again.
+
+        :meta private:
+        """
         self.rows = self.differing = 0
         self.nodes.clear()
         self.columns.clear()
