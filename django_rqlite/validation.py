@@ -22,14 +22,16 @@ class DatabaseValidation(BaseDatabaseValidation):
 
     @hides_locals
     def check(self, **kwargs: Any) -> list[checks.CheckMessage]:
-        """Run read-only checks and return warnings. Errors would prevent `migrate` from running.
+        """Run read-only checks and report their findings as warnings.
+
+        They are never reported as errors, because an error would prevent `migrate` from running.
 
         The result includes the findings of `pyrqlite check`, rqlite.W001 (foreign keys not
         enforced) and rqlite.W002 (missing extensions).
         """
         alias = self.connection.alias
         diagnosis = check(
-            **self.connection.get_connection_params(), trials=False, wait=_WAIT_SECONDS
+            **self.connection.get_connection_params(), probes=False, wait=_WAIT_SECONDS
         )
         found: list[checks.CheckMessage] = [
             checks.Warning(each.problem, hint=each.remedy, obj=alias, id=f"rqlite.{each.kind}")

@@ -60,12 +60,16 @@ def set_gapless_keys(connection: BaseConnection[Any], enabled: bool) -> None:
 
 
 def set_lock_timeout(connection: BaseConnection[Any], seconds: float) -> None:
-    """Set how long the connection waits for a lock. Pass `math.inf` to wait indefinitely."""
+    """Set how many seconds the connection waits for a lock. `math.inf` waits indefinitely."""
     connection._session.state.lock_timeout = seconds
 
 
 def use_sqlite3_interface(connection: BaseConnection[Any]) -> None:
-    """Follow `sqlite3` for foreign keys (off), ATTACH, functions, `lastrowid` and type codes."""
+    """Make the connection behave like a `sqlite3` connection.
+
+    This turns foreign keys off by default, and affects ATTACH, SQL functions, `lastrowid` and type
+    codes.
+    """
     connection._use_sqlite3_interface()
 
 

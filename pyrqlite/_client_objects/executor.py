@@ -217,7 +217,7 @@ class _ClientRun:
                 return cursor_result
         if given.locking.wait_policy:
             warn_of_wait(
-                session, given, self._options, "it uses something that only this connection has"
+                session, given, self._options, "it uses a client-side table, function or authorizer"
             )
         found = yield from self._fetch(query, values, placement, schema, given.locks)
         sandbox = client.open(session)
@@ -305,7 +305,7 @@ class _ClientRun:
             yield
 
     def _set_rowid(self, sandbox: ConnectionSandbox, statement: Statement) -> None:
-        """Set the sandbox's last_insert_rowid() to the connection's value, if it may be read.
+        """Give the sandbox the connection's last_insert_rowid(), if the statement may read it.
 
         Otherwise set it to NO_ROWID, so that any insert can be detected.
         """
@@ -441,7 +441,7 @@ class _ClientRun:
     def _write_each(
         self, write: Statement, rows: Rows, sandbox: ConnectionSandbox
     ) -> Flow[CursorResult]:
-        """Fetch and write for each parameter set in turn, since one write can affect the next."""
+        """Fetch rows and write once per parameter set, since one write can affect the next."""
         total = CursorResult(rowcount=0, total_changes=0, is_complete=True)
         for row in rows:
             add_cursor_result(total, (yield from self._write_rows(write, [row], sandbox)))
@@ -540,7 +540,11 @@ def _sets_value(statement: Statement) -> bool:
 
 
 def _without_rows(create: Statement) -> Statement:
-    """Add LIMIT 0 to a CREATE TABLE AS, so that it creates the same columns but no rows."""
+    """Add LIMIT 0 to a CREATE TABLE AS, so that it creates the same columns but no rows.
+
+    >>> _without_rows(parse("CREATE TABLE copy AS SELECT a FROM t")).text
+    'CREATE TABLE copy AS  SELECT * FROM (SELECT a FROM t) LIMIT 0'
+    """
     root = create.tree
     assert isinstance(root, tree.CreateTableAs)
     return parse_once(

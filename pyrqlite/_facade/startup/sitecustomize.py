@@ -9,7 +9,7 @@ import sys
 
 
 def _refuse_files(paths: "list[str]", reason: str) -> None:
-    """Block access to redirected files when pyrqlite is missing, so no write stays local."""
+    """Block access to redirected files if pyrqlite is missing, to prevent local writes."""
 
     def refuse(event: str, arguments: "tuple[str, ...]") -> None:
         if event == "sqlite3.connect":
@@ -22,7 +22,7 @@ def _refuse_files(paths: "list[str]", reason: str) -> None:
             if os.path.normcase(os.path.realpath(name)) in map(os.path.normcase, paths):
                 raise RuntimeError(
                     f"{name} is redirected, but {sys.executable} cannot import pyrqlite "
-                    f"({reason}): install it in the program's Python environment"
+                    f"({reason}): install it in the application's Python environment"
                 )
 
     sys.addaudithook(refuse)

@@ -91,7 +91,7 @@ class TableReport:
         differing: The number of rows that differ on at least one node.
         nodes: The counts of `changed`, `missing` and `extra` rows, by node ID.
         columns: The number of changed rows, by column name.
-        shown: The first differing rows, up to the `most_rows` limit passed to :func:`verify`.
+        shown: The first differing rows, up to the `max_rows` limit passed to :func:`verify`.
         problems: Error messages from nodes that could not read the table, by node ID.
     """
 
@@ -110,7 +110,10 @@ class TableReport:
         return any(counts["missing"] or counts["extra"] for counts in self.nodes.values())
 
     def add(self, row: ComparedRow, maximum: int) -> None:
-        """Count a differing row, and append it to `shown` if fewer than `maximum` are there."""
+        """Count a differing row, and append it to `shown` if that has fewer than `maximum` rows.
+
+        :meta private:
+        """
         self.differing += 1
         for node in row.others:
             self.nodes.setdefault(node, Counter())[row.kind(node)] += 1
@@ -119,7 +122,10 @@ class TableReport:
             self.shown.append(row)
 
     def forget(self) -> None:
-        """Reset the counts and sample rows so that the table can be compared again."""
+        """Reset the counts and sample rows so that the table can be compared again.
+
+        :meta private:
+        """
         self.rows = self.differing = 0
         self.nodes.clear()
         self.columns.clear()
@@ -177,7 +183,7 @@ class Report:
 
     def _lines(self) -> Iterator[str]:
         for member in self.nodes:
-            role = " (leader)" if member.leader else "" if member.voter else " (read replica)"
+            role = " (leader)" if member.leader else "" if member.voter else " (read-only)"
             problem = f": NOT COMPARED, {member.problem}" if member.problem else ""
             yield f"node {member.id} at {member.address}{role}{problem}"
         if self.untracked is None:
@@ -230,7 +236,8 @@ class Report:
             yield from self._rejoin_advice(node)
 
     def _verdict(self) -> str:
-        counts = f"{len(self.compared)} nodes, {len(self.tables)} tables"
+        nodes, tables = len(self.compared), len(self.tables)
+        counts = f"{nodes} node{'s' * (nodes != 1)}, {tables} table{'s' * (tables != 1)}"
         if self.differing_nodes:
             return f"The nodes DIFFER ({counts})."
         if not self.complete:

@@ -242,7 +242,7 @@ def test_a_cluster_in_use(
         quiet = verify(leader.url)
         # Rows that are counted up, and others.
         change_file(follower, "UPDATE t SET at = 'now' WHERE id % 20 = 0")
-        found = verify(leader.url, most_rows=1000)
+        found = verify(leader.url, max_rows=1000)
         join_anew(empty_cluster, follower, capsys)
         again = sum(done)
         wait_until(lambda: sum(done) > again + 20, what="the writers go on")
@@ -298,7 +298,7 @@ def test_a_read_replica_and_users(rqlited_binary: Any, tmp_path: Any) -> None:
         assert [member.voter for member in report.nodes if member.id == node.raft_address] == [
             False
         ]
-        with pytest.raises(pyrqlite.OperationalError, match="the permission status"):
+        with pytest.raises(pyrqlite.OperationalError, match="the status permission"):
             verify(leader.url.replace("//", "//reader:r@"))
 
 
