@@ -17,6 +17,7 @@ import tempfile
 import threading
 import time
 import unicodedata
+import warnings
 from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing, contextmanager
@@ -263,6 +264,8 @@ if __name__ == "__main__":
     try:
         main(parser.parse_args().url)
     except KeyboardInterrupt:
+        # The threads may be in the middle of a transfer, which is meant to be discarded.
+        warnings.simplefilter("ignore", pyrqlite.UncommittedWarning)
         say("\nInterrupted.")
     except pyrqlite.Error as error:
         sys.exit(f"{type(error).__name__}: {error}")

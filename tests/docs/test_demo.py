@@ -19,6 +19,18 @@ from tests.support.servers import RunningServer
 
 SUCCESS = "Nothing was lost or applied twice."
 THREE_NODES = [pytest.mark.cluster, pytest.mark.slow]
+INTERRUPT_BEFORE_COMMIT = """
+import runpy, signal, sys, threading, pyrqlite
+
+def interrupt_before_commit(connection, function):
+    function(connection)
+    signal.pthread_kill(threading.main_thread().ident, signal.SIGINT)
+    threading.Event().wait()
+
+pyrqlite.run_transaction = interrupt_before_commit
+del sys.argv[0]
+runpy.run_path(sys.argv[0], run_name="__main__")
+"""
 
 
 @pytest.fixture
@@ -89,6 +101,14 @@ def test_interrupt(process: subprocess.Popen[str], moment: str, how: str, tmp_pa
     else:
         process.terminate()  # unlike Ctrl-C, this does not reach the servers
     assert assert_clean_exit(process, tmp_path).endswith("Interrupted.\n")
+
+
+@pytest.mark.slow
+def test_interrupted_transfer_prints_no_warning(server: RunningServer) -> None:
+    command = [sys.executable, "-c", INTERRUPT_BEFORE_COMMIT, str(EXAMPLES / "demo.py"), server.url]
+    finished = subprocess.run(command, capture_output=True, text=True, timeout=120, check=True)
+    assert finished.stdout.endswith("Interrupted.\n")
+    assert finished.stderr == ""
 
 
 def test_with_a_url(demo: Any, server: RunningServer, capsys: pytest.CaptureFixture[str]) -> None:
