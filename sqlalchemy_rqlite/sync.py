@@ -1,4 +1,4 @@
-"""The synchronous dialects: `rqlite://` (short for `rqlite+pyrqlite://`) and `sqlite+rqlite://`."""
+"""The synchronous dialects: `rqlite://`, `rqlite+pyrqlite://` and `sqlite+rqlite://`."""
 
 from __future__ import annotations
 
@@ -37,8 +37,10 @@ class RqliteDialect_pyrqlite(RqliteDialect):
     @classmethod
     def get_async_dialect_cls(cls, url: URL) -> type[Dialect]:
         """Return the dialect that `create_async_engine` uses for this URL."""
-        from sqlalchemy_rqlite.aio import RqliteDialect_aiosqlite3
+        from sqlalchemy_rqlite.aio import RqliteDialect_aiopyrqlite, RqliteDialect_aiosqlite3
 
+        if url.drivername == "rqlite":
+            return RqliteDialect_aiopyrqlite
         return RqliteDialect_aiosqlite3 if url.get_backend_name() == "sqlite" else cls
 
 

@@ -66,9 +66,11 @@ def run(server: RunningServer) -> Run:
     return lambda use: asyncio.run(main(use))
 
 
-def test_engine() -> None:
+@pytest.mark.every_case
+@pytest.mark.parametrize("scheme", ["rqlite+aiopyrqlite", "rqlite"])
+def test_engine(scheme: str) -> None:
     async def main() -> None:
-        engine = create_async_engine("rqlite+aiopyrqlite://localhost:4001/")
+        engine = create_async_engine(f"{scheme}://localhost:4001/")
         assert (engine.dialect.name, engine.dialect.driver) == ("sqlite", "aiopyrqlite")
         assert isinstance(engine.pool, AsyncAdaptedQueuePool)
         assert engine.dialect.is_async
