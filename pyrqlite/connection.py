@@ -531,7 +531,7 @@ def run_transaction(
         >>> connection.close()
     """
     attempts = Attempts()
-    policy = attempts.limit(policy_of(connection, retry))
+    policy = attempts.limit(policy_of(connection, retry, is_async=False))
 
     def attempt() -> T:
         with attempts.attempt(), connection.transaction():
@@ -547,13 +547,21 @@ def run_transaction(
         raise
 
 
-def policy_of(connection: BaseConnection, retry: tenacity.Retrying | None) -> tenacity.Retrying:
+def policy_of(
+    connection: BaseConnection, retry: tenacity.Retrying | None, *, is_async: bool
+) -> tenacity.Retrying:
     """Validate the arguments of `run_transaction` and return the retry policy to use."""
     if not isinstance(connection, BaseConnection):
         raise TypeError(
             f"run_transaction needs a pyrqlite connection, not {type(connection).__name__}. "
             "With SQLAlchemy, write sqlalchemy_rqlite.run_transaction(engine, function), or "
             "sqlalchemy_rqlite.aio.run_transaction for asyncio. With Django, use @django_rqlite.retry_on_conflict"
+        )
+    if is_async == isinstance(connection, Connection):
+        helper = "pyrqlite" if is_async else "await pyrqlite.aio"
+        raise TypeError(
+            f"this run_transaction does not accept {type(connection).__name__} objects: "
+            f"write {helper}.run_transaction(connection, function)"
         )
     check_policy("retry", retry)
     if connection.in_transaction:

@@ -254,8 +254,7 @@ class AsyncConnection(BaseConnection[R]):
             name: The name in SQL.
             num_params: The number of arguments, or -1 for any number.
             aggregate_class: A class with `step`, `inverse`, `value` and `finalize` methods, or None
-                to remove
-                the function.
+                to remove the function.
         """
         self._session.client_state().define("window", name, num_params, aggregate_class)
 
@@ -269,8 +268,7 @@ class AsyncConnection(BaseConnection[R]):
         Args:
             name: The name to use after COLLATE.
             callback: Returns a negative integer, zero or a positive integer if the first string
-                sorts before,
-                with or after the second. Pass None to remove the collation.
+                sorts before, with or after the second. Pass None to remove the collation.
         """
         self._session.client_state().define("collation", name, None, callback)
 
@@ -656,7 +654,8 @@ async def run_transaction(
             async with connection.transaction():
                 return await function(connection)
 
-    return await call_with_retry(attempts.limit(policy_of(connection, retry)), attempt)
+    policy = attempts.limit(policy_of(connection, retry, is_async=True))
+    return await call_with_retry(policy, attempt)
 
 
 async def call_with_retry(policy: tenacity.Retrying, attempt: Callable[[], Awaitable[T]]) -> T:

@@ -12,6 +12,7 @@ from sqlalchemy.exc import ArgumentError
 from sqlalchemy.ext.asyncio import create_async_engine
 
 import pyrqlite
+import pyrqlite.aio
 from pyrqlite._cli import main
 from pyrqlite.options import make_options
 
@@ -108,6 +109,23 @@ def test_engine_in_place_of_a_connection() -> None:
     engine: Any = create_engine("rqlite://a")
     with pytest.raises(TypeError, match=r"sqlalchemy_rqlite\.run_transaction"):
         pyrqlite.run_transaction(engine, print)
+
+
+def test_run_transaction_of_the_other_interface() -> None:
+    async def work(connection: object) -> None:
+        pass
+
+    async def main() -> None:
+        blocking: Any = pyrqlite.connect(":memory:")
+        awaited: Any = await pyrqlite.aio.connect(":memory:")
+        with pytest.raises(TypeError, match=r"await pyrqlite\.aio\.run_transaction"):
+            pyrqlite.run_transaction(awaited, work)
+        with pytest.raises(TypeError, match=r"write pyrqlite\.run_transaction"):
+            await pyrqlite.aio.run_transaction(blocking, work)
+        blocking.close()
+        await awaited.close()
+
+    asyncio.run(main())
 
 
 def test_warning_points_at_the_awaiting_line() -> None:
