@@ -138,9 +138,28 @@ def _changes_query() -> str:
     """)
 
 
+def _checksum(objects: Sequence[SchemaObject]) -> int:
+    """Return the checksum that `_changes_query` computes for a table's objects.
+
+    A full load provides no checksums, so they are computed here. The result differs from the
+    server's if the database uses UTF-16 or overrides NOCASE. The table is then fetched once more.
+    """
+    if objects[0].checksum is not None:
+        return objects[0].checksum
+    total = 0
+    for each in objects:
+        if each.sql is not None:
+            data = each.sql.encode()
+            value, padded_size = 2 * len(data), len(data) + -len(data) % _BYTES_PER_CHUNK
+            for start in range(0, padded_size, 7):
+                value = (value * _FACTOR + int.from_bytes(data[start : start + 7])) % _PRIME
+            total += (value * (each.place % 30011 + 1) + each.place) % _PRIME
+    return total
+
+
 # For a small schema, describing all tables and views is faster than computing their checksums.
 _MAX_SMALL_SCHEMA = 16
-# Echoing ?1 reports every cached checksum as stale, so no cached table is kept.
+# The last column is the empty list of checksums, so that both queries have the same shape.
 _FULL_QUERY = f"SELECT {', '.join(f'({each})' for each in SCHEMA_QUERIES)}, ?1"
 
 
@@ -151,10 +170,9 @@ class SchemaDiffQuery:
         self._known = known
         self._is_small = known is None or len(known.objects) <= _MAX_SMALL_SCHEMA
         self._checksums = {
-            name: own[0].checksum
-            for name, own in (known.objects.items() if known else ())
-            if own[0].checksum is not None
-            and all(4 * len(each.sql or "") <= _MAX_BYTES for each in own)
+            name: _checksum(own)
+            for name, own in (known.objects.items() if known and not self._is_small else ())
+            if all(4 * len(each.sql or "") <= _MAX_BYTES for each in own)
         }
 
     @property
