@@ -33,6 +33,7 @@ __all__ = [
     "has_responded_within",
     "keep_snapshot",
     "parse_clauses",
+    "rollback_nowait",
     "set_gapless_keys",
     "set_lock_timeout",
     "use_sqlite3_interface",
@@ -138,6 +139,11 @@ def enable_streaming(cursor: C) -> C:
 def fetch_page(connection: AsyncConnection[Any], batches: Any) -> Awaitable[None]:
     """Fetch the next page of the `batches` passed to a streaming cursor's `_wait_for_batch`."""
     return connection._run(batches.fetch())
+
+
+def rollback_nowait(connection: AsyncConnection[Any]) -> None:
+    """Roll back where awaiting is impossible. Locks are released after a short delay."""
+    connection._rollback_nowait()
 
 
 def close_soon(connection: AsyncConnection[Any]) -> None:

@@ -106,7 +106,7 @@ class AdaptedRqliteConnection(AdaptedConnection):
         if in_greenlet():
             await_only(self._connection.rollback())
         else:
-            self._connection.forget_transaction()
+            hooks.rollback_nowait(self._connection)
 
     def create_function(self, *arguments: Any, **options: Any) -> None:
         """Define an SQL function: see `pyrqlite.Connection.create_function`."""
@@ -141,7 +141,7 @@ class AdaptedRqliteConnection(AdaptedConnection):
         connection: aio.AsyncConnection = self._connection
         if connection.closed:
             return
-        connection.forget_transaction()
+        hooks.rollback_nowait(connection)
         if in_greenlet():
             await_only(asyncio.shield(connection.close()))
         else:

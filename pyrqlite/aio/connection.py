@@ -391,7 +391,7 @@ class AsyncConnection(BaseConnection[R]):
         rollback(self._session)
         await self._release_locks()
 
-    def forget_transaction(self) -> None:
+    def _rollback_nowait(self) -> None:
         """Roll back without awaiting the server. Locks are released after a short delay."""
         rollback(self._session)
 
@@ -510,7 +510,7 @@ class AsyncConnection(BaseConnection[R]):
                 raise
             except BaseException:
                 if not self.closed:  # another task may have closed it meanwhile
-                    self.forget_transaction()
+                    self._rollback_nowait()
                 raise
         elif self._blocks.admit_current_task():  # a refusal would hide the application's error
             await self.rollback()

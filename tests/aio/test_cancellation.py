@@ -254,7 +254,7 @@ def test_commit_reports_earlier_unknown_outcome(url: str) -> None:
         await connection.execute(COUNT)
         with Cancelling(connection, 0, True), pytest.raises(asyncio.CancelledError):
             await connection.commit()
-        connection.forget_transaction()  # as the end of a block does; rollback() would forget the write
+        connection._rollback_nowait()  # as the end of a block does; rollback() would forget the write
         with pytest.raises(OutcomeUnknownError, match="was interrupted"):
             await connection.commit()
         await connection.commit()
