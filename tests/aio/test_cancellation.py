@@ -22,7 +22,7 @@ ALL = "SELECT id, n FROM t ORDER BY id"
 
 @dataclass(frozen=True)
 class Work:
-    """Something to apply, and what is stored then; nothing of it is when it ends in the middle."""
+    """A workload, and the rows that the table contains after it completes."""
 
     name: str
     run: Callable[[AsyncConnection], Awaitable[object]]
@@ -33,7 +33,7 @@ class Work:
 async def _transaction(connection: AsyncConnection) -> None:
     async with connection.transaction():
         (n,) = await (await connection.execute("SELECT n FROM t WHERE id = 1")).fetchone()
-        await connection.execute("SELECT n + 0 FROM t")  # a checked fact: one more exchange
+        await connection.execute("SELECT n + 0 FROM t")  # an expression costs one more request
         await connection.execute("UPDATE t SET n = ? WHERE id = 1", (n + 1,))
         async with connection.transaction():
             await connection.execute("INSERT INTO t (n) VALUES (7)")
@@ -66,7 +66,7 @@ both = pytest.mark.parametrize("exactly_once", [False, True], ids=["plain", "exa
 
 
 class Cancelling:
-    """While it lasts it stands before a connection's transport, and cancels the task at one of its exchanges."""
+    """Patch a connection's transport to cancel the task at its request with index `number`."""
 
     def __init__(self, connection: AsyncConnection, number: int, behind: bool) -> None:
         self._transport: Any = connection._transport
@@ -95,7 +95,7 @@ class Cancelling:
 
 
 async def told(connection: AsyncConnection) -> OutcomeUnknownError | None:
-    """What the next statement says of the one before."""
+    """Run a statement and return the error, if any, that it raises about the previous statement."""
     try:
         await connection.execute("SELECT 1")
     except OutcomeUnknownError as error:
@@ -109,7 +109,7 @@ async def stored(url: str) -> Rows:
 
 
 async def renumbered(url: str) -> Rows:
-    """The rows without gaps in their keys: a key that an earlier attempt has reserved is not used again."""
+    """Return the rows with consecutive keys. Keys reserved by earlier attempts leave gaps."""
     return [(key, n) for key, (_, n) in enumerate(await stored(url), 1)]
 
 
@@ -121,7 +121,7 @@ async def reset(url: str) -> None:
 async def judge(
     connection: AsyncConnection, work: Work, url: str, exactly_once: bool, cancelled: bool
 ) -> None:
-    """Compare what the application can know with what is stored, and see whether the connection still works."""
+    """Check the reported outcome against the stored data, and that the connection still works."""
     assert not connection.in_transaction
     said = await told(connection)
     assert await told(connection) is None, "it is said once"
@@ -147,11 +147,11 @@ async def judge(
 @pytest.mark.parametrize("behind", [False, True], ids=["before", "behind"])
 @works
 def test_each_exchange(work: Work, behind: bool, exactly_once: bool, url: str) -> None:
-    """One exchange after the other is cancelled, before it leaves or when it was answered."""
+    """Cancel each request in turn, either before it is sent or after its response arrives."""
 
     async def attempt(number: int, warm: bool) -> bool:
         connection = await aio.connect(url, autocommit=work.autocommit, exactly_once=exactly_once)
-        if warm:  # the driver's tables are there, and the schema is known
+        if warm:  # create the system tables and cache the schema
             await work.run(connection)
             await reset(url)
         cancelled = False
@@ -179,8 +179,7 @@ def test_each_exchange(work: Work, behind: bool, exactly_once: bool, url: str) -
 @both
 @pytest.mark.parametrize("work", [WORKS[0], WORKS[2]], ids=lambda work: work.name)
 def test_cancellation_at_each_loop_iteration(work: Work, exactly_once: bool, url: str) -> None:
-    """The task is cancelled behind so and so many turns of the loop, wherever it is by then: connecting, sending,
-    waiting, reading."""
+    """Cancel after more and more loop iterations: while connecting, sending, waiting or reading."""
 
     async def attempt(turns: int) -> bool:
         connection = await aio.connect(url, autocommit=work.autocommit, exactly_once=exactly_once)
@@ -204,7 +203,7 @@ def test_cancellation_at_each_loop_iteration(work: Work, exactly_once: bool, url
         return cancelled
 
     async def main() -> int:
-        # From one turn to the next a little more is done at the start, and nothing but waiting later.
+        # The first iterations each make progress. Later ones mostly wait, so take larger steps.
         turns = count = 0
         while await attempt(turns):
             turns += 1 + turns // 8
@@ -254,7 +253,7 @@ def test_commit_reports_earlier_unknown_outcome(url: str) -> None:
         await connection.execute(COUNT)
         with Cancelling(connection, 0, True), pytest.raises(asyncio.CancelledError):
             await connection.commit()
-        connection.forget_transaction()  # as the end of a block does; rollback() would forget the write
+        connection.forget_transaction()  # like the end of a block; rollback() would discard the outcome
         with pytest.raises(OutcomeUnknownError, match="was interrupted"):
             await connection.commit()
         await connection.commit()
@@ -265,11 +264,9 @@ def test_commit_reports_earlier_unknown_outcome(url: str) -> None:
 
 @pytest.mark.parametrize("applied", [(True, False), (False, True)])
 def test_each_cancelled_task_learns_its_outcome(applied: tuple[bool, bool], url: str) -> None:
-    """Whichever of them was the last."""
-
     async def main() -> None:
         connection = await aio.connect(url, autocommit=True, exactly_once=True)
-        for _ in range(2):  # everything is known then: the next exchanges are the writes
+        for _ in range(2):  # warm up, so that the next requests are the writes
             await connection.execute(COUNT)
         transport: Any = connection._transport
         inner, both, left = transport.send, asyncio.Event(), list(applied)
@@ -302,7 +299,7 @@ def test_each_cancelled_task_learns_its_outcome(applied: tuple[bool, bool], url:
 def test_outcome_resolution_can_be_cancelled(url: str) -> None:
     async def main() -> None:
         connection = await aio.connect(url, autocommit=True, exactly_once=True)
-        for _ in range(2):  # everything is known then: the next exchange is the write
+        for _ in range(2):  # warm up, so that the next request is the write
             await connection.execute(COUNT)
         for behind in (True, False, True):
             with Cancelling(connection, 0, behind), pytest.raises(asyncio.CancelledError):

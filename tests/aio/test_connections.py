@@ -25,7 +25,7 @@ Main = Callable[[], Coroutine[Any, Any, None]]
 
 
 def run_by_uvloop(main: Coroutine[Any, Any, None]) -> None:
-    loop = pytest.importorskip("uvloop").new_event_loop()  # there is none for Windows
+    loop = pytest.importorskip("uvloop").new_event_loop()  # not available on Windows
     try:
         loop.run_until_complete(main)
     finally:
@@ -193,7 +193,7 @@ class TestUse:
 
     def test_own_class_of_cursors(self, url: str) -> None:
         class Own(AsyncCursor):
-            """A cursor of one's own."""
+            """An application-defined cursor class."""
 
         async def main() -> None:
             async with aio.connect(url) as connection:
@@ -329,18 +329,18 @@ class TestLoops:
         assert asyncio.run(main()) == 1
 
 
-# For servers with one canned answer, or none: a write is then one request, and is never sent again.
+# For scripted servers: each write takes a single request and is never resent.
 ONE_REQUEST = "exactly_once=false"
 
 
 def know_versions(connection: AsyncConnection) -> None:
-    """Keep the first write from listing the nodes: a scripted server has no answer for that."""
+    """Skip the node listing before the first write, which a scripted server cannot serve."""
     connection._session.database.capabilities.next_listing = float("inf")
 
 
 class TestSharing:
     def test_connections_of_a_loop_share_their_sockets(self) -> None:
-        served = answer(b'{"results":[{},{},{},{},{}]}')  # all but one are the driver's own
+        served = answer(b'{"results":[{},{},{},{},{}]}')  # four are for the driver's SQL
 
         async def main(url: str) -> None:
             for _ in range(3):
@@ -369,7 +369,7 @@ class TestSharing:
         blocking.close()
 
     def test_both_io_modes_at_once(self, url: str) -> None:
-        """A transaction of each side sees what the other does."""
+        """Blocking and asyncio transactions detect each other's writes."""
 
         async def main() -> None:
             async with aio.connect(url) as connection:
@@ -437,7 +437,7 @@ class TestInProcess:
 
         async def main() -> None:
             async with aio.connect(":memory:", autocommit=True) as connection:
-                await connection.execute("SELECT 1")  # from now on it takes one request
+                await connection.execute("SELECT 1")  # later queries take one request
                 with mock.patch.object(EmbeddedTransport, "send", held):
                     query = await begin(connection)
                     released.release()
@@ -479,16 +479,16 @@ class TestEnds:
             asyncio.run(main(f"http://127.0.0.1:{server.port}?{ONE_REQUEST}"))
 
     def test_node_that_closed_while_the_loop_slept(self) -> None:
-        """A kept socket whose end the loop has not seen yet is not written to: the request goes by another."""
+        """A pooled socket that the server has closed is not reused, even if the loop has not noticed."""
 
         async def main(url: str) -> None:
             async with aio.connect(url, autocommit=True) as connection:
                 know_versions(connection)
                 await connection.execute("REINDEX")
-                server.wait_closed(0)  # it blocks the loop
+                server.wait_closed(0)  # blocks the loop
                 await connection.execute("REINDEX")
 
-        served = answer(b'{"results":[{},{},{},{},{}]}')  # all but one are the driver's own
+        served = answer(b'{"results":[{},{},{},{},{}]}')  # four are for the driver's SQL
         with SocketServer([served], [served]) as server:
             asyncio.run(main(f"http://127.0.0.1:{server.port}?{ONE_REQUEST}"))
         assert len(server.received) == 2

@@ -40,7 +40,7 @@ KEYS: list[Any] = [1, "1", 1.0, b"1", 1.5, "1.5", 2, "2", 3, 4, None, "ADA", 'ü
 
 
 class Wire:
-    """The statements of each request of event loops. `before` gets to see a shared one first."""
+    """Records requests from event loops, and awaits `before` before sending a merged request."""
 
     def __init__(self) -> None:
         self.requests: list[Request] = []
@@ -48,7 +48,7 @@ class Wire:
 
     @property
     def members(self) -> list[int]:
-        """For each request with one value for each read, how many reads it has."""
+        """The number of reads in each request, assuming one parameter per read."""
         return [len(json.loads(each.body or b"")[-1]) - 1 for each in self.requests]
 
 
@@ -96,7 +96,7 @@ async def rows(connection: aio.AsyncConnection, sql: str, values: Any, **options
 
 
 async def at_once(connection: aio.AsyncConnection, *reads: Awaitable[Any]) -> list[Any]:
-    """Return the outcomes of reads that begin while others use up the requests that go alone."""
+    """Run `reads` while other reads occupy all unmerged request slots. Return their outcomes."""
     first = [rows(connection, BY_ID, [1]) for _ in range(MAX_UNMERGED_READS)]
     return (await asyncio.gather(*first, *reads, return_exceptions=True))[MAX_UNMERGED_READS:]
 
@@ -211,7 +211,7 @@ def test_reads_that_ask_for_the_clock_share_too(
 def test_an_error_stays_with_its_read(run: Callable[[Test], None], wire: Wire) -> None:
     async def test(connection: aio.AsyncConnection) -> None:
         await connection.execute("UPDATE item SET name = CAST(x'ff' AS TEXT) WHERE id = 2")
-        sql = f"{BY_ID} AND 1"  # the driver remembers that this text needs another form
+        sql = f"{BY_ID} AND 1"  # unique SQL, because the driver remembers its fallback
         good, bad = await at_once(connection, *[rows(connection, sql, [n]) for n in (1, 2)])
         assert good == [("Ada",)]
         assert isinstance(bad, OperationalError)

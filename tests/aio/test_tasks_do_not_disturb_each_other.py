@@ -36,7 +36,7 @@ def open_sockets() -> int:
 
 
 async def transfer(connection: AsyncConnection, giver: int, taker: int) -> None:
-    """Move 1, by reading and writing."""
+    """Transfer 1 by read-modify-write."""
     for number, change in ((giver, -1), (taker, 1)):
         (n,) = await (
             await connection.execute("SELECT n FROM t WHERE id = ?", (number,))
@@ -51,7 +51,7 @@ async def fill(url: str, count: int) -> None:
 
 
 def test_many_cancellations(url: str) -> None:
-    """Whoever was not told otherwise knows what became of his writes, and the sum of all never changes."""
+    """Each client can determine which of its writes were applied, and the total never changes."""
     accounts, clients, rounds = 12, 8, 15
     told = {"done": 0, "cancelled": 0, "found": 0}
 
@@ -71,7 +71,7 @@ def test_many_cancellations(url: str) -> None:
                 continue
             except TimeoutError:
                 told["cancelled"] += 1
-                span *= 1.5  # so that some are done on slow machines too
+                span *= 1.5  # let some rounds finish on slow machines too
                 try:
                     await connection.execute("SELECT 1")
                 except OutcomeUnknownError as error:
@@ -106,7 +106,7 @@ def test_many_cancellations(url: str) -> None:
 
 @pytest.mark.parametrize("tasks", [500])
 def test_many_tasks(tasks: int, url: str) -> None:
-    """Each with a connection of its own; they share a bounded number of sockets, and leave none behind."""
+    """Each task has its own connection. They share a bounded number of sockets and leak none."""
 
     async def work(number: int) -> int:
         async with aio.connect(url, autocommit=True) as connection:
@@ -125,7 +125,7 @@ def test_many_tasks(tasks: int, url: str) -> None:
     before = open_sockets()
     asyncio.run(main())
     gc.collect()
-    # The embedded server, which is in this process, has the other ends.
+    # The embedded server runs in this process, so each connection counts twice.
     assert max(maximum) - before < 2 * MAX_CONNECTIONS + 50
     wait_until(lambda: open_sockets() - before < 10, what="the sockets are closed")
 
@@ -167,7 +167,7 @@ def test_both_io_modes_at_once(url: str) -> None:
 
 def test_errors_of_every_kind_inside_of_blocks(url: str) -> None:
     class Own(BaseException):
-        """As SystemExit is."""
+        """Not an Exception subclass, like SystemExit."""
 
     async def main() -> None:
         connection = await aio.connect(url)
@@ -192,7 +192,7 @@ def test_errors_of_every_kind_inside_of_blocks(url: str) -> None:
 
 
 def test_loop_that_ends_in_the_middle(url: str) -> None:
-    """asyncio.run() cancels what still runs: nothing of it is half done."""
+    """`asyncio.run()` cancels the remaining tasks, and no transaction is partially applied."""
     has_committed = asyncio.Event()
 
     async def forever(number: int) -> None:
@@ -218,7 +218,7 @@ def test_loop_that_ends_in_the_middle(url: str) -> None:
 
 
 def test_same_connection_in_many_tasks(url: str) -> None:
-    """In autocommit mode they run side by side; in a transaction one is served, and the others are told."""
+    """In autocommit mode all tasks succeed. In a transaction, all but the first get an error."""
 
     async def main() -> None:
         async with aio.connect(url, autocommit=True) as connection:
@@ -247,7 +247,7 @@ def test_same_connection_in_many_tasks(url: str) -> None:
 
 
 def test_block_that_ends_while_another_task_works_in_it(url: str) -> None:
-    """Its commit is refused: then it is rolled back, and what comes later is no part of it."""
+    """The commit fails, the block is rolled back, and later statements run outside it."""
 
     async def main() -> None:
         async with aio.connect(url, autocommit=True) as connection:
@@ -272,8 +272,6 @@ def test_block_that_ends_while_another_task_works_in_it(url: str) -> None:
 
 
 def test_generators_that_a_loop_closes_at_its_end(url: str) -> None:
-    """Those that were left inside of a block: the block is rolled back like any other."""
-
     async def counted(connection: AsyncConnection) -> AsyncIterator[int]:
         async with connection.transaction(), connection.transaction(), connection.pipeline():
             for number in range(5):
@@ -296,7 +294,7 @@ def test_generators_that_a_loop_closes_at_its_end(url: str) -> None:
 
 
 def test_transaction_that_is_dropped_under_a_statement(url: str) -> None:
-    """Who runs it is not told that it was done."""
+    """The statement raises an error instead of reporting success."""
 
     async def main() -> None:
         connection = await aio.connect(url)

@@ -29,7 +29,7 @@ def shared_url(
 
 @pytest.fixture
 def url(shared_url: str) -> str:
-    """The address of an empty database."""
+    """The URL of an empty database."""
     fresh(shared_url)
     return shared_url
 

@@ -78,7 +78,7 @@ def assert_linear(
 
     The ranges passed to `loop` are disjoint and stay below `2 * size`.
     """
-    loop(range(1, 3))  # loads the schema, and makes the plans
+    loop(range(1, 3))  # load the schema and cache the plans
     small = measure(lambda: loop(range(3, 3 + size // 4)))
     large = measure(lambda: loop(range(size, 2 * size)))
     # Each reservation has twice as many keys as the last.

@@ -40,7 +40,7 @@ class Cost(NamedTuple):
     plain: int
     sent: int
     for_rows: int  # the overhead allowed for the result rows
-    statements: list[tuple[str, int]]  # the most expensive ones that the server has run
+    statements: list[tuple[str, int]]  # the most expensive statements on the server
 
     @property
     def excess(self) -> int:
@@ -123,7 +123,7 @@ def _run_plain(
 
 
 class _Ways(NamedTuple):
-    """The ways in which the driver sends a query."""
+    """The execution modes in which the driver sends a query."""
 
     counter: StepCounter
     client: pyrqlite.Connection[Any]
@@ -142,7 +142,7 @@ class _Ways(NamedTuple):
         try:
             read()  # learns the number of columns
         except pyrqlite.ProgrammingError as error:
-            if "no such function" in str(error):  # rqlite has fewer than apsw
+            if "no such function" in str(error):  # rqlite has fewer functions than apsw
                 return
             raise
         yield "autocommit", steps(read)
@@ -159,7 +159,7 @@ class _Ways(NamedTuple):
 
 
 def _create(plain: apsw.Connection, schema: Sequence[str], size: int, spread: Spread) -> list[str]:
-    """Make and fill the tables, and return their names."""
+    """Create and fill the tables, and return their names."""
     plain.execute(";".join(schema))
     tables: list[Any] = plain.execute(
         "SELECT name, type FROM pragma_table_list WHERE type IN ('table', 'virtual') AND name NOT GLOB 'sqlite_*'"

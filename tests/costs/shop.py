@@ -140,7 +140,7 @@ WRITES = [
     "DELETE FROM note WHERE id IN (SELECT rowid FROM search WHERE search MATCH 'w7')",
     "DELETE FROM shop WHERE id = 2",
 ]
-# After these, a statement on their tables needs the sandbox.
+# After these updates, any statement on their tables needs the sandbox.
 UPDATES = ["UPDATE sale SET n = 5 WHERE <key=1>", "UPDATE buyer SET name = 'X' WHERE <key=7>"]
 READS = [
     "SELECT * FROM sale WHERE <key=9001> LIMIT 21",

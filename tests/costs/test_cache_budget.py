@@ -23,7 +23,7 @@ def repeat(text: str, times: int) -> str:
     return ", ".join([text] * times)
 
 
-# The number of distinct statements, and the text of each.
+# The number of distinct statements, and a function that generates their SQL.
 WORKLOADS: dict[str, tuple[int, Callable[[int], str]]] = {
     "lists": (90, lambda n: f"SELECT id, {n} FROM book WHERE id IN ({repeat('?', 800 + n)})"),
     "batches": (
@@ -44,7 +44,7 @@ WORKLOADS: dict[str, tuple[int, Callable[[int], str]]] = {
 
 
 def live_bytes() -> int:
-    """The memory of Python's objects and of SQLite. Tracing allocations would take several times as long."""
+    """Return the memory used by Python objects and SQLite. This is much faster than tracemalloc."""
     gc.collect()
     pending, sizes = gc.get_objects(), {}
     while pending:

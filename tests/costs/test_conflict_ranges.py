@@ -28,7 +28,7 @@ from tests.transactions.clients import query
 
 
 def round_trips(cost: Cost) -> int:
-    """One for each request to the leader, and one more if the leader needs a quorum."""
+    """Count one round trip per request to the leader, plus one if the leader needs a quorum."""
     far = [each for each in cost.requests if "level=none" not in each.target]
     return sum(2 if is_logged(each) or "linearizable" in each.target else 1 for each in far)
 
@@ -46,14 +46,14 @@ def test_a_checkout(url: str, options: dict[str, Any], expected: int) -> None:
             Maker.objects.get(pk=1)
             Article.objects.get(pk=3)
             maker = Maker.objects.create()
-            for n in range(3):  # each fetches the row that might have its name
+            for n in range(3):  # each INSERT fetches any row with the same name
                 Article.objects.create(name=f"line {n} of {maker.pk}", maker=maker)
             Article.objects.filter(pk=3).update(stock=F("stock") + 1)
 
     with catalog.django_at(url, **options):
         costs = [measure(checkout) for _ in range(5)]
         assert round_trips(costs[-1]) <= expected
-        if options:  # only the first reserves keys; by default a new process takes few at a time
+        if options:  # only the first checkout reserves keys; by default, a new process reserves few at a time
             assert [cost.entries for cost in costs[1:]] == [1] * 4
         assert Article.objects.get(pk=3).stock == 10
 
@@ -73,7 +73,7 @@ def test_spare_keys_leave_one_gap_if_others_insert_too(url: str, leader: Connect
 
 @dataclass
 class StoppedFollower:
-    """A transport that sends all reads of the level none to an old copy of the database."""
+    """A transport that sends all reads at level `none` to a stale copy of the database."""
 
     inner: Transport
     copy: Node
@@ -96,7 +96,7 @@ def leader(url: str) -> Iterator[Connection]:
 
 @pytest.fixture
 def lagging(url: str, leader: Connection, fake_clock: FakeClock) -> Iterator[Connection]:
-    """A connection whose follower gets no more writes."""
+    """A connection whose follower has stopped replicating."""
     fake_clock.be_fast()
     with ExitStack() as stack:
         follower = stack.enter_context(EmbeddedServer(None))
@@ -112,7 +112,7 @@ def lagging(url: str, leader: Connection, fake_clock: FakeClock) -> Iterator[Con
 
 
 def write_outside(url: str, sql: str) -> None:
-    """Write as another program, which moves no clock."""
+    """Write without the driver, so that the logical clock does not advance."""
     body, headers = json.dumps([sql]).encode(), {"Content-Type": "application/json"}
     send_once(url, "POST", "/db/execute", body, headers)
 

@@ -45,7 +45,7 @@ def bulk_create(objects: Any, n: int) -> None:
         (page, 1, 0),
         (count, 1, 0),
         (update, 1, 1),
-        # They return what the server has stored, so each is a transaction.
+        # These calls return stored values, so each runs as a transaction.
         (create, 4, 2),
         (bulk_create, 5, 2),
     ],

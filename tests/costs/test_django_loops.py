@@ -90,7 +90,7 @@ def test_loop(url: str, model: Any, step: Callable[[Any, int], None], size: int,
 
     with catalog.django_at(url):
         inserts = step not in (save, increment, delete)
-        # It locks its first rows, and then the database.
+        # update_or_create locks its first rows, then escalates to the database lock.
         entries = MAX_TICKETS + 2 if step is update_or_create else 1
         assert_linear(
             loop, size, reserves_keys=inserts and model is catalog.Article, entries=entries
@@ -117,7 +117,7 @@ def test_loaddata(url: str, model: Any, size: int, rows: int, tmp_path: Path) ->
         call_command("loaddata", tmp_path / "items.json", verbosity=0)
         done.extend(numbers)
 
-    # The models are of no installed app.
+    # The models do not belong to an installed app.
     with catalog.django_at(url), mock.patch.object(apps, "get_model", return_value=model):
         # Django ends with a check of the foreign keys, which only the server can do.
         assert_linear(load, size, reserves_keys=False, entries=3)

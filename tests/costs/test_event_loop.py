@@ -78,7 +78,7 @@ def test_large_fetch_is_spread_over_loop_iterations(
 def test_the_garbage_collector_need_not_visit_the_rows(url: str, condition: str) -> None:
     def tracked() -> int:
         gc.collect()
-        gc.collect()  # it lets go of one level of tuples at a time
+        gc.collect()  # each collection untracks one level of tuples
         return len(gc.get_objects())
 
     with closing(pyrqlite.connect(url)) as connection:

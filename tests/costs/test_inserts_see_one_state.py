@@ -109,7 +109,7 @@ def test_unrelated_writes_cost_at_most_one_revalidation(one: Connection, other: 
     sent = counting(one)
     query(one, "SELECT * FROM note")
     assert len(sent.requests) == 1
-    other.execute("INSERT INTO team VALUES (?, 2)", (key + 1024,))  # it has the same region
+    other.execute("INSERT INTO team VALUES (?, 2)", (key + 1024,))  # same conflict range
     sent.requests.clear()
     for _ in range(3):
         query(one, "SELECT * FROM note")
@@ -126,5 +126,5 @@ def test_dry_run_is_not_repeated_for_own_constraint_check(
     for name in "bcd":
         other.execute("INSERT INTO person VALUES (?, NULL)", (name.upper(),))
         one.execute("INSERT INTO person VALUES (?, NULL)", (name,))
-    assert len(sent.requests) == 3 + 3  # with those of the other client
+    assert len(sent.requests) == 3 + 3  # including the other client's requests
     one.commit()

@@ -55,7 +55,7 @@ def other(request: pytest.FixtureRequest, url: str) -> Iterator[Writer]:
 
 
 def loop(connection: Connection, *statements: str, last: int = 30) -> int:
-    """Run statements for the numbers from 1, and return how many reads that takes."""
+    """Run the statements for each number from 1 to `last`, and return the number of read requests."""
 
     def work() -> None:
         for n in range(1, last + 1):
@@ -142,7 +142,7 @@ def test_table_cache_is_dropped_on_expiry_or_lock(
     connection: Connection, other: Writer, fake_clock: FakeClock, cause: str
 ) -> None:
     with connection.transaction():
-        connection.lock("stock")  # makes the table of locks
+        connection.lock("stock")  # creates the lock table
     begin_with_copy(connection)
     other("DELETE FROM article WHERE id = 99")
     if cause == "age":
@@ -177,7 +177,7 @@ def test_keys_compare_as_in_sqlite(connection: Connection, kind: str) -> None:
             oracle.execute("INSERT INTO t (k) VALUES ('new 1')")
             connection.execute("BEGIN")
             loop(connection, "INSERT INTO t VALUES (100 + ?, 'new ' || ?1, 0)", last=21)
-            # It deletes a row in any case, so nothing but the copy decides on the second.
+            # The DELETE always matches 'new 1', so only the table cache decides whether `value` matches.
             found = connection.execute(delete, (value,)).rowcount
             assert found == oracle.execute(delete, (value,)).rowcount, value
             connection.rollback()

@@ -105,9 +105,7 @@ def test_a_queryset_of_django(url: str) -> None:
     catalog.create(url, "article", 2 * KEYS)
     with catalog.django_at(url):
         articles = catalog.Article.objects.filter(pk__in=range(1, KEYS + 1))
-        catalog.Article.objects.filter(pk=2 * KEYS).update(
-            stock=5
-        )  # makes the tables of the driver
+        catalog.Article.objects.filter(pk=2 * KEYS).update(stock=5)  # creates the system tables
         assert_small(measure(transaction.atomic()(articles.delete)), 6)
     assert catalog.count_changes(url, "article", 2 * KEYS) == KEYS
 
@@ -208,7 +206,7 @@ def test_each_key_compares_as_in_sqlite(one: Connection, other: Connection, kind
         database.execute(f"CREATE TABLE t (id INTEGER PRIMARY KEY, k {kind})")
         database.executemany("INSERT INTO t VALUES (?, ?)", [*enumerate(STORED)])
     values = [[each] for each in (*ASKED, *REALS * ("TEXT" not in kind))]
-    # The first has covers by a column, the others covers with a condition.
+    # The first condition fetches by column value. The others fetch by a general condition.
     for condition in "k = ?", "(? = k OR id < 0)", "(k IN (?) OR id < 0)":
         write = f"DELETE FROM t WHERE {condition}"
         oracle.execute("BEGIN")

@@ -10,7 +10,7 @@ import pytest
 
 import pyrqlite
 
-# In a process of its own, since the embedded server would count too.
+# Runs in a separate process, so that the embedded server's memory is not counted.
 CLIENT = """
 import sys, tracemalloc, apsw, pyrqlite
 connection, sql, reads = pyrqlite.connect(sys.argv[1]), sys.argv[2], int(sys.argv[3])

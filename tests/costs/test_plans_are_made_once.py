@@ -41,7 +41,7 @@ def test_a_later_time_needs_no_new_plan(
         connection.commit()
         return [row[:2] for row in rows]
 
-    for _ in range(3):  # the driver makes its own tables meanwhile
+    for _ in range(3):  # warm up while the driver creates its system tables
         insert()
     now += 86_401
     with mock.patch.object(statement, "parse_tokens", side_effect=AssertionError):

@@ -93,7 +93,7 @@ def counted() -> Iterator[CountedServer]:
 
 
 def check(server: CountedServer, queries: Sequence[RecordedQuery], share: float = 1) -> None:
-    """Assert the bound. Plain SQLite must be able to run this `share` of the queries."""
+    """Assert the bound on VM steps. At least `share` of the queries must run in plain SQLite."""
     found = [each for spread in SPREADS.values() for each in compare(server, queries, spread)]
     faults = [each for each in found if not each.is_within_bound]
     assert not faults, pformat([each._asdict() for each in faults[:5]])
@@ -122,7 +122,7 @@ def test_other_shortcuts_are_kept(counted: CountedServer) -> None:
 def generated_queries(seed: int) -> Iterator[RecordedQuery]:
     random = Random(seed)
     schema = random_schema(random)
-    # Triggers would refuse the rows, and no query runs one.
+    # Triggers would reject the generated rows, and queries do not fire them.
     definitions = tuple(sql for sql in schema.statements if "TRIGGER" not in sql)
     statements = Statements(random, schema)
     for rule in ["<read>", "<read>", "<rare_read>", "<join>", "<first>"] * 4:

@@ -42,7 +42,7 @@ def jobs(count: int) -> str:
 def connection(url: str) -> Iterator[Connection]:
     with closing(pyrqlite.connect(url)) as opened:
         opened.executescript(SCHEMA + jobs(5))
-        opened.execute("UPDATE job SET tries = 0 WHERE id = 1")  # the driver makes its tables
+        opened.execute("UPDATE job SET tries = 0 WHERE id = 1")  # creates the system tables
         opened.commit()
         yield opened
 

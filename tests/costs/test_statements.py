@@ -58,7 +58,7 @@ def test_a_blob_is_sent_once(connection: Connection, counted: int) -> None:
             for _ in range(10):
                 connection.execute("UPDATE file SET n = n + 1 WHERE id = ?", (counted,))
 
-    assert measure(store).bytes < 2.1 * len(blob)  # it travels as hexadecimal digits
+    assert measure(store).bytes < 2.1 * len(blob)  # blobs are sent in hexadecimal
     assert [*connection.execute("SELECT sum(n), sum(length(body)) FROM file")] == [(10, len(blob))]
 
 

@@ -40,7 +40,7 @@ FETCH_ALL = {
     "SELECT * FROM sale WHERE state IN ('new', 'paid') ORDER BY state, at LIMIT 1": "each value is a fetch",
     "SELECT * FROM sale ORDER BY state LIMIT 1": "all rows tie",
 }
-# Its rows are fetched before it is known whether SQLite runs it.
+# The subquery's rows are fetched even if SQLite never evaluates it.
 UNUSED_SUBQUERY = "DO UPDATE SET n = (SELECT count(*)"
 
 
@@ -56,7 +56,7 @@ def both_sizes(
 
 
 def excess(sizes: Sequence[DatabasePair], work: Work, *, in_transaction: bool) -> str:
-    """Return what some work costs, if that is too much; else an empty text."""
+    """Describe the cost of `work` if it exceeds the bound. Otherwise return an empty string."""
     small, large = (each.count(work, in_transaction=in_transaction) for each in sizes)
     scans = SCANS_IN_TRANSACTION if in_transaction else 1
     more_steps, more_fetched = large.plain - small.plain, large.fetched - small.fetched
@@ -124,7 +124,7 @@ def test_statements_after_writes(shops: Sequence[DatabasePair], kind: str) -> No
 
 
 def model_script(schema: Schema, size: int) -> str:
-    """Return the SQL for a schema of the model checker, with indexes. No statement names most of its rows."""
+    """Return the setup script for a model checker schema, with indexes and many unrelated rows."""
     script = schema.statements[: len(schema.tables)]
     for table in schema.tables:
         indexed = [
@@ -147,7 +147,7 @@ def model_script(schema: Schema, size: int) -> str:
             ]
             if number < 20:
                 values += ["abcde"[number - 1], number - 1, "new"]
-            else:  # the model checker has only 256 texts and blobs for keys
+            else:  # the model checker has only 256 string and blob keys
                 values = [
                     each + each[:1] * (1 + number // 256) if isinstance(each, str | bytes) else each
                     for each in values

@@ -336,8 +336,8 @@ def run_after_fork(ways: Configuration, url: str, folder: Path) -> None:
 
 def _run_in_child(ways: Configuration, url: str, folder: Path) -> None:
     signal.alarm(300)  # a deadlock must fail the test
-    io_modes._started.cache_clear()  # the thread of the event loop has stayed in the parent
+    io_modes._started.cache_clear()  # the event loop's thread does not survive the fork
     try:
         run(ways, url, folder)
-    except pytest.fail.Exception as error:  # it cannot be pickled
+    except pytest.fail.Exception as error:  # the exception cannot be pickled
         raise AssertionError(str(error)) from error

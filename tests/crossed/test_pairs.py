@@ -52,7 +52,7 @@ def test_application(ways: Configuration, server: RunningServer, tmp_path: Path)
         connection.executescript(application.INVOICES)
     with balancer(server.url) if ways["balancer"] else nullcontext(server.url) as url:
         if ways["fork"] and hasattr(os, "fork"):
-            # This process must not fork: a thread of its embedded server may hold a lock of SQLite.
+            # This process must not fork, because an embedded server thread may hold a SQLite mutex.
             context = multiprocessing.get_context("forkserver")
             context.set_forkserver_preload([application.__name__])
             with ProcessPoolExecutor(1, context) as parent:

@@ -172,7 +172,7 @@ def _journal(connection: Connection, chance: random.Random) -> None:
 
 def _trim(connection: Connection, chance: random.Random) -> None:
     delete = "DELETE FROM item WHERE account = ? AND kind = ?"
-    # The plain client adds items of the kind 'a'. One that comes just before a commit causes a RowcountWarning.
+    # The plain client inserts items of kind 'a'. An insert just before the commit causes a RowcountWarning.
     connection.execute(delete, (_account(chance), chance.choice("bc")))
 
 
@@ -226,7 +226,7 @@ def _buy(connection: Connection, chance: random.Random) -> None:
 
 
 def _leave(connection: Connection, chance: random.Random) -> None:
-    """Removes a member who has bought nothing."""
+    """Remove a member who has no purchases."""
     member = chance.randrange(MEMBERS)
     if chance.random() < 0.5:
         connection.execute("DELETE FROM purchase WHERE member = ?", (member,))

@@ -92,7 +92,7 @@ def lead_without_statistics(cluster: RqlitedCluster) -> None:
 
 
 def _is_analyzed(node: RqlitedNode) -> bool:
-    """Whether there are statistics of every table that has rows and indexes."""
+    """Return whether every non-empty table with an index has statistics."""
     if not rows(node, "SELECT 1 FROM sqlite_schema WHERE name = 'sqlite_stat1'"):
         return False
     found = rows(node, "SELECT DISTINCT tbl FROM sqlite_stat1")

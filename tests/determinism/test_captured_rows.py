@@ -33,7 +33,7 @@ def test_all_nodes_agree(uneven: RqlitedCluster) -> None:
 
 
 def test_verify_ignores_the_stored_rows(uneven: RqlitedCluster) -> None:
-    """Their order depends on the query plan of a node. Here the path of its file stands for that."""
+    """The order of captured rows depends on the node's query plan. The file path simulates that."""
     with connected(uneven, autocommit=True) as connection:
         connection.execute("CREATE TABLE t (a)")
     execute(

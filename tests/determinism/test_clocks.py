@@ -31,7 +31,7 @@ def clocked(uneven: RqlitedCluster) -> RqlitedCluster:
 
 
 class TestOwnWrites:
-    """Clocks in what the driver itself sends."""
+    """Time functions in the driver's own writes."""
 
     def test_frozen(self, clocked: RqlitedCluster) -> None:
         def body(connection: Connection) -> None:
@@ -52,7 +52,7 @@ class TestOwnWrites:
         def client(number: int) -> None:
             with connected(clocked, autocommit=number % 2 == 0) as connection:
                 for step in range(5):
-                    # Two clients add a row with each `v`, and the last one is this client's own.
+                    # Two clients insert each `v`, except the last value, which is unique to this client.
                     v = step * 10 + (number if step == 4 else number // 2)
                     with suppress(pyrqlite.NotSupportedError, pyrqlite.SerializationError):
                         connection.execute("INSERT INTO clocked(v) VALUES (?)", (v,))
@@ -77,7 +77,7 @@ class TestOwnWrites:
 
 
 def read_then_write(query: str) -> Body:
-    """Looks at what others wrote, then writes."""
+    """Return a transaction body that runs `query` and expects rows."""
 
     def body(connection: Connection) -> None:
         assert connection.execute(query).fetchall()
@@ -86,7 +86,7 @@ def read_then_write(query: str) -> Body:
 
 
 class TestClocksOfOthers:
-    """Clock columns that clients of another kind let each node fill."""
+    """Timestamps that each node generated separately, for writes by other drivers."""
 
     READS = (
         "SELECT * FROM clocked WHERE id = 1",
@@ -122,7 +122,7 @@ class TestClocksOfOthers:
 
 
 class TestTriggersAndChecks:
-    """Clocks in the schema, which nothing that is sent can freeze."""
+    """Time functions in the schema, which the driver cannot freeze."""
 
     WRITE = "INSERT INTO watched(v) VALUES (?)"
 

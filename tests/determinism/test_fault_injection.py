@@ -33,7 +33,10 @@ VACUUM = ("-auto-vacuum-int", "1s", "-raft-snap", "40", "-raft-snap-int", "1s")
 
 
 def look(injector: FaultInjector, cluster: RqlitedCluster) -> set[str]:
-    """Every node holds what was acknowledged, nothing that was refused, and the same as the others: the ids."""
+    """Assert that all nodes have the same transactions, including every acknowledged one.
+
+    No node may have a failed transaction. Return the stored transaction IDs.
+    """
     tally = injector.tally
     assert not tally.errors, "\n".join(tally.errors)
     held = [{str(each) for (each,) in rows(node, DONE)} for node in cluster.nodes]
@@ -58,7 +61,7 @@ def tell(injector: FaultInjector) -> None:
 
 @pytest.mark.cluster
 def test_cluster(rqlited_binary: Path, tmp_path: Path) -> None:
-    """Three nodes, and later a fourth."""
+    """Start with three nodes, and add a fourth during the run."""
     nodes = {1: OPTIMIZE, 2: VACUUM}
     with running_cluster(rqlited_binary, tmp_path, per_node=nodes) as cluster:
         injector = FaultInjector(cluster, SEED)
@@ -79,7 +82,7 @@ def test_cluster(rqlited_binary: Path, tmp_path: Path) -> None:
             assert injector.tally.acknowledged
             assert injector.tally.counts["kills"]
             report = verify(everything.leader().url)
-            settle(everything)  # a late node may still have the table of verify
+            settle(everything)  # a lagging node may still have the table that verify created
             print({table.name: table.differing for table in report.tables})
             assert len(report.compared) == 4
             assert not report.schema
@@ -91,7 +94,7 @@ def test_cluster(rqlited_binary: Path, tmp_path: Path) -> None:
 
 
 def test_single_node(rqlited_binary: Path, tmp_path: Path) -> None:
-    """One node that is killed and replays its log: what it held before it holds again."""
+    """A single node has the same data after it is killed and replays its log."""
     options = NodeOptions(raft_timeout="500ms", extra=OPTIMIZE + VACUUM[:2])
     with running_node(rqlited_binary, tmp_path, options) as node:
         single = RqlitedCluster([node])

@@ -22,7 +22,7 @@ pytestmark = pytest.mark.cluster
 
 @contextmanager
 def locked(node: RqlitedNode) -> Iterator[None]:
-    """Hold the lock that a write to the node's database needs."""
+    """Hold the write lock on the node's database file."""
     file = node.directory / "data" / "db.sqlite"
     with closing(sqlite3.connect(file, isolation_level=None)) as connection:
         connection.execute("BEGIN IMMEDIATE")
@@ -33,7 +33,7 @@ def locked(node: RqlitedNode) -> Iterator[None]:
 
 
 def executions(node: RqlitedNode) -> int:
-    """How many statements the node has begun to execute."""
+    """Return the number of statements that the node has started to execute."""
     found: int = node.send("GET", "/debug/vars").json["db"]["executions"]
     return found
 

@@ -25,7 +25,7 @@ NEW_DDL = "ALTER TABLE t ALTER COLUMN doc SET NOT NULL"
 
 
 class Cluster:
-    """A connection, and the version of a second node."""
+    """A connection to a server that reports a second node with a configurable version."""
 
     def __init__(self, connection: Connection) -> None:
         self.connection = connection
@@ -36,12 +36,12 @@ class Cluster:
         return {**(nodes_in(outcome) or {}), "other": other}
 
     def becomes(self, version: str | None) -> None:
-        """Change the second node, and let the time until the next listing pass."""
+        """Set the second node's version, and expire the cached node list."""
         self.version = version
         self.connection._session.database.capabilities.next_listing = 0.0
 
     def is_fast(self) -> bool:
-        """Return whether many rows with floats travel as one statement."""
+        """Return whether `executemany` packs rows with floats into one statement."""
         self.connection.execute("SELECT 1")
         rows = [(n / 3,) for n in range(100)]
         cost = measure(lambda: self.connection.executemany("INSERT INTO t(x) VALUES (?)", rows))

@@ -22,7 +22,7 @@ from tests.support.rqlited import RqlitedCluster
 
 pytestmark = pytest.mark.cluster
 
-# Without statistics SQLite takes the index for the equation; with them the one that narrows more.
+# Without statistics, SQLite uses the index for the equality test. With them, it uses the more selective index.
 SCHEMA = (
     DONE,
     "CREATE TABLE t(id INTEGER PRIMARY KEY, a INTEGER, b INTEGER, doc TEXT)",
@@ -44,7 +44,7 @@ READS = [ORDER, JOIN, DISTINCT, CUT, SCALAR]
 
 @pytest.fixture
 def planned(uneven: RqlitedCluster) -> RqlitedCluster:
-    """Tables with indexes of which one node prefers another one than the rest."""
+    """Indexed tables for which one node chooses different query plans."""
     execute(
         uneven,
         *SCHEMA,
@@ -56,7 +56,7 @@ def planned(uneven: RqlitedCluster) -> RqlitedCluster:
 
 
 def look_at(query: str) -> Body:
-    """Reads, and writes something that changes nothing of what was read."""
+    """Return a transaction body that runs `query` and expects rows."""
 
     def body(connection: Connection) -> None:
         assert connection.execute(query).fetchall()
@@ -70,7 +70,7 @@ def test_answers_of_the_nodes_differ(planned: RqlitedCluster) -> None:
 
 
 class TestReads:
-    """Rows in another order, and other rows."""
+    """Queries whose rows or row order depend on the plan."""
 
     def test_transactions_are_kept(self, planned: RqlitedCluster) -> None:
         def body(connection: Connection) -> None:
@@ -84,7 +84,7 @@ class TestReads:
 
 
 class TestErrors:
-    """An expression that fails, and that only some plans evaluate."""
+    """A failing expression that only some plans evaluate."""
 
     QUERY = f"SELECT count(*) FROM t WHERE json_extract(doc, '$.x') IS NULL AND {FILTER}"
 
@@ -101,7 +101,7 @@ class TestErrors:
 
 
 class TestFailingColumns:
-    """A generated column that fails for a row that is none of the result, and that only some plans compute."""
+    """A generated column that fails for a row outside the result, and that only some plans compute."""
 
     QUERY = f"SELECT id, part FROM t WHERE {FILTER} ORDER BY id LIMIT 3"
 
@@ -109,7 +109,7 @@ class TestFailingColumns:
     def failing(self, planned: RqlitedCluster) -> RqlitedCluster:
         execute(
             planned,
-            f"UPDATE t SET doc = 'none' WHERE {FILTER} AND id = 175",  # the first by b, the last by id
+            f"UPDATE t SET doc = 'none' WHERE {FILTER} AND id = 175",  # first when ordered by b, last by id
             "ALTER TABLE t ADD COLUMN part AS (json_extract(doc, '$.x'))",
         )
         lead_without_statistics(planned)
@@ -122,8 +122,7 @@ class TestFailingColumns:
 
 
 class TestWrites:
-    """Writes whose effect depends on the plan. A transaction splits them; else they do what they do with every
-    client."""
+    """Writes whose effect depends on the plan. The driver splits them only in a transaction."""
 
     FROM = f"UPDATE last SET source = t.id FROM t WHERE {FILTER}"
     SELECT = f"INSERT INTO copied(source) SELECT id FROM t WHERE {FILTER}"
@@ -133,7 +132,7 @@ class TestWrites:
         [
             (FROM, "SELECT source FROM last WHERE id = 1", "last"),
             (SELECT, "SELECT source FROM copied WHERE id = 2", "copied"),
-            (ONE, "SELECT count(*) FROM copied", "copied"),  # last_insert_rowid() tells which one
+            (ONE, "SELECT count(*) FROM copied", "copied"),  # last_insert_rowid() reveals which row
         ],
         ids=["update_from", "insert_select", "rowid"],
     )
@@ -165,7 +164,7 @@ class TestWrites:
 
 
 class TestTies:
-    """Writes that take the first of some rows that tie."""
+    """Writes that pick the first of several tied rows."""
 
     FIRST = f"SELECT id FROM t WHERE {FILTER} ORDER BY doc"
     CLAIM = f"UPDATE t SET a = 7 WHERE id = ({FIRST} LIMIT 1)"
@@ -193,8 +192,11 @@ class TestTies:
 
 
 class TestSteps:
-    """An UPDATE that moves keys row by row through a unique index fails in another order of the rows. Unless it is
-    split, the node with the other plan drops the transaction, as it does with every client."""
+    """An UPDATE of a unique column that succeeds or fails depending on the row order.
+
+    Unless the write is split, the node with the other plan loses the transaction, as it would
+    with any client.
+    """
 
     MOVE = "UPDATE u SET k = k + 3 WHERE a = 1 AND b BETWEEN 60 AND 90"
 

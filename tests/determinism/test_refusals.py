@@ -21,7 +21,7 @@ pytestmark = [
     pytest.mark.filterwarnings("ignore::pyrqlite.DeterminismWarning"),
 ]
 
-MANY = 1000  # changes that each node has made before one is started again
+MANY = 1000  # the number of changes on each node before the restart
 SCHEMA = (
     DONE,
     "CREATE TABLE t(id INTEGER PRIMARY KEY, n INTEGER)",
@@ -35,9 +35,9 @@ WRITE = "INSERT INTO watched VALUES (1)"
 
 
 def forget(cluster: RqlitedCluster, refused: str) -> RqlitedNode:
-    """Start one follower again, and have a trigger refuse rows on the nodes for which `refused` is true."""
+    """Restart a follower, and add a trigger that rejects rows on nodes where `refused` is true."""
     execute(cluster, *SCHEMA)
-    with connected(cluster) as connection:  # the driver's tables are there before
+    with connected(cluster) as connection:  # create the system tables first
         count(connection, 0)
     settle(cluster)
     node = cluster.followers()[0]
@@ -53,7 +53,7 @@ def forget(cluster: RqlitedCluster, refused: str) -> RqlitedNode:
 
 
 def count(connection: Connection, number: int) -> None:
-    """One transaction that depends on what the last one wrote."""
+    """Run a transaction that depends on the previous transaction's write."""
     (n,) = connection.execute("SELECT n FROM t WHERE id = 1").fetchone()
     assert n == number
     connection.execute("UPDATE t SET n = ? WHERE id = 1", (n + 1,))
@@ -76,7 +76,7 @@ def write_alone(connection: Connection) -> None:
 
 
 def count_on(cluster: RqlitedCluster, write: Callable[[Connection], None] | None = None) -> None:
-    """Ten transactions, each by two clients in turn; before them `write` by the first."""
+    """Call `write` on the first of two clients, then run ten transactions alternating between them."""
     with connected(cluster) as one, connected(cluster) as other:
         if write is not None:
             write(one)
@@ -117,7 +117,7 @@ def test_a_node_that_applies_a_refused_write_has_that_row_alone(uneven: RqlitedC
 
 
 def test_client_can_commit_after_refused_write(uneven: RqlitedCluster) -> None:
-    """A transaction that reads the table of the refused write, before anybody has written anything else."""
+    """The next transaction reads the table of the rejected write, with no other write in between."""
     forget(uneven, f"total_changes() >= {MANY}")
     with connected(uneven) as connection:
         with pytest.raises(pyrqlite.Error, match="refused here"):
@@ -130,7 +130,7 @@ def test_client_can_commit_after_refused_write(uneven: RqlitedCluster) -> None:
 
 
 def test_read_from_diverged_node_conflicts(uneven: RqlitedCluster) -> None:
-    """A transaction reads from the node that has refused a write, and so an old row."""
+    """A transaction reads a stale row from the node that rejected a write."""
     node = forget(uneven, "0")
     execute(
         uneven,
@@ -139,7 +139,7 @@ def test_read_from_diverged_node_conflicts(uneven: RqlitedCluster) -> None:
     )
     with connected(uneven, autocommit=True) as connection:
         connection.execute("UPDATE t SET n = 7 WHERE id = 2")
-        connection.execute("UPDATE t SET n = 0 WHERE id = 1")  # so the node's clock is late no more
+        connection.execute("UPDATE t SET n = 0 WHERE id = 1")  # the node's clock catches up
     settle(uneven)
     with connected(uneven, host=node.http_address, level="none", discovery=False) as connection:
         (n,) = connection.execute("SELECT n FROM t WHERE id = 2").fetchone()

@@ -32,13 +32,13 @@ PLAIN = 1000
 
 @pytest.fixture
 def events(uneven: RqlitedCluster) -> RqlitedCluster:
-    """A cluster with a table of which each row holds clocks and random numbers."""
+    """A cluster with a table whose rows contain timestamps and random numbers."""
     execute(uneven, SCHEMA)
     return uneven
 
 
 def write(connection: Connection) -> list[tuple[Any, ...]]:
-    """5,000 rows, in bulk and one by one, one update, one delete; the rows that RETURNING showed."""
+    """Insert 5,000 rows singly and in bulk, then update and delete. Return the RETURNING rows."""
     shown = [
         connection.execute(f"{INSERT} RETURNING id, number, made, exact, dice", (n,)).fetchone()
         for n in range(SINGLE)

@@ -9,7 +9,7 @@ from tests.determinism.nodes import contents, execute, replay, settle
 from tests.support.rqlited import RqlitedCluster, RqlitedNode, wait_until
 from tests.support.servers import NodeFactory
 
-# One entry of the log that takes its time whenever it is executed.
+# A Raft log entry that is slow to replay.
 SLOW = (
     "INSERT INTO ballast WITH RECURSIVE n(i) AS (VALUES (1) UNION ALL SELECT i + 1 FROM n LIMIT 500000) "
     "SELECT i FROM n"
@@ -21,7 +21,7 @@ SCHEMA = (
 
 
 def insert_at_once(node: RqlitedNode) -> None:
-    """What a program does that is started together with its node."""
+    """Insert a row as early as possible, like an application that starts together with its node."""
 
     def inserted() -> bool:
         with contextlib.suppress(pyrqlite.Error):

@@ -29,7 +29,7 @@ pytestmark = pytest.mark.cluster
 
 @pytest.fixture
 def stated(uneven: RqlitedCluster) -> RqlitedCluster:
-    """A cluster with tables, and with nothing in its nodes' snapshots but them."""
+    """A cluster with the tables for these tests."""
     execute(
         uneven,
         DONE,
@@ -41,14 +41,14 @@ def stated(uneven: RqlitedCluster) -> RqlitedCluster:
 
 
 def snapshot_all(cluster: RqlitedCluster) -> None:
-    """Whatever was done so far is not done again when the nodes start."""
+    """Take a snapshot on every node, so that a restart does not replay earlier entries."""
     settle(cluster)
     for node in cluster.nodes:
         snapshot(node)
 
 
 def reading(query: str) -> Body:
-    """Reads behind a write of its own, on the connection that writes."""
+    """Return a transaction body that writes and then runs `query`."""
 
     def body(connection: Connection) -> None:
         connection.execute("INSERT INTO audit(changed) VALUES (0)")
@@ -100,7 +100,7 @@ class TestCounts:
 
 
 class TestPragmas:
-    """PRAGMAs of others stick to a node's connection until it is closed, even if they were rolled back."""
+    """Another client's PRAGMA stays set on a node's connection, even after a rollback."""
 
     QUERY = "SELECT count(*) FROM t WHERE name LIKE 'anna'"
 
@@ -135,7 +135,7 @@ class TestPragmas:
 
 
 class TestTemporaryTables:
-    """TEMP tables of others are there until a node is started again."""
+    """Another client's TEMP tables exist until the node restarts."""
 
     QUERY = "SELECT v FROM scratch"
 
@@ -161,7 +161,7 @@ class TestTemporaryTables:
 
 
 class TestNumberedAnew:
-    """The rowids of a table without an INTEGER PRIMARY KEY, behind the VACUUM of one node."""
+    """Rowids in a table without an INTEGER PRIMARY KEY, after one node runs VACUUM."""
 
     READS = (
         "SELECT rowid, v FROM bag WHERE v = 25",
@@ -195,7 +195,7 @@ class TestNumberedAnew:
 
 
 class TestStatistics:
-    """`sqlite_stat1` is there on one node only, and so `sqlite_schema` is another one."""
+    """`sqlite_stat1` exists on only one node, so `sqlite_schema` differs too."""
 
     READS = ("SELECT count(*) FROM sqlite_schema", "SELECT name FROM sqlite_master")
 

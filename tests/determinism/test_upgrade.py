@@ -1,4 +1,4 @@
-"""Real nodes of two versions. The environment variable RQLITED_OLD is the path of an rqlited 9."""
+"""Rolling upgrades of real nodes. Set RQLITED_OLD to the path of an rqlited 9 binary."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ CREATE TABLE item (account REFERENCES account, n, x REAL, doc TEXT, PRIMARY KEY 
 
 @pytest.fixture(params=[True, False], ids=["keys_on", "keys_off"])
 def cluster(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[RqlitedCluster]:
-    """Three old nodes, with the tables."""
+    """Three nodes that run the old version, with the test tables."""
     if not (old := os.environ.get("RQLITED_OLD")):
         pytest.skip("RQLITED_OLD is not set")
     options = NodeOptions(foreign_keys=request.param, raft_timeout="1s")
@@ -61,7 +61,7 @@ def real(n: int) -> float:
 
 
 def upgrade(node: RqlitedNode, binary: Path) -> None:
-    """Do steps 3 and 4 of the guide."""
+    """Upgrade one node, following steps 3 and 4 of the guide."""
     node.terminate()
     node.binary = binary
     node.restart()
@@ -71,7 +71,7 @@ def upgrade(node: RqlitedNode, binary: Path) -> None:
 
 
 def work(urls: list[str], own: int, folder: Path, stop: Event) -> None:
-    """Write until `stop`, and note each round that was acknowledged, with whether the forms were the fast ones."""
+    """Write until `stop` is set. Log each acknowledged round and whether exact JSON reals were used."""
     warnings.simplefilter("error")
     with closing(connect(urls)) as connection, (folder / str(own)).open("w", 1) as noted:
         for n in count(0, 3):

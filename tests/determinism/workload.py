@@ -18,7 +18,7 @@ DONE = "CREATE TABLE done(id INTEGER PRIMARY KEY)"
 
 @contextmanager
 def connected(cluster: RqlitedCluster, **options: Any) -> Iterator[Connection]:
-    """A connection to all nodes, without autocommit unless the options say so."""
+    """Connect to all nodes. Autocommit is off by default."""
     hosts = ",".join(node.http_address for node in cluster.nodes)
     connection = pyrqlite.connect(**{"host": hosts, "autocommit": False, **options})
     try:
@@ -68,5 +68,5 @@ def run(cluster: RqlitedCluster, body: Body, count: int = 5, **options: Any) -> 
 
 
 def held(cluster: RqlitedCluster) -> list[set[int]]:
-    """The numbers of the transactions that each node holds."""
+    """Return the transaction numbers stored on each node."""
     return [{number for (number,) in rows(node, "SELECT id FROM done")} for node in cluster.nodes]

@@ -38,19 +38,19 @@ CREATED = results(*[{}] * 6, {"last_insert_id": 1})
 
 
 def applied(*items: dict[str, Any]) -> Reply:
-    """The answer of an attempt that was applied: the id, the statements, and the counts of a single one."""
+    """Return a successful response: results for the key, the statements and a single write's counts."""
     return results({"rows_affected": 1}, *items, *([{"rows_affected": 1}] * (len(items) == 1)))
 
 
 def invalidated(counts: str | None) -> Reply:
-    """The answer to the request that invalidates a key and reads its counts."""
+    """Return the response to the request that invalidates a key and reads its counts."""
     return results(
         {"rows_affected": 0}, {"columns": ["counts"], "types": ["text"], "values": [[counts]]}
     )
 
 
 def prepared(tries: int = 3, **options: Any) -> EngineSession:
-    """A session whose cluster has the table already, and knows the generation."""
+    """Return a session whose cluster already has the key table and a known generation."""
     made = session(**options)
     made.database.idempotency_keys.set_generation(1)
     made.cluster.once = tenacity.Retrying(
@@ -76,7 +76,7 @@ def counts_of(batch_result: BatchResult) -> list[tuple[int, int | None]]:
 
 
 def sent_keys(nodes: Nodes) -> set[tuple[int, ...]]:
-    """The ids that stood in requests."""
+    """Return the idempotency keys that were sent."""
     return {
         tuple(statement[1:])
         for sent in nodes.sent
@@ -248,7 +248,7 @@ class TestLostResponses:
         "batch_result", [results({"error": "no such table"}), invalidated(None)]
     )
     def test_dropped_key_table_leaves_outcome_unknown(self, batch_result: Reply) -> None:
-        """Even if another client has made it again: the id of what the first attempt has done is gone."""
+        """The first attempt's key is lost, even if another client has recreated the table."""
         gone = results({"error": f"no such table: {IDEMPOTENCY_KEYS}"})
         with pytest.raises(OutcomeUnknownError, match="no such table"):
             play(Nodes(LOST, gone, batch_result))
@@ -357,10 +357,10 @@ class TestInvalidation:
 
 
 class TestCommits:
-    """The same through a connection's transaction."""
+    """Exactly-once delivery of a transaction's commit."""
 
     def written(self, *replies: Answering) -> None:
-        nodes = Nodes(Reply(401), *replies)  # the first one is asked for the schema
+        nodes = Nodes(Reply(401), *replies)  # the first reply is for the schema request
         made = prepared()
         made.mode = made.mode.with_autocommit(False)
         made.pipelines = 1

@@ -136,7 +136,7 @@ def test_rows_are_joined_only_once(bank: Bank) -> None:
     rows = connection.execute("UPDATE t SET n = ? RETURNING n", [value]).fetchall()
     assert rows == [(value,)] * 200
     [(size,)] = connection.execute("SELECT size FROM stored").fetchall()
-    # Each row is collected, joined and returned. Appending to one text would store it 100 times on average.
+    # Each row is collected, joined and returned. Appending to one string would store it 100 times on average.
     assert 1 < size / (len(str(value)) * len(rows)) < 4
 
 

@@ -29,7 +29,7 @@ def test_every_write_is_there_once(cluster_factory: ClusterFactory) -> None:
     def work(client: int) -> None:
         with closing(connect()) as connection:
             for number in range(WRITES):
-                # As a transaction: by a read that may fail while there is no leader, and a commit.
+                # A transaction starts with a read, which may fail while there is no leader.
                 while True:
                     try:
                         write(connection, client, number)
@@ -73,6 +73,6 @@ def test_every_write_is_there_once(cluster_factory: ClusterFactory) -> None:
 
 
 def kill_leader(leader: RqlitedNode) -> None:
-    """Kill a node as it stands, and start it again."""
+    """Kill the node and restart it."""
     leader.kill()
     leader.restart()

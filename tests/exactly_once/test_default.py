@@ -49,7 +49,7 @@ def test_interfaces(
 
 
 class Outage:
-    """A node with a clock of its own. `script` returns how many seconds a request takes, and its reply."""
+    """A simulated node with a fake clock. `script` returns each request's duration and reply."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
         self.now = 0.0

@@ -44,8 +44,10 @@ COUNT = "UPDATE t SET n = n + 1 WHERE id = 1"
 
 @dataclass(frozen=True)
 class Work:
-    """Something to apply. `run` gives what the application was told, which is one of `told`; `after` are the rows
-    of the table when it was applied once."""
+    """A workload. `run` returns one of the values in `told`.
+
+    `after` contains the table's rows once the workload has been applied exactly once.
+    """
 
     name: str
     run: Callable[[Connection], object]
@@ -122,7 +124,7 @@ works = pytest.mark.parametrize(
         for work in WORKS
     ],
 )
-# One of each way to store counts: those of a statement, none for several, a commit's.
+# One workload for each way of storing counts: single statement, several statements, commit.
 FEW = [work for work in WORKS if work.name in ("insert", "listed rows", "transaction")]
 few_works = pytest.mark.parametrize("work", FEW, ids=lambda work: work.name)
 
@@ -132,7 +134,7 @@ def faults(*acts: Act) -> pytest.MarkDecorator:
 
 
 def twice(fault: Act) -> list[Act]:
-    """A fault of the first attempt and of the second, if there is one."""
+    """Inject `fault` into the first attempt and into the retry, if it causes one."""
     return [fault] if fault is duplicate else [fault, fault]
 
 
@@ -177,7 +179,7 @@ class TestExactlyOnce:
     def test_dry_run_is_no_write(self, bank: Bank, work: Work, fault: Act) -> None:
         proxy = bank.proxy({DRY_RUN: [fault]})
         connection = bank.connect(proxy, autocommit=work.autocommit)
-        try:  # a lost answer is no error: it is sent again
+        try:  # a dry run is resent after a lost response
             told = work.run(connection)
         except OutcomeUnknownError:
             raise
@@ -191,7 +193,7 @@ class TestExactlyOnce:
     def test_vacuum_which_cannot_be_part_of_a_transaction(self, bank: Bank) -> None:
         proxy = bank.proxy({APPLY: [forward]})
         bank.connect(proxy).execute("VACUUM")
-        assert proxy.count(APPLY) == 2  # the second releases its lock
+        assert proxy.count(APPLY) == 2  # the second request releases the lock
 
     @pytest.mark.usefixtures("without_sandbox")
     def test_duplicated_dry_run(self, bank: Bank) -> None:
@@ -215,7 +217,7 @@ class TestWithoutIt:
             work.run(connection)
         assert proxy.count(APPLY) == 1
         assert not any(IDEMPOTENCY_KEYS.encode() in message.body for message in proxy.seen)
-        if fault is delay_response:  # the client may give up before the server has written
+        if fault is delay_response:  # the client may time out before the server writes
             wait_until(lambda: bank.rows() == work.after, what="the write is applied")
         elif fault is not delay_request:
             assert bank.rows() == (BEFORE if fault is drop_request else work.after)

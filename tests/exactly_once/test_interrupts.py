@@ -22,7 +22,7 @@ from pyrqlite.connection import Connection
 from pyrqlite.node import Node
 from tests.support.properties import STEP
 
-# What others do for the driver is a part of a call as well.
+# Library code that runs on the driver's behalf can be interrupted too.
 CODE = (
     os.path.dirname(pyrqlite.__file__),
     os.path.dirname(tenacity.__file__),
@@ -32,10 +32,11 @@ COUNT = "UPDATE t SET n = n + 1"
 
 
 class Interrupting:
-    """A block in which KeyboardInterrupt is raised, and ends, at one line of the driver's code.
+    """Raise KeyboardInterrupt at one line of the driver's code, and suppress it on exit.
 
-    Python runs the handlers of signals where a function begins, after calls and in loops: so between lines, but
-    neither as a function returns nor as an error leaves `Connection._run`.
+    Python runs signal handlers at function entry, after calls and in loops. An interrupt can
+    therefore occur between lines, but not while a function returns or while an error propagates
+    out of `Connection._run`.
     """
 
     def __init__(self, number: int) -> None:
@@ -44,7 +45,7 @@ class Interrupting:
         self.happened = False
 
     def __enter__(self) -> Interrupting:
-        gc.disable()  # it closes generators wherever it runs, and an interrupt in there reaches nobody
+        gc.disable()  # it closes generators at any point, and would swallow the interrupt
         self._before = sys.gettrace()
         sys.settrace(self._trace)
         return self
@@ -79,7 +80,7 @@ WORKS: dict[str, Callable[[Connection], object]] = {
 
 
 def connect(*, exactly_once: bool) -> Connection:
-    """A connection to a database with a table `t`, in which `n` is 0."""
+    """Connect to a new database with a table `t` in which `n` is 0."""
     connection = pyrqlite.connect(":memory:", autocommit=True, exactly_once=exactly_once)
     connection.executescript(
         "CREATE TABLE t (id INTEGER PRIMARY KEY, n INTEGER); INSERT INTO t VALUES (1, 0)"
@@ -88,13 +89,13 @@ def connect(*, exactly_once: bool) -> Connection:
 
 
 def count(connection: Connection) -> int:
-    """What is stored."""
+    """Return the stored value of `n`."""
     (n,) = connection.execute("SELECT n FROM t").fetchone()
     return int(n)
 
 
 def told(connection: Connection) -> OutcomeUnknownError | None:
-    """What the next statement says of the one before."""
+    """Run a statement and return the error, if any, that it raises about the previous statement."""
     try:
         connection.execute("SELECT n FROM t")
     except OutcomeUnknownError as error:
@@ -107,16 +108,16 @@ def told(connection: Connection) -> OutcomeUnknownError | None:
 @pytest.mark.slow
 def test_every_point(work: str, exactly_once: bool) -> None:
     with closing(connect(exactly_once=exactly_once)) as connection:
-        for _ in range(2):  # what is asked once is known then
+        for _ in range(2):  # warm up the caches
             WORKS[work](connection)
         unsaid: list[int] = []
         number, before = 0, count(connection)
         while True:
             with Interrupting(number) as interrupting:
                 WORKS[work](connection)
-            rollback(connection._session)  # the method would forget the write
+            rollback(connection._session)  # Connection.rollback() would discard the outcome
             said = told(connection)
-            after = count(connection)  # it is said once
+            after = count(connection)  # the outcome is reported only once
             if not interrupting.happened:
                 break
             if said is None and after != before:
@@ -130,7 +131,7 @@ def test_every_point(work: str, exactly_once: bool) -> None:
 
 
 def test_interrupt_while_reporting_outcome() -> None:
-    """It is told by the statement after that."""
+    """The next statement reports the outcome instead."""
     with closing(connect(exactly_once=True)) as connection:
         for _ in range(2):
             connection.execute(COUNT)

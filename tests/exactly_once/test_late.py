@@ -27,7 +27,7 @@ INSERT = "INSERT INTO t VALUES (2, 20)"
 
 
 def nothing() -> None:
-    """What a step does that does nothing."""
+    """A no-op callback."""
 
 
 def insert(connection: Connection) -> None:
@@ -56,7 +56,7 @@ def test_retry_failed_for_a_reason_of_its_own(bank: Bank, response: list[Act]) -
     connection = bank.connect(proxy, timeout=SECONDS)
     with pytest.raises(IntegrityError):
         insert(connection)
-    proxy.release_held()  # nothing would be in its way now
+    proxy.release_held()  # the held attempt would no longer violate the constraint
     assert bank.rows() == [(1, 0)]
     assert proxy.unused() == []
 
@@ -77,7 +77,7 @@ def test_retry_met_a_conflict(bank: Bank, response: list[Act]) -> None:
 
 @pytest.mark.parametrize("response", [[], [drop_response], [drop_request, drop_response]])
 def test_retry_met_a_change_that_was_undone(bank: Bank, response: list[Act]) -> None:
-    """The commit is sent once more, with another id."""
+    """The commit is resent with a new idempotency key."""
     other = bank.execute("UPDATE t SET n = 50")
     retry = around(other, forward, bank.execute("UPDATE t SET n = 0"))
     proxy = bank.proxy({APPLY: [hold, retry], INVALIDATE: response})
@@ -111,7 +111,7 @@ def test_without_exactly_once_error_says_write_may_still_apply(bank: Bank) -> No
 def test_a_clock_that_is_wrong_by_a_month(
     bank: Bank, monkeypatch: pytest.MonkeyPatch, days: int
 ) -> None:
-    """Another client trims the ids of old writes, by its own clock, while an answer is lost."""
+    """While a response is lost, another client expires old keys according to its own clock."""
     other = bank.connect(bank.proxy({}))
     other.execute("UPDATE t SET n = 0")
     now = time.time()

@@ -39,7 +39,7 @@ INSERT INTO t VALUES (7777, 1);
 
 
 def rows(node: RqlitedNode, table: str) -> list[list[Any]]:
-    """What this node itself holds."""
+    """Return the rows in this node's local copy of `table`."""
     response = node.send("GET", f"/db/query?level=none&q=SELECT%20*%20FROM%20{table}").json
     found: list[list[Any]] = response["results"][0]["values"]
     return found
@@ -48,7 +48,7 @@ def rows(node: RqlitedNode, table: str) -> list[list[Any]]:
 def test_contents_do_not_depend_on_what_a_connection_remembers(
     rqlited_factory: NodeFactory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    # Each write gets a slot of its own, so that the counts of all are compared.
+    # Give each write its own slot, so that the counts of all writes are compared.
     monkeypatch.setattr(IdempotencyKeys, "release", lambda *_, **__: None)
     node = rqlited_factory()
     options: dict[str, Any] = {"autocommit": True, "exactly_once": True}
@@ -56,7 +56,7 @@ def test_contents_do_not_depend_on_what_a_connection_remembers(
         connection.executescript(SETUP)
         node.send("POST", "/db/execute", b'["INSERT INTO t VALUES (8888, 1)"]')
         snapshot(node)
-        # What another client writes shows whether the node remembers at all.
+        # This write shows whether the node's connection still has its last rowid.
         node.send("POST", "/db/execute", b'["INSERT INTO remembered VALUES (last_insert_rowid())"]')
         for sql in WRITES:
             connection.execute(sql)
@@ -70,7 +70,7 @@ def test_contents_do_not_depend_on_what_a_connection_remembers(
     node.kill()
     node.restart()
     node.wait_ready()
-    # It replays its log still, perhaps.
+    # The node may still be replaying its log.
     count = len(before[IDEMPOTENCY_KEYS])
     wait_until(lambda: len(rows(node, IDEMPOTENCY_KEYS)) == count, what="the log is replayed")
     after = {table: rows(node, table) for table in before}

@@ -73,7 +73,7 @@ def test_rows_of_a_lost_response(bank: Bank, writes: list[Write]) -> None:
 
 def test_returning_takes_one_request(bank: Bank) -> None:
     connection = bank.connect(bank.proxy({}))
-    connection.execute("UPDATE t SET n = 1")  # loads the schema, and makes the tables of the driver
+    connection.execute("UPDATE t SET n = 1")  # loads the schema and creates the system tables
     connection.execute("UPDATE t SET n = 1")
 
     def write() -> None:

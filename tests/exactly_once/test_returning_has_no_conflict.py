@@ -14,12 +14,15 @@ from tests.exactly_once.proxy import (
 )
 
 COUNT = "UPDATE t SET n = n + 1 WHERE id = 1"
-# With a plain column it would be no transaction.
+# Returning a plain column would not need a transaction.
 RETURNING = f"{COUNT} RETURNING n + 0"
 
 
 def test_a_row_that_always_changes(bank: Bank) -> None:
-    """A rival counts before each request, unless the database is locked. Then the answer to the commit is lost."""
+    """Another client increments before each request until the database is locked.
+
+    The response to the commit is then lost.
+    """
     responses = [drop_response]
     observer = bank.connect(bank.proxy({}))
     observer.execute(create(QUEUE))

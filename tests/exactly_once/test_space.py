@@ -39,7 +39,7 @@ MONTH = 30 * 86400
 
 
 class Counter:
-    """A number that short connections raise, and their clock."""
+    """A counter incremented by short-lived connections, with a fake clock."""
 
     def __init__(self, url: str) -> None:
         self.url, self.now = url, time.time()
@@ -47,7 +47,7 @@ class Counter:
         self.run("INSERT INTO t VALUES (0)")
 
     def run(self, sql: str, url: str | None = None) -> Any:
-        # With the default options it would share its keys with a connection that another test has dropped.
+        # With default options, this connection would share keys with connections left by other tests.
         url = url or f"{self.url}?connect_timeout=7"
         with closing(pyrqlite.connect(url, autocommit=True, exactly_once=True)) as db:
             cursor = db.execute(sql)
@@ -63,7 +63,7 @@ class Counter:
             self.add()
 
     def move_out_and_in(self) -> None:
-        """Leave the data without the driver's tables, as a plain file has it. Another process then writes."""
+        """Drop the idempotency tables, as restoring a plain file does, then write as a new process."""
         drops = [f"DROP TABLE {table}" for table in (IDEMPOTENCY_KEYS, GENERATION)]
         send_once(self.url, "POST", "/db/execute", json.dumps(drops).encode())
         self.add(f"{self.url}?connect_timeout=6")
@@ -170,7 +170,7 @@ def test_late_request_after_restore_without_keys(counter: Counter) -> None:
         for message in proxy.seen:
             proxy.forward(message)
         assert counter.value() == 2
-        # The process still has a key of the old database, and needs no error to get a new one.
+        # The process still has a key from the old database, and replaces it without an error.
         for _ in range(2):
             counter.add(proxy.url)
     assert (counter.value(), counter.keys()) == (4, 2)

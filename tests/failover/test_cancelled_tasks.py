@@ -25,13 +25,13 @@ CLIENTS, BEFORE, BEHIND = 6, 4, 8
 
 
 class CancelledTally(Tally):
-    """And how many of the operations were cancelled."""
+    """A tally that also counts cancelled operations."""
 
     cancelled = 0
 
 
 class Fickle:
-    """Stands before a loop's transport, and has tasks cancelled some turns of the loop after a request began."""
+    """A transport wrapper that randomly cancels the task a few loop iterations into a request."""
 
     def __init__(self, transport: Any, chance: random.Random) -> None:
         self.transport = transport
@@ -47,7 +47,7 @@ class Fickle:
         return response
 
     async def close(self) -> None:
-        """Never called: the transport is the one that is closed."""
+        """Never called, because the wrapped transport is restored before closing."""
 
     def _cancel(self, task: asyncio.Task[Any], turns: int) -> None:
         loop = asyncio.get_running_loop()
@@ -59,7 +59,7 @@ class Fickle:
 
 
 class Client:
-    """A task with a connection; works until it has as many operations acknowledged as `goal` says."""
+    """A task that runs operations on its connection until `goal` of them are acknowledged."""
 
     def __init__(self, number: int, tally: CancelledTally) -> None:
         self.goal = float("inf")
@@ -110,7 +110,7 @@ class Client:
             self.done += 1
 
     async def _next(self, connection: aio.AsyncConnection) -> None:
-        """Another statement: it tells what is not known of the one before."""
+        """Run another statement, which reports an unknown outcome of the previous statement."""
         while True:
             try:
                 await connection.execute("SELECT 1")

@@ -32,7 +32,7 @@ KILLS = 5
 
 @pytest.fixture
 def site(tmp_path: Path) -> Iterator[Reader]:
-    """The tutorial, followed until it kills the leader."""
+    """Follow the tutorial up to the step that kills the leader."""
     pytest.importorskip("django")
     with reader(tmp_path) as follower:
         for step in steps(TUTORIAL):
@@ -43,7 +43,7 @@ def site(tmp_path: Path) -> Iterator[Reader]:
 
 
 def visit(port: int, pages: list[tuple[str, int]], stop: threading.Event) -> None:
-    """Load pages, and note the guest and the status of each. All clients ask for the same old and new guests."""
+    """Load pages and record each guest name and status. All clients use the same guest names."""
     while not stop.is_set():
         name = f"new{len(pages)}" if len(pages) % 2 else "bob"
         with closing(HTTPConnection("127.0.0.1", port, timeout=60)) as connection:

@@ -17,7 +17,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 
 class FaultInjector:
-    """Hurts one node at a time, so that a majority lives, and the wires to all."""
+    """Disrupts one node or its relay at a time, so that the cluster keeps a quorum."""
 
     def __init__(self, wired: Wired, seed: int) -> None:
         self._wired = wired
@@ -25,7 +25,7 @@ class FaultInjector:
         self.done: list[str] = []
 
     def blow(self, clients: Clients) -> None:
-        """Do some harm, let the clients go on, mend it."""
+        """Inject a random fault, let the clients make progress, then repair it."""
         cluster, chance = self._wired.cluster, self._chance
         node = chance.choice(cluster.nodes) if chance.random() < 0.3 else cluster.leader()
         kind = chance.choice(("kill", "stop", "step down", "cut", "cut and kill"))
@@ -61,22 +61,22 @@ def rounds(wired: Wired, seed: int, count: int) -> str:
 
 @pytest.mark.parametrize("seed", range(int(os.environ.get("FAULT_RUNS", "1"))))
 def test_fault_injection(wired: Wired, seed: int) -> None:
-    """FAULT_RUNS=10 in the environment makes it ten, each of which takes some seconds."""
+    """Set FAULT_RUNS=10 for ten runs. Each run takes several seconds."""
     print(rounds(wired, seed, 4))
 
 
 def test_threads_with_one_connection(cluster: RqlitedCluster) -> None:
-    """Eight threads on one connection, whose leader is killed."""
+    """Eight threads share one connection while the leader is killed."""
     with closing(connecting(hosts_of(cluster), exactly_once=True)()) as connection:
 
         class Lent:
-            """The connection, which no thread may close."""
+            """A wrapper that keeps the threads from closing the shared connection."""
 
             autocommit = True
             execute = connection.execute
 
             def close(self) -> None:
-                """Others use it."""
+                """Leave the connection open for the other threads."""
 
         clients = Clients(lambda: Lent(), write, count=8)  # type: ignore[arg-type,return-value]
         with clients.working():

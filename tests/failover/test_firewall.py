@@ -14,7 +14,7 @@ from tests.failover.endurance.network import UNSHARE
 from tests.failover.firewall.judge import anomalies
 from tests.failover.firewall.workload import Call
 
-# Not every kernel lets `ss` end a socket.
+# Not every kernel lets `ss` kill a socket.
 PROBE = """
 import socket, subprocess
 with socket.create_server(("", 4001)):

@@ -53,13 +53,13 @@ TRANSACTIONS = Work("transactions", transact, False, 2)
 def suffer(
     cluster: RqlitedCluster, fault: Fault, work: Work, *, exactly_once: bool, io_mode: IOMode = SYNC
 ) -> str:
-    """Run clients, hurt the cluster meanwhile, mend it; the figures."""
+    """Inject `fault` while clients run, repair the cluster and check the data. Return a summary."""
     connect = connecting(
         hosts_of(cluster),
         autocommit=work.autocommit,
         exactly_once=exactly_once,
         io_mode=io_mode,
-        timeout=None,  # a leader that is stopped is noticed all the same
+        timeout=None,  # a suspended leader is detected even without a timeout
     )
     clients = Clients(connect, work.perform)
     leader = cluster.leader()
@@ -79,7 +79,7 @@ def suffer(
     return clients.tally.figures(f"{fault.__name__}, {work.name}{once}")
 
 
-# All that can kill or stop the leader; of the milder faults one of each.
+# Every combination for a killed or suspended leader, and one case for each milder fault.
 CASES = [
     *itertools.product([kill, stop], [WRITES, TRANSACTIONS], [False, True]),
     (step_down, WRITES, False),
@@ -115,7 +115,7 @@ def read(connection: Connection, operation: Operation) -> None:
 def test_first_request_while_the_leader_is_stopped(
     cluster: RqlitedCluster, perform: Perform
 ) -> None:
-    """Followers would point to the old leader, a minute later."""
+    """Followers would take a minute to respond, and then redirect to the old leader."""
     leader = cluster.leader()
     hosts = [node.http_address for node in (*cluster.followers(), leader)]
     leader.suspend()

@@ -43,7 +43,7 @@ def remove(node: RqlitedNode, by: RqlitedNode) -> None:
 
 
 def look(connection: Connection) -> set[str]:
-    """What a connection knows once it has looked around."""
+    """Run node discovery and return the addresses that the connection knows."""
     shared = connection._session.cluster
     run(update_nodes(shared), shared.transport.send)
     return {node.netloc for node in shared.nodes.others(())}
@@ -52,7 +52,7 @@ def look(connection: Connection) -> set[str]:
 def test_all_nodes_are_replaced_in_turn(
     cluster_factory: ClusterFactory, spare: RqlitedNode
 ) -> None:
-    """The user's only node is the first to go."""
+    """The only node in the connection URL is removed first."""
     cluster = cluster_factory(3)
     leader = cluster.leader()
     with closing(connecting([leader.http_address], timeout=30.0)()) as connection:
@@ -62,7 +62,7 @@ def test_all_nodes_are_replaced_in_turn(
         with clients.working():
             clients.wait(5)
             grown = add(spare, cluster)
-            # A look does nothing while one of the clients is at it.
+            # Discovery is skipped while another client is running it.
             addresses = {node.http_address for node in grown.nodes}
             wait_until(lambda: look(connection) == addresses, what="the new node is known")
             left = RqlitedCluster([node for node in grown.nodes if node is not leader])
@@ -78,7 +78,7 @@ def test_all_nodes_are_replaced_in_turn(
 
 
 def test_a_removed_node_is_not_read_from(cluster_factory: ClusterFactory) -> None:
-    """It goes on answering at the level none, with data that grows old."""
+    """A removed node still serves reads at level `none`, with increasingly stale data."""
     cluster = cluster_factory(3)
     leader, (gone, _) = cluster.leader(), cluster.followers()
     hosts = [gone.http_address, leader.http_address]
@@ -96,14 +96,14 @@ def test_a_removed_node_is_not_read_from(cluster_factory: ClusterFactory) -> Non
             lambda: read("SELECT count(*) FROM t").fetchone() == (1,),
             what="the other follower has it",
         )
-        # The user's node all the same: it comes back when it is a member again.
+        # A node from the URL stays known, so that it is used again if it rejoins.
         assert gone.http_address in {
             node.netloc for node in connection._session.cluster.nodes.known
         }
 
 
 def test_address_reused_by_another_cluster(cluster_factory: ClusterFactory) -> None:
-    """One of a single node, which leads itself, and has been elected more often than the leader of the others."""
+    """The address now belongs to a single-node cluster with a higher Raft term than the real leader's."""
     cluster = cluster_factory(3)
     hosts = [node.http_address for node in cluster.nodes]
     stray = cluster.leader()

@@ -22,7 +22,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 @pytest.mark.parametrize("exactly_once", [False, True], ids=["plain", "once"])
 def test_clients_without_a_way_to_the_leader(wired: Wired, exactly_once: bool) -> None:
-    """The others pass on what they are sent; later the leader is asked again."""
+    """Followers forward the requests until the leader is reachable again."""
     clients = Clients(wired.connecting(exactly_once=exactly_once), write)
     leader = wired.cluster.leader()
     wire = wired.wire(leader)
@@ -39,7 +39,7 @@ def test_clients_without_a_way_to_the_leader(wired: Wired, exactly_once: bool) -
 
 
 class TestLateAttempt:
-    """An attempt that was given up arrives behind its retry."""
+    """An abandoned attempt reaches the server after its retry."""
 
     TABLE = "CREATE TABLE late (id INTEGER PRIMARY KEY, n INTEGER)"
     INSERT = "INSERT INTO late VALUES (1, 1)"
@@ -59,13 +59,13 @@ class TestLateAttempt:
 
     @pytest.mark.parametrize("exactly_once", [True, False], ids=["once", "plain"])
     def test_its_retry_fails(self, wired: Wired, exactly_once: bool) -> None:
-        """Another client's row is in the way of the retry, and gone when the first attempt arrives."""
+        """Another client's row makes the retry fail, and is deleted before the first attempt arrives."""
         with closing(connecting(hosts_of(wired.cluster), timeout=30.0)()) as other:
             for _ in range(3):
                 self.try_once(wired, other, exactly_once=exactly_once)
 
     def try_once(self, wired: Wired, other: Connection, *, exactly_once: bool) -> None:
-        forget_clusters()  # else the driver would still go around the wire of the last round
+        forget_clusters()  # otherwise the driver would still avoid the previous round's relay
         leader = wired.cluster.leader()
         wire = wired.wire(leader)
         other.executescript(f"DROP TABLE IF EXISTS late; {self.TABLE}")
@@ -80,13 +80,13 @@ class TestLateAttempt:
         other.execute("DELETE FROM late")
         before = leader.status("store.raft.applied_index")
         wire.repair()
-        # The late attempt is a log entry, whatever comes of it.
+        # The late attempt becomes a Raft entry whether or not it succeeds.
         wait_until(
             lambda: leader.status("store.raft.applied_index") > before,
             what="the late attempt has arrived",
         )
         rows = other.execute("SELECT n FROM late", level="strong").fetchall()
-        # Told that it failed: then it must not come. Told that nobody knows: it came.
+        # A write reported as failed must not be applied. Here, a write with an unknown outcome is.
         assert rows == ([] if exactly_once else [(1,)])
 
     def test_its_retry_succeeds(self, wired: Wired) -> None:
@@ -113,7 +113,7 @@ class TestLateAttempt:
 def hidden(
     rqlited_binary: Path, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[RqlitedCluster]:
-    # Nobody listens on the discard port; a privileged one is not given to anybody either.
+    # Nothing listens on the discard port, and privileged ports are never assigned automatically.
     options = NodeOptions(raft_timeout="500ms", extra=("-http-adv-addr", "127.0.0.1:9"))
     directory = tmp_path_factory.mktemp("hidden")
     with running_cluster(rqlited_binary, directory, options=options) as cluster:
@@ -121,7 +121,7 @@ def hidden(
 
 
 class TestAddressesOfNoUse:
-    """The nodes advertise addresses that lead nowhere from here, as behind NAT or in Kubernetes."""
+    """The nodes advertise addresses that the client cannot reach, as behind NAT or in Kubernetes."""
 
     @pytest.mark.parametrize("exactly_once", [False, True], ids=["plain", "once"])
     def test_by_a_follower(self, hidden: RqlitedCluster, exactly_once: bool) -> None:

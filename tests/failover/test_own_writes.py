@@ -18,7 +18,7 @@ from tests.support.servers import ClusterFactory, NodeFactory
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 Connect = Callable[..., Connection]
-# Each node needs about a second for it.
+# Takes about a second on each node.
 SLOW_INSERT = """
     WITH RECURSIVE n(i) AS (VALUES (1) UNION ALL SELECT i + 1 FROM n WHERE i < 4000000)
     INSERT INTO star SELECT max(i) FROM n
@@ -56,11 +56,11 @@ def test_new_leader_that_has_not_applied_the_write(
         connection = connect(url, discovery=not is_balanced)
         connection.execute("CREATE TABLE star (mass)")
         connection.execute(SLOW_INSERT)
-        # After a start, the followers have to apply the write again. One of them becomes the leader.
+        # After a restart, the followers must reapply the write. One of them becomes the leader.
         for node in cluster.nodes:
             node.kill()
         for node in followers:
-            node.join = ()  # it would exit when the old leader does not answer
+            node.join = ()  # joining would fail while the old leader is down
             node.spawn()
         for node in followers:
             node.wait_answering()
@@ -89,7 +89,7 @@ def test_leader_that_replays_its_log(rqlited_factory: NodeFactory, connect: Conn
 def test_old_leader_beyond_a_partition(
     rqlited_binary: Path, connect: Connect, tmp_path: Path, is_balanced: bool
 ) -> None:
-    """The first node needs eight seconds to notice that it is alone."""
+    """The old leader takes eight seconds to notice that it has lost its quorum."""
     flags = tuple(f"-raft-{name}-timeout=8s" for name in ("heartbeat", "election", "leader-lease"))
     options = NodeOptions(foreign_keys=True, raft_timeout="1s")
     with ExitStack() as stack:

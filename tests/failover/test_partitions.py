@@ -45,7 +45,7 @@ def networked(
 
 @pytest.fixture
 def cluster(net: Network, networked: RqlitedCluster) -> RqlitedCluster:
-    """Three nodes that hear each other, with empty tables."""
+    """Three fully connected nodes with empty tables."""
     net.repair()
     heal(networked)
     return networked
@@ -59,7 +59,7 @@ def isolated_leader(net: Network, leader: RqlitedNode, others: Sequence[RqlitedN
 
 
 def deaf_leader(net: Network, leader: RqlitedNode, others: Sequence[RqlitedNode]) -> None:
-    """It goes on telling the others that it leads, and they what it cannot hear."""
+    """The leader can send to its followers but receives nothing from them."""
     net.cut(*((other, leader) for other in others))
 
 
@@ -68,7 +68,7 @@ def mute_leader(net: Network, leader: RqlitedNode, others: Sequence[RqlitedNode]
 
 
 def bridge(net: Network, leader: RqlitedNode, others: Sequence[RqlitedNode]) -> None:
-    """The leader and one of its followers hear each other only by way of the third, which passes nothing on."""
+    """Cut the link between the leader and one follower. Both still reach the third node."""
     net.part(leader, others[0])
 
 
@@ -76,7 +76,7 @@ def isolated_follower(net: Network, leader: RqlitedNode, others: Sequence[Rqlite
     net.isolate(others[0])
 
 
-# They cost the leader its majority.
+# Faults that leave the leader without a quorum.
 LONELY_LEADERS = (isolated_leader, deaf_leader, mute_leader)
 
 
@@ -89,7 +89,7 @@ def suffer(
     exactly_once: bool,
     io_mode: IOMode = SYNC,
 ) -> str:
-    """Cut the network under clients that reach all nodes, and mend it under them; the figures."""
+    """Partition and repair the network while clients that reach all nodes run. Return a summary."""
     connect = connecting(
         hosts_of(cluster),
         autocommit=work.autocommit,
@@ -195,7 +195,7 @@ def test_half_of_the_clients_are_with_the_isolated_leader(
 
 @contextmanager
 def all_working(everybody: Sequence[Clients]) -> Iterator[None]:
-    """Work while the block runs, and a little longer."""
+    """Run all clients during the block, and for three more operations each."""
     with ExitStack() as stack:
         for clients in everybody:
             stack.enter_context(clients.working())
@@ -208,7 +208,7 @@ def all_working(everybody: Sequence[Clients]) -> Iterator[None]:
 
 @pytest.mark.parametrize("fault", [*LONELY_LEADERS, bridge])
 def test_levels(cluster: RqlitedCluster, net: Network, fault: Fault) -> None:
-    """Reads by clients that reach all nodes go on."""
+    """Clients that can reach all nodes keep reading."""
     connect = connecting(hosts_of(cluster), timeout=None)
     watch = Watch()
     writers = Clients(connect, watch.write, count=2)
@@ -235,7 +235,7 @@ def was_refused(clients: Clients) -> bool:
 def test_reads_from_leader_without_quorum(
     cluster: RqlitedCluster, net: Network, fault: Fault
 ) -> None:
-    """Clients reach it alone: they are told the truth, or nothing, but at the level none."""
+    """Clients that reach only this leader get current data or an error, except at level `none`."""
     leader = cluster.leader()
     others = cluster.followers()
     watch = Watch()

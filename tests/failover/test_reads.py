@@ -23,14 +23,14 @@ LEVELS = ("none", "weak", "linearizable", "strong")
 
 @dataclass
 class Watch:
-    """Counts, by level, reads that did not see what had been acknowledged before they began."""
+    """Counts stale reads by level. A read is stale if it misses a previously acknowledged write."""
 
     acknowledged: int = 0
     stale: Counter[str] = field(default_factory=Counter)
     lock: threading.Lock = field(default_factory=threading.Lock)
 
     def write(self, connection: Connection, operation: Operation) -> None:
-        """A write that is counted once it is acknowledged."""
+        """Write, and count the write once it is acknowledged."""
         write(connection, operation)
         with self.lock:
             self.acknowledged += 1
@@ -57,7 +57,7 @@ def test_levels(
     everybody = [writers, *readers.values()]
 
     def inject_fault(rest: list[Clients]) -> None:
-        """All work at once, and go on behind the fault."""
+        """Start all clients, inject the fault, and let the clients continue."""
         if not rest:
             for clients in everybody:
                 clients.wait(5)
@@ -86,7 +86,7 @@ def test_levels(
 
 
 def test_reads_at_none_need_no_leader(cluster: RqlitedCluster) -> None:
-    """One node of three is left."""
+    """Only one of the three nodes is running."""
     _, *others = cluster.nodes
     with closing(connecting(hosts_of(cluster), timeout=0.9, deadline=2.0)()) as connection:
         connection.execute("INSERT INTO written VALUES (1, 1, 0)")
@@ -116,7 +116,7 @@ def test_view_with_case_sensitive_like_needs_no_leader(cluster: RqlitedCluster) 
 
 
 def test_stale_reads_are_asked_of_the_next_node(cluster: RqlitedCluster) -> None:
-    """With freshness, a node that has lost the others refuses; the leader never does."""
+    """With `freshness`, a stale follower rejects the read. The leader never does."""
     follower = cluster.followers()[0]
     hosts = [follower.http_address, cluster.leader().http_address]
     with closing(connecting(hosts)()) as connection:

@@ -51,7 +51,7 @@ def test_sockets_to_a_node_that_is_cut_off(rqlited_binary: Path, tmp_path: Path)
             what="a new leader",
         )
         for count, (balancer, connection) in enumerate(clients, 1):
-            # The first new sockets meet the same node, that of a search too.
+            # The first new sockets, including the leader probe's, reach the same node.
             balancer.ports = tuple(node.http_port for node in (old, old, old, *others))
             connection.execute("INSERT INTO star VALUES (1)")
             assert connection.execute("SELECT count(*) FROM star").fetchall() == [(count,)]

@@ -32,5 +32,5 @@ def connection(url: str) -> Iterator[Connection]:
 
 @pytest.fixture
 def consumer(connection: Connection) -> Consumer:
-    """A consumer of all tracked tables, which has read nothing."""
+    """A consumer of all tracked tables that has not read anything yet."""
     return Consumer(connection)

@@ -78,7 +78,7 @@ def download(url: str) -> bytes:
 def opened(file: bytes) -> closing[apsw.Connection]:
     """Open a serialized database in memory."""
     database = apsw.Connection(":memory:")
-    database.deserialize("main", file[:18] + b"\1\1" + file[20:])  # memory has no WAL mode
+    database.deserialize("main", file[:18] + b"\1\1" + file[20:])  # no WAL mode in memory
     return closing(database)
 
 

@@ -238,7 +238,7 @@ def fuzz(url: str, seed: int, statements: int) -> Counter[str]:
         tempfile.TemporaryDirectory() as folder,
         ExitStack() as stack,
     ):
-        stack.callback(forget_clusters)  # it ends the thread of the replica
+        stack.callback(forget_clusters)  # stops the replica's thread
         replica = stack.enter_context(closing(Replica(url, Path(folder, "replica.db"))))
         fuzzer = Fuzzer(url, connection, replica, seed)
         try:
@@ -277,7 +277,7 @@ def main() -> None:
     parser.add_argument("--server", choices=["rqlited", "embedded"], default="rqlited")
     parser.add_argument("--fk", action="store_true", help="enforce foreign keys")
     options = parser.parse_args()
-    logging.getLogger("pyrqlite").setLevel(logging.ERROR)  # each download is a warning
+    logging.getLogger("pyrqlite").setLevel(logging.ERROR)  # each download logs a warning
     total: Counter[str] = Counter()
     seed = options.seed
     while (left := options.statements - total["statements"]) > 0:

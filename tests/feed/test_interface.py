@@ -200,7 +200,7 @@ def test_the_example_survives_its_kill(url: str, connection: Connection, tmp_pat
     command = [sys.executable, str(example), url, str(tmp_path / "index")]
     printed: list[str] = []
     for number in range(4):
-        # This key is before all others, so it comes after the first copy and the other changes.
+        # This key sorts first, so it arrives after the initial snapshot and the other changes.
         last = f"{-1 if number == 3 else ''}"
         with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
             assert process.stdout is not None

@@ -50,7 +50,7 @@ def test_counts_match_sqlite(url: str, connection: Connection, isolation_level: 
     assert counts(pyrqlite.sqlite3.connect(url, isolation_level=isolation_level)) == counts(plain)
 
 
-@pytest.mark.usefixtures("fake_clock")  # no last look
+@pytest.mark.usefixtures("fake_clock")  # the commit does not recheck its reads
 def test_a_transaction_sends_the_same_requests(url: str, connection: Connection) -> None:
     def paths() -> list[str]:
         for _ in range(2):

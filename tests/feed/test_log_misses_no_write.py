@@ -19,7 +19,7 @@ from tests.transactions.clients import counting, query
 TABLE = "CREATE TABLE t (id INTEGER PRIMARY KEY, a, b)"
 ROWS = "INSERT INTO t VALUES (1, 'x', 1), (2, 'y', 2)"
 LONG_KEY = ", ".join("abcdefgh")
-# For each: a table, its rows, and a write that a simpler trigger would miss or refuse.
+# Each case has a table, its rows, and a write that a simpler trigger would miss or reject.
 WRITES = {
     "or ignore": f"{TABLE}; {ROWS} | UPDATE OR IGNORE t SET a = 1; UPDATE OR IGNORE t SET a = 2",
     "or abort": f"{TABLE}; {ROWS} | UPDATE OR ABORT t SET a = 1; UPDATE OR ABORT t SET a = 2",
@@ -115,7 +115,7 @@ def test_no_trigger_is_made_for_an_old_definition(url: str, connection: Connecti
     applied: list[int] = []
 
     def migrate(request: Request) -> None:
-        if not migrations:  # the next renewal would mend a wrong trigger, so write before it
+        if not migrations:  # the next renewal would fix a wrong trigger, so write first
             applied.append(outside(url, "INSERT INTO t VALUES (NULL)", may_fail=True))
         elif b"CREATE TRIGGER" in (request.body or b""):
             outside(url, migrations.pop())
@@ -145,7 +145,7 @@ def test_a_renewal_does_not_undo_an_untrack(url: str, connection: Connection) ->
 def test_a_column_can_be_dropped_after_its_index(url: str, consumer: Consumer, way: str) -> None:
     begin(url, consumer, TABLE, ROWS, 'CREATE UNIQUE INDEX "By A" ON t (a)')
     statements = ['DROP INDEX main."by a"', "ALTER TABLE t DROP COLUMN a"]
-    # It has other options, so it has not loaded the schema.
+    # Different options give this connection an empty schema cache.
     with closing(pyrqlite.connect(url, autocommit=way != "transaction", user="new")) as other:
         for each in [";".join(statements)] if way == "script" else statements:
             (other.executescript if way == "script" else other.execute)(each)

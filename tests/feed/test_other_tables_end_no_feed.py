@@ -15,7 +15,7 @@ WRITE = "INSERT INTO quiet VALUES (NULL)"
 
 @pytest.fixture
 def consumer(url: str, connection: Connection, monkeypatch: pytest.MonkeyPatch) -> Consumer:
-    """A consumer that has read the table `quiet`, from a log of ten rows."""
+    """A consumer that has read the table `quiet`. The change log keeps only ten rows."""
     monkeypatch.setattr(capture_triggers, "KEPT_ROWS", 10)
     made = Consumer(connection, ["quiet"])
     begin(

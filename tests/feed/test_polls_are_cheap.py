@@ -25,7 +25,7 @@ def statements(request: Request) -> list[list[Any]]:
 
 
 def instructions(url: str, request: Request) -> int:
-    """Return how many instructions SQLite runs for the queries of a request."""
+    """Return the number of SQLite VM instructions that a request's queries take."""
     steps: list[None] = []
 
     def step() -> bool:
@@ -62,7 +62,7 @@ def test_requests_of_polls(url: str, consumer: Consumer) -> None:
     assert [poll(), poll(WRITES), poll()] == [[1], [1, 11], [1]]
     assert instructions(url, sent.requests[-1]) < 100
     assert len(sent.requests[-1].body or b"") < 400  # compiling is most of the work
-    # The processes of a replica take turns, so another reader may have moved the position.
+    # Processes that share a replica take turns polling, so another reader may have advanced the position.
     outside(url, *WRITES)
     consumer.read()
     position = FeedPosition.parse(consumer.position or "").log

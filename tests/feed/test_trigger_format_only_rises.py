@@ -12,7 +12,7 @@ TRIGGERS = "SELECT name FROM sqlite_schema WHERE type = 'trigger' ORDER BY name"
 
 
 def track_in_format(connection: Connection, number: int) -> object:
-    """Track all tables as another release does, and return the triggers."""
+    """Track all tables with the trigger format `number`, and return the triggers."""
     connection.execute("CREATE TABLE t (id INTEGER PRIMARY KEY)")
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(capture_triggers, "FORMAT", number)

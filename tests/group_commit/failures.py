@@ -30,7 +30,7 @@ FAILURES = [
     "INSERT INTO late VALUES ('!' || ?, 1)",
     "INSERT INTO t (id, name) VALUES ('x', ?)",
     "UPDATE t SET n = json_extract(? || '{', '$') WHERE id = 1",
-    # These fail only if foreign keys are enforced, the second at its commit.
+    # These fail only if foreign keys are enforced. The second fails at commit.
     "INSERT INTO t (name, parent) VALUES (?, -5)",
     "INSERT INTO late VALUES (?, -5)",
 ]

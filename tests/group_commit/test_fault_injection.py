@@ -37,7 +37,7 @@ def has_keys(request: pytest.FixtureRequest) -> bool:
 def nodes(
     has_keys: bool, rqlited_binary: Path, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[RqlitedCluster]:
-    # A short time would make the load of these tests cause elections.
+    # With a shorter timeout, the load from these tests would cause elections.
     options = NodeOptions(foreign_keys=has_keys, raft_timeout="1s")
     with running_cluster(rqlited_binary, tmp_path_factory.mktemp("groups"), 3, options) as cluster:
         yield cluster
@@ -52,7 +52,7 @@ def cluster(nodes: RqlitedCluster) -> RqlitedCluster:
 
 @pytest.fixture
 def sizes(monkeypatch: pytest.MonkeyPatch) -> list[int]:
-    """How many members each group has had."""
+    """A list that collects the size of each group."""
     found, request = list[int](), group_commit.Group.request
 
     def counted(group: group_commit.Group, watch: Any) -> Request:
@@ -80,7 +80,7 @@ def check_nodes(
         assert not differing_tables(cluster)
         for node in cluster.nodes:
             check(lambda sql, node=node: rows(node, sql))  # type: ignore[misc]
-        # The nodes have applied the same statements, so all would have a transaction open.
+        # All nodes applied the same statements, so checking the leader for an open transaction is enough.
         [result] = cluster.leader().send("POST", "/db/execute", b'["ROLLBACK"]').json["results"]
         assert "no transaction is active" in result["error"]
 
@@ -130,7 +130,7 @@ def test_each_write_ends_as_in_sqlite(
 
 
 class Lossy:
-    """A transport that loses some answers to writes."""
+    """A transport that drops some responses to writes."""
 
     def __init__(self, transport: Transport) -> None:
         self._transport, self._dice = transport, random.Random(1)

@@ -37,7 +37,7 @@ from tests.support.io_modes import SYNC
 
 TABLE = "CREATE TABLE t (id INTEGER PRIMARY KEY, n UNIQUE)"
 INSERT = "INSERT INTO t (n) VALUES (?)"
-# The waiting is the same for all writes: `test_queues.py` tries it with threads and tasks.
+# Queueing is the same for all writes. `test_queues.py` covers it with both threads and tasks.
 blocking = pytest.mark.parametrize("io_mode", [SYNC], ids=["sync"])
 
 
@@ -71,7 +71,7 @@ def test_no_failure_reaches_another_member(site: Site, exactly_once: bool) -> No
     site.create(SCHEMA)
     check_each_failure(site, has_keys=False, exactly_once=exactly_once)
     [group] = [each for each in site.writes if b"member " in each.body]
-    # A time limit would also fail the items that end a transaction.
+    # A time limit would also fail the wire statements that end a transaction.
     assert "db_timeout" not in group.target
     assert "transaction" not in group.target
 
@@ -173,13 +173,13 @@ def test_version_bump_commits_with_member_rows(site: Site) -> None:
     wire_statements = json.loads(site.writes[0].body)
     ends = [number + 1 for number, each in enumerate(wire_statements) if each == "ROLLBACK"]
     seen = []
-    for start, end in zip([0, *ends], ends, strict=False):  # a reader may come between any two
+    for start, end in zip([0, *ends], ends, strict=False):  # a read may run between any two members
         site.post(json.dumps(wire_statements[start:end]).encode())
         seen.append((len(site.rows("SELECT * FROM t")), version(site, "t*"), version(site, "")))
     first = seen[1][1]
     assert seen[0][:2] == (0, 0)
     assert seen[0][2] < first
-    # With equal times, a node that accepts a member which the leader refuses would be ahead for the next ones.
+    # With equal times, a node that accepts a member that the leader rejects would be ahead for later members.
     assert seen[1:] == [(1 + each, first + 2 * each, first + 2 * each) for each in range(3)]
 
 
@@ -225,7 +225,7 @@ def test_a_group_notices_a_restore(site: Site) -> None:
 )
 def test_no_member_runs_if_the_check_of_its_group_fails(site: Site, change: str) -> None:
     site.create(TABLE)
-    together(inserts(site, 1, 2))  # it leaves its token
+    together(inserts(site, 1, 2))  # leaves the group's token behind
     counts = []
 
     def before() -> None:
@@ -259,7 +259,7 @@ def test_after_a_lost_response_each_member_is_applied_once(site: Site) -> None:
     add = "INSERT INTO warm VALUES (7)"
     first, failed, last = together([site.write(add), *inserts(site, 0), site.write(add)])
     assert (first, type(failed), last) == ((1, 3), IntegrityError, (1, 4))
-    # The request arrives once more, and now nothing would be in the way of the member that has failed.
+    # Deliver the request again, now that the failed member would succeed.
     site.post(b'["DELETE FROM t"]')
     site.post(site.writes[0].body)
     assert site.rows("SELECT * FROM t") == []
@@ -354,7 +354,7 @@ def test_ungroupable_writes_do_not_wait_for_group(site: Site) -> None:
     alone: list[tuple[Call, Any]] = [
         (lambda: other.execute(f"{INSERT} RETURNING n", [2]).fetchall(), [(2,)]),
         (lambda: capturing.execute("UPDATE t SET n = 3 RETURNING n").fetchall(), [(3,)]),
-        # At a savepoint FTS5 writes its index, and so changes the count.
+        # FTS5 flushes its index at a savepoint, which changes the count.
         (site.write("INSERT INTO words VALUES ('a'), ('b'), ('c')"), (3, 3)),
         (site.write("INSERT INTO notes VALUES ('a'), ('b')"), (2, 2)),
         (site.write(INSERT, ["large" * 10_000]), (1, 2)),

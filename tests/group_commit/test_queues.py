@@ -37,7 +37,7 @@ IS_SLOW = group_commit._Queue.is_slow
 
 
 class Word:
-    """A part whose response is its own body. One that is `-` is not run in a group."""
+    """A mergeable request part whose response is its own body. A group does not run the word `-`."""
 
     kind: Hashable = "word"
 
@@ -53,7 +53,7 @@ class Word:
 
 
 class Sent:
-    """A request that has reached the transport, and stays there until the test ends it."""
+    """A request that blocks in the transport until the test completes it."""
 
     def __init__(self, request: Request) -> None:
         self.request, self.body = request, request.body
@@ -114,7 +114,7 @@ class Callers:
         return self.requests.get(timeout=SECONDS)
 
     def behind_one(self, *words: bytes, **fields: Any) -> tuple[Sent, list[Future[bytes]]]:
-        """Return the request that is under way, and the results of the words that wait for it."""
+        """Return the request in flight, and futures for the words queued behind it."""
         self.join(b"first")
         return self.next(), [self.join(word, **fields) for word in words]
 
@@ -130,7 +130,7 @@ def callers(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> 
             made.joined.release()
 
     monkeypatch.setattr(group_commit.GroupQueues, "join", counted)
-    # Members still wake up as often as ever, but no request is ever slow.
+    # Members wake up as usual, but no request ever counts as slow.
     monkeypatch.setattr(group_commit._Queue, "is_slow", lambda _: False)
     monkeypatch.setattr(Word, "kind", object())
     yield made
@@ -243,7 +243,7 @@ def test_group_uses_member_watchdog(callers: Callers) -> None:
 
 def cancel(future: Future[bytes]) -> None:
     future.cancel()
-    for _ in range(3):  # the task ends within so many rounds of its loop
+    for _ in range(3):  # the task ends within three loop iterations
         io_modes.wait_for(asyncio.sleep(0))
     with pytest.raises(CancelledError):
         future.result()
@@ -278,7 +278,7 @@ def echo(_: Node, request: Request) -> Response:
 
 
 def at_once(callers: Callers, word: bytes) -> bytes:
-    """Send a word from this thread, which must not have to wait."""
+    """Send a word from this thread, and fail if it has to wait."""
     with pytest.MonkeyPatch.context() as patch:
         patch.delattr(group_commit.GroupQueues, "seconds_to_wait")
         return _runner.run(callers.flow(word), echo)
@@ -344,7 +344,7 @@ def test_a_child_neither_waits_for_its_parent_nor_sends_its_requests(callers: Ca
 def test_a_finalizer_in_a_flusher_that_starts_may_send_a_request(
     callers: Callers, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    # `start` waits for the new thread, in which the garbage collector may run first.
+    # `start` waits for the new thread, which may run the garbage collector first.
     def collect_and_start(thread: threading.Thread) -> None:
         if thread.name == "pyrqlite groups":
             callers.begin(b"finalizer", path="/other").result(SECONDS)

@@ -93,7 +93,7 @@ class Client:
         try:
             rowid = cursor.lastrowid if step.asks_rowid else None
         except NotSupportedError:
-            rowid = None  # the model says whether it may be unknown
+            rowid = None  # the model decides whether it may be unknown
         return Outcome("", rows, columns, cursor.rowcount if step.is_write else None, rowid)
 
     def _end(self, call: str) -> None:

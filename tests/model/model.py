@@ -166,7 +166,7 @@ class Model:
         self.knows_functions = False
 
     def _forget_reused_key(self, difference: Difference) -> bool:
-        """Forget undone steps that SQLite cannot repeat, since another row has their automatic key now."""
+        """Discard undone steps that SQLite cannot replay because another row now has their generated key."""
         for events in self._undone:
             for step, told in events:
                 if difference.detail.startswith(str(step)) and self._is_reused(
@@ -186,7 +186,7 @@ class Model:
         if step.keys is None:
             return False
         table = step.keys.table
-        # An INSERT that resolves conflicts has no error: it skips the other row, or changes it.
+        # An INSERT with a conflict clause does not fail: it skips or changes the other row.
         added = {*keys_in(self.states[-1], table)} - {*keys_in(self.states[self._first], table)}
         return (
             f"UNIQUE constraint failed: {table}.id'" in difference.detail
@@ -248,7 +248,7 @@ class Model:
         if is_strict and not self.has_met_outside_ddl:
             return False
         if step.is_read and all(earlier.is_read for earlier, _ in self._events[1:]):
-            # Without own writes, the result is at least that of a committed state.
+            # Without uncommitted writes, the result must still match some committed state.
             self.oracle.load(self.states[-1], self._functions)
             return self._compare(step, told) is None
         return True

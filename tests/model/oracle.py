@@ -19,7 +19,7 @@ Contents = dict[str, tuple[str, ...]]
 
 
 def contents(query: Callable[[str], Iterable[Any]]) -> Contents:
-    """Return the names of all objects of the application, with the rows of each table."""
+    """Return the names of all user objects, with the rows of each table."""
     return {
         name: rows_as_text(list(query(f"SELECT * FROM {name}"))) if kind == "table" else ()
         for kind, name in list(query(OBJECTS))

@@ -10,14 +10,14 @@ Call = Literal[
     "execute",
     "executemany",
     "executescript",
-    "pipeline",  # a transaction of its own, with the statements of a script
+    "pipeline",  # runs a script as a separate transaction
     "queue",
     "begin",
     "commit",
     "rollback",
-    "shell",  # bare HTTP, without the driver
+    "shell",  # plain HTTP, without the driver
     "backup",
-    "restore",  # client 0 does it by bare HTTP, the others by the driver
+    "restore",  # client 0 uses plain HTTP, the others use the driver
     "lag",  # "lag", "miss" and "follow" control the replica
     "miss",
     "follow",
@@ -66,7 +66,7 @@ class Step(NamedTuple):
 
     @property
     def writes_private(self) -> bool:
-        """Whether it writes or defines the TEMP table, and nothing else."""
+        """Whether the step writes or defines only the TEMP table."""
         return bool(
             re.match(
                 r"(INSERT INTO|UPDATE|DELETE FROM|(CREATE|DROP) [A-Z ]+) (temp\.)?mine", self.sql
@@ -127,7 +127,7 @@ class Outcome(NamedTuple):
     """The observable outcome of a step."""
 
     error: str = ""  # the exception class name
-    rows: tuple[str, ...] = ()  # as text, so that 1 is not 1.0
+    rows: tuple[str, ...] = ()  # as strings, so that 1 differs from 1.0
     columns: tuple[str, ...] = ()
     rowcount: int | None = None
     lastrowid: int | None = None

@@ -112,7 +112,7 @@ class Run:
             self._wait_for_followers()
         for url in self.urls:
             file = send_once(url, "GET", "/db/backup?noleader").body
-            # SQLite reads a file in memory only if its header does not ask for a write-ahead log.
+            # SQLite can open a file in memory only if its header does not specify WAL mode.
             found = contents_of(file[:18] + b"\1\1" + file[20:])
             for name in sorted(truth.keys() | found.keys()):
                 if found.get(name) != truth.get(name):
@@ -120,7 +120,7 @@ class Run:
                     raise Difference("final data", detail)
 
     def _wait_for_followers(self) -> None:
-        # A write of the driver would wait for a client that still has the lock.
+        # A write through the driver would wait for any client that still holds the lock.
         send_once(self.urls[0], "POST", "/db/execute", b'["PRAGMA user_version = 2"]')
         target = "/db/query?level=none&q=SELECT+*+FROM+pragma_user_version"
         wait_until(

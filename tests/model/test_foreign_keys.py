@@ -51,7 +51,10 @@ WRITES = [
 
 
 def program(team: str, boss: str, others: str, *writes: str) -> Program:
-    """Return a transaction for each write, on tables with these actions. Each shows all rows, and is undone."""
+    """Return a program that runs each write, reads all rows and rolls back.
+
+    The tables use the given foreign key actions.
+    """
     setup = (
         f"CREATE TABLE team (id INTEGER PRIMARY KEY, head INT REFERENCES person {others})",
         "CREATE TABLE person (id INTEGER PRIMARY KEY, code TEXT UNIQUE, "
@@ -72,7 +75,7 @@ def program(team: str, boss: str, others: str, *writes: str) -> Program:
 
 
 def test_another_key_of_a_tree(checker: Checker) -> None:
-    """If an UPDATE changes any key, SQLite also looks for the parent in the same table."""
+    """If an UPDATE changes any key, SQLite also looks up the parent in the same table."""
     assert checker.difference(program("", "", "", *WRITES)) is None
 
 
@@ -81,7 +84,7 @@ def test_actions(checker: Checker) -> None:
         assert checker.difference(program(*actions, *WRITES)) is None, actions
 
 
-# In each, the first row alone leaves an orphan.
+# In each case, the first row on its own would leave an orphan.
 @pytest.mark.parametrize(
     ("sql", "rows"),
     [
@@ -113,7 +116,7 @@ def test_a_later_row_of_executemany_hides_no_orphan(
             "CREATE TRIGGER six AFTER INSERT ON child WHEN new.n = 6 BEGIN SELECT RAISE(ROLLBACK, 'six'); END"
         )
     write = Step(0, "executemany", sql, rows)
-    # After a write with LIMIT in a subquery the server runs the others, as a dry run.
+    # After a write with LIMIT in a subquery, later writes run on the server as dry runs.
     other = "UPDATE child SET n = 1 WHERE id IN (SELECT id FROM child LIMIT 1)"
     steps = (write, Step(0, "begin"), Step(0, "execute", other), write, Step(0, "commit"))
     assert checker.difference(Program(tuple(setup), steps, ("autocommit",))) is None

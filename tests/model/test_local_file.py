@@ -23,7 +23,7 @@ OTHER = "SELECT n FROM t WHERE id = 2"
 
 
 def on_file(mode: Mode, *lines: str) -> Program:
-    """Return a history that begins when the file is in use."""
+    """Return a program whose `lines` run after the replica is in use."""
     program = history(mode, f"1 {RAISE}", f"1 {GET}", f"1 {GET}", *lines)
     counter = "CREATE TABLE counter (id INTEGER PRIMARY KEY AUTOINCREMENT)"
     setup = (*program.setup, counter, "INSERT INTO counter VALUES (7)")
@@ -79,7 +79,7 @@ MUTATIONS = {
         returns(True),
         on_file(
             "sqlite3",
-            # The first lock makes a table, and the download after that would bring the missed row.
+            # The first lock creates a table, and the resulting download would include the missed row.
             *(f"0 {WORD}", "0 rollback"),
             *("0 miss", f"shell {RAISE}", f"0 {WORD}", f"0 {GET}"),
         ),

@@ -50,7 +50,7 @@ def row_by_row(
 
 
 def history(mode: Mode, *lines: str) -> Program:
-    """Return a program of lines such as "0 begin". Client 0 has this mode, and client 1 autocommit."""
+    """Build a program from lines such as "0 begin". Client 0 uses `mode`, and client 1 autocommit."""
     steps: list[Step] = []
     for tag, line in enumerate(lines):
         who, sql = line.split(" ", 1)
@@ -226,7 +226,7 @@ def test_model_notices(checker: Checker, rule: str) -> None:
 
 
 def test_model_notices_a_missing_replay(checker: Checker) -> None:
-    """The replay guards against regions that miss something. So let them miss everything."""
+    """The replay guards against incomplete conflict ranges, so disable the version checks entirely."""
     unusual = "SELECT a.n FROM t a JOIN t b USING (id)"
     program = history("serializable", f"0 {unusual}", f"0 {WORD}", f"1 {RAISE}", "0 commit")
     with MUTATIONS["the commit asserts versions"].applied():
@@ -268,7 +268,7 @@ def test_report_is_a_small_program_that_fails(checker: Checker) -> None:
 
 
 def test_a_refused_write_keeps_the_lock(checker: Checker) -> None:
-    """So does a write that fails in `sqlite3`."""
+    """A failed write keeps the lock in `sqlite3` too."""
     refused = "0 UPDATE t SET n = last_insert_rowid()"
     program = history("sqlite3", f"0 {WORD}, ('a')", "0 rollback", refused, f"1 {RAISE}")
     counts: Counter[str] = Counter()

@@ -234,7 +234,7 @@ def test_another_client_may_get_the_key_of_an_undone_row(checker: Checker, verb:
     steps = (
         *(Step(0, "begin"), Step(0, "execute", "SAVEPOINT s"), insert(0, 1)),
         *(Step(0, "execute", "ROLLBACK TO s"), Step(0, "execute", "INSERT INTO u VALUES (1)")),
-        *(insert(1, 3)._replace(call="queue"), Step(0, "commit")),  # no lock stops it
+        *(insert(1, 3)._replace(call="queue"), Step(0, "commit")),  # ignores the lock
     )
     setup = ("CREATE TABLE t (id INTEGER PRIMARY KEY AUTOINCREMENT, tag)", "CREATE TABLE u (n)")
     counts: Counter[str] = Counter()

@@ -29,7 +29,10 @@ TABLES = (
 
 
 def program(setup: str, *lines: str | tuple[str, Any], mode: Mode = "serializable") -> Program:
-    """Return one transaction. Another client commits the lines with a "!". A pair is an `executemany`."""
+    """Return a program with one transaction.
+
+    Another client commits the lines that start with "!". A tuple is run with `executemany`.
+    """
 
     def steps() -> Iterator[Step]:
         for line in "!INSERT INTO done VALUES (1, 0)", "begin", *lines, "commit":
@@ -67,7 +70,7 @@ ATTACKS = {
     "claim a job": program(
         JOBS,
         "UPDATE job SET state = 'mine' "
-        # The driver adds no key to a query of a subquery, so the statistics choose the row.
+        # The driver adds no sort key when selecting from a subquery, so the statistics determine the row.
         "WHERE id = (SELECT id FROM (SELECT id FROM job WHERE state = 'new' AND rank = 7) LIMIT 1) "
         "RETURNING id",
     ),
@@ -290,7 +293,7 @@ def reset_only_once(sandbox: TransactionSandbox, reset: Any = TransactionSandbox
         reset(sandbox)
 
 
-# For an attack: what defends against it, and what takes its place.
+# Maps an attack to the code that defends against it and a broken replacement.
 MUTATIONS = {
     "unique index on some rows": (f"{SANDBOX}.TransactionSandbox.whole_tables", frozenset({"t"})),
     "next transaction": (f"{SANDBOX}.TransactionSandbox.reset", reset_only_once),
@@ -337,7 +340,7 @@ def test_model_notices(checker: Checker, name: str) -> None:
 
 
 def test_clock_in_a_key_ends(checker: Checker) -> None:
-    """It stands still for the first run. In the validation it moves, so each run asks for another row."""
+    """The clock stands still at first, then advances during validation, so each run needs a new row."""
     setup = KEYED + trigger("AFTER UPDATE ON t", "INSERT INTO u (id) VALUES (date(new.id))")
     clock = chain([0, 0], count(1))
 

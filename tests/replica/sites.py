@@ -87,7 +87,7 @@ def replica_of(connection: Connection) -> ReplicaFreshness:
 
 
 def poll_next(connection: Connection) -> None:
-    """Have the next read wait for a poll."""
+    """Make the next read wait for a poll."""
     connection._session.database.record_write(None)
 
 
@@ -100,14 +100,14 @@ def from_replica(connection: Connection, sql: str = ROWS) -> list[Any]:
         before, rows = reader.hits, query(connection, sql)
         if reader.hits > before:
             return [rows]
-        replica_of(connection).ask(0)  # in place of a poll in the background
+        replica_of(connection).ask(0)  # replaces a background poll
         return None
 
     return wait_until(answered, what=f"the replica answers {sql}")[0]
 
 
 def downloads(sent: Counting) -> int:
-    """Return how often the database was downloaded."""
+    """Return the number of downloads."""
     return sent.paths.count("/db/backup")
 
 

@@ -28,7 +28,7 @@ INSERT INTO item VALUES
 INSERT INTO tag SELECT code, name, 1 FROM item;
 INSERT INTO note VALUES ('first', 1), ('second', 1), ('third', 1);
 """
-# The replica gets these from the log. Its rows have to keep their places.
+# These changes reach the replica through the change log, which must preserve the row order.
 CHANGES = """
 INSERT INTO item VALUES ('a', 'APPLE', NULL, 1, 9223372036854775807, NULL, '', '{"a": "é"}');
 UPDATE item SET price = price + 0.2 WHERE code = 'y';
@@ -106,7 +106,7 @@ def test_results_match_server(site: Site) -> None:
     different, by_node = {}, set()
     for sql in f"{BY_REPLICA}{BY_ANY[1:]}".strip().splitlines():
         expected = result_of(site.writer, sql)
-        for each in (connection, connection, manual, manual):  # a known query takes a shorter way
+        for each in (connection, connection, manual, manual):  # a cached query takes a fast path
             before = reader.hits
             if (found := result_of(each, sql)) != expected:
                 different[sql] = found, expected
@@ -118,7 +118,7 @@ def test_results_match_server(site: Site) -> None:
 
 @pytest.mark.parametrize("key", [b"\x00\xff", b"", "x'00ff'", "é'", 2.5, math.inf])
 def test_writes_find_their_rows_by_any_key(any_site: Site, key: object) -> None:
-    """The server gets some values in another form than the file."""
+    """Some values are encoded differently for the server and for the replica."""
     any_site.writer.execute("CREATE TABLE keyed (id PRIMARY KEY, n)")
     any_site.writer.execute("INSERT INTO keyed VALUES (?, 1)", (key,))
     any_site.warm()

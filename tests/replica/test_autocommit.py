@@ -138,7 +138,7 @@ def test_other_levels_ask_the_node(connect: Connect, path: str, options: dict[st
 
 
 def test_no_read_is_older_than_the_last(connect: Connect, path: str) -> None:
-    """Another client writes. Once this process has seen that over HTTP, the file has to show it too."""
+    """After this process sees another client's write over HTTP, the replica must show it too."""
     connection, other = connect(replica=path), connect()
     other.execute("INSERT INTO t (id, name) VALUES (1, 'a')")
     assert from_replica(connection)
@@ -150,7 +150,7 @@ def test_no_read_is_older_than_the_last(connect: Connect, path: str) -> None:
 
 
 def test_a_write_whose_time_is_not_known(connect: Connect, path: str) -> None:
-    """Another client's clock is ahead, so that the write has a later time than this process has sent."""
+    """Another client's clock is ahead, so the write gets a later time than this process sent."""
     connection, other = connect(replica=path), connect()
     connection.execute("INSERT INTO t (id, name) VALUES (1, 'a')")
     assert query(connection, BY_KEY, 1)
@@ -163,7 +163,7 @@ def test_a_write_whose_time_is_not_known(connect: Connect, path: str) -> None:
 
 
 def test_a_leader_that_is_late_is_asked_again(connect: Connect, path: str) -> None:
-    """A new leader may lack what the file has shown: at the level weak it answers before it has applied all."""
+    """At level `weak`, a new leader may respond before it has applied what the replica has shown."""
     connection = connect(replica=path)
     connection.execute("INSERT INTO t (id) VALUES (1)")
     query(connection, BY_KEY, 1)
@@ -174,7 +174,7 @@ def test_a_leader_that_is_late_is_asked_again(connect: Connect, path: str) -> No
 
 
 def test_read_is_linearizable_after_replica_is_lost(connect: Connect, path: str) -> None:
-    """Nobody knows the latest time that it has shown."""
+    """The latest time that the replica has shown is no longer known."""
     connection = connect(replica=path)
     connection.execute("INSERT INTO t (id) VALUES (1)")
     query(connection, BY_KEY, 1)

@@ -29,8 +29,8 @@ def test_the_first_read_waits_for_one_poll(
 ) -> None:
     warm, sent = site.warm()
     connection = site.connect(io_mode.connect, level=level, autocommit=unit != "implicit")
-    for n in (1, 2, 3):  # a query that the file knows takes a shorter way
-        if unit == "rollback":  # as a pool does when it gets the connection back
+    for n in (1, 2, 3):  # a cached query takes a fast path
+        if unit == "rollback":  # as a pool does when a connection is returned
             connection.rollback()
             query(site.connect(), ROWS)
         site.without_driver(f"UPDATE t SET n = {n}")
@@ -41,7 +41,7 @@ def test_the_first_read_waits_for_one_poll(
             connection.execute("BEGIN")
         assert sent.paths == []
         assert query(connection, ROWS) == [(1, n)]
-        # A new leader may answer at the level weak before it has applied the commit.
+        # At level `weak`, a new leader may respond before it has applied the commit.
         assert any("level=linearizable" in each.target for each in sent.requests)
         sent.requests.clear()
         hits = replica_of(warm).reader.hits
@@ -111,7 +111,7 @@ def test_a_new_connection_of_sqlite3(any_site: Site) -> None:
 def test_a_checkout(site: Site, scheme: str, options: dict[str, Any]) -> None:
     site.warm()
     engine = create_engine(f"{site.url.replace('http', scheme)}/?replica={site.path}", **options)
-    for _ in range(2):  # `dispose` makes a new pool
+    for _ in range(2):  # `dispose` creates a new pool
         for n in (1, 2, 3):
             site.without_driver(f"UPDATE t SET n = {n}")
             with engine.begin() as connection:

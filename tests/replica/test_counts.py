@@ -20,7 +20,7 @@ from tests.support.fake_clock import FakeClock
 from tests.transactions.clients import counting, query
 
 ROOT = Path(__file__).parents[2]
-# Django's settings are those of a process.
+# Runs in a subprocess, because Django's settings are process-wide.
 SHOP = """
 import sys
 import django
@@ -64,7 +64,7 @@ def test_order_entry(site: Site, monkeypatch: pytest.MonkeyPatch, fake_clock: Fa
         workloads.order_entry(Cursors(connection), dice, int(connection is ours))
         connection.commit()
 
-    fake_clock.be_fast()  # without a replica, the commit then needs no last look
+    fake_clock.be_fast()  # the commit without a replica then skips rechecking its reads
     monkeypatch.setattr(workloads, "ACCOUNTS", 1)
     workloads.load(Cursors(site.writer), "INTEGER")
     site.warm()
@@ -99,7 +99,7 @@ def test_a_point_read_in_an_event_loop(any_site: Site, monkeypatch: pytest.Monke
             for _ in range(2):
                 await connection.execute(ROWS)
             with monkeypatch.context() as patch:
-                patch.setattr(aio.AsyncConnection, "_run", None)  # it needs no flow
+                patch.setattr(aio.AsyncConnection, "_run", None)  # the fast path runs no flow
                 assert await (await connection.execute(ROWS)).fetchall() == [(1, 0)]
             any_site.writer.execute("UPDATE t SET n = 1")
             await connection.execute("INSERT INTO t VALUES (2, 0)")

@@ -21,7 +21,7 @@ from tests.transactions.clients import counting, query
 
 
 def some_rounds(connection: Connection) -> None:
-    """Return when the poller has had several occasions to download."""
+    """Wait for several polls, each of which could start a download."""
     for _ in range(4):
         replica_of(connection).ask(0).result(60)
 
@@ -110,7 +110,7 @@ def test_after_the_last_close_only_a_read_causes_one(site: Site) -> None:
             return query(brief, ROWS) == [(1, 0)] and replica.reader.hits > before
 
     with pytest.MonkeyPatch.context() as patch:
-        # The poller never happens to look during a request.
+        # Simulate a poller that never sees an open connection.
         patch.setattr(log_applier, "has_connections", lambda _: False)
         wait_until(serve_request, what="the replica answers")
     assert downloads(sent) == 1

@@ -59,7 +59,7 @@ def test_fault_injection(cluster_factory: ClusterFactory, tmp_path: Path) -> Non
         return state.downloaded_at > -inf and not state.needs_download
 
     def wait_for_rounds() -> None:
-        # A worker counts a round when it begins it.
+        # A worker increments its counter at the start of a round.
         sql = "SELECT id, n FROM counter WHERE id > 0"
         before = dict(query(connection, sql))
         wait_for(

@@ -129,7 +129,7 @@ def test_damage_that_only_a_read_finds(any_site: Site, caplog: pytest.LogCapture
     with any_site.path.open("r+b") as raw:
         raw.seek((page - 1) * 4096)
         raw.write(b"\xff" * 4096)
-    replica_of(connection).reader.close()  # it has the page in its cache
+    replica_of(connection).reader.close()  # the reader has the page cached
     assert query(connection, ROWS) == [(1, 0)]
     any_site.assert_same(connection)
     assert downloads(sent) == 1

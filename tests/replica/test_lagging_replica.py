@@ -26,7 +26,7 @@ WRITE = "UPDATE t SET name = 'new' WHERE id = 1"
 
 @pytest.fixture
 def copy(connect: Connect, path: str) -> Iterator[apsw.Connection]:
-    """A connection that writes to the replica, in which the row has the name 'file'."""
+    """A direct SQLite connection to the replica, in which the row's name is changed to 'file'."""
     connection = connect(replica=path)
     connection.execute("INSERT INTO t (id, name) VALUES (1, 'node')")
     from_replica(connection, READ)
@@ -38,7 +38,7 @@ def copy(connect: Connect, path: str) -> Iterator[apsw.Connection]:
 
 @pytest.fixture
 def late(connect: Connect, copy: apsw.Connection, path: str) -> Connection:
-    """A connection that reads this replica."""
+    """A connection that reads from the modified replica."""
     connection = connect(replica=path)
     assert query(connection, READ) == [("file",)]
     return connection
@@ -61,7 +61,7 @@ def test_own_writes(late: Connection, connect: Connect, kind: str) -> None:
 
 
 def test_the_clock_of_the_leader_goes_back(late: Connection, site: Site) -> None:
-    """It does if another program loads a backup."""
+    """The clock goes back when another client restores a backup."""
     send_once(site.url, "POST", "/db/load", b"UPDATE _pyrqlite_versions SET n = 1 WHERE name = '';")
     poll_next(late)
     assert query(late, READ) == [("node",)]
@@ -130,7 +130,7 @@ def test_only_the_clock_of_the_own_cluster_counts(
     assert (late._session.database.clock.latest == 1 << 60) is is_own
 
 
-# Transactions. The file has the clock of the node and another name, as after a write that this does not count.
+# Transactions. The replica has the node's clock but a different row, as after a write that bumps no version.
 
 
 @pytest.mark.parametrize("read", [READ, "UPDATE t SET size = 1 WHERE id = 1 RETURNING name"])
@@ -178,7 +178,7 @@ def test_advancing_replica_revalidates_without_versions(
     move += "UPDATE _pyrqlite_versions SET n = n + 1 WHERE name = ''"
     late.execute("BEGIN")
     assert query(late, READ) == [("file",)]
-    late.execute("UPDATE t SET size = 1 WHERE id = 1")  # after a write it keeps no snapshot
+    late.execute("UPDATE t SET size = 1 WHERE id = 1")  # a write ends the snapshot
     sent = counting(late)
     copy.execute(f"INSERT INTO line VALUES (1, 1, 1); {move}")
     assert query(late, "SELECT n FROM line") == [(1,)]

@@ -24,7 +24,7 @@ LONG = (
 
 @pytest.fixture(autouse=True)
 def no_time(long_timeouts: None, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A query is late when the reader first looks at the clock."""
+    """Make every replica query exceed its time limit at the first check."""
     monkeypatch.setattr(replica_reader, "_STEPS", 20_000)
     monkeypatch.setattr(replica_reader, "_MAX_SECONDS", -1)
     monkeypatch.setattr(replica_reader, "_MAX_SECONDS_IN_LOOP", -1)
@@ -62,7 +62,7 @@ def test_without_a_node(tmp_path: Path, io_mode: IOMode, autocommit: bool) -> No
 
 
 def test_at_the_level_none_it_waits_for_a_poll_each_time(site: Site) -> None:
-    """The poll may show that there is no node to ask."""
+    """The poll may reveal that there is no node to fall back to."""
     connection, sent = site.warm(level="none")
     for _ in range(2):
         poll_next(connection)

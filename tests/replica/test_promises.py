@@ -162,7 +162,7 @@ def test_a_server_in_this_process(target: str, tmp_path: Path) -> None:
 
 def test_the_last_poll_of_another_process_is_enough(site: Site) -> None:
     first, _ = site.warm()
-    second, sent = site.warm(connect_timeout=7)  # it shares nothing but the files
+    second, sent = site.warm(connect_timeout=7)  # shares only the files
     site.writer.execute("UPDATE t SET n = 1")
     written = site.writer.last_write()
     for connection in (first, second):
@@ -204,7 +204,7 @@ def test_eight_processes_share_one_download_and_one_poll(
         monkeypatch.setattr(owner, name, counted)
 
     def work() -> None:
-        barrier.wait()  # the server of the parent must be idle during each fork
+        barrier.wait()  # the parent's server must be idle during each fork
         from_replica(connection)
         barrier.wait()
         barrier.wait()

@@ -30,7 +30,7 @@ pyrqlite.connect(sys.argv[1], autocommit=True).execute("UPDATE t SET n = 1")
 
 @pytest.fixture
 def suspend(monkeypatch: pytest.MonkeyPatch) -> Callable[[float], None]:
-    """Lets the machine sleep for some seconds: the wall clock goes on, and monotonic() does not."""
+    """Return a function that simulates system sleep: the wall clock advances, `monotonic()` does not."""
     slept: list[float] = []
     real = time.time
     monkeypatch.setattr(time, "time", lambda: real() + sum(slept))
@@ -72,7 +72,7 @@ def test_a_write_of_another_process(site: Site) -> None:
 
 def test_one_poll_shows_that_write_to_all_processes(any_site: Site) -> None:
     first, _ = any_site.warm()
-    second, sent = any_site.warm(connect_timeout=7)  # it shares nothing but the files
+    second, sent = any_site.warm(connect_timeout=7)  # shares only the files
     write_in_other_process(any_site, 1)
     assert query(first, ROWS) == query(second, ROWS) == [(1, 1)]
     assert sent.paths == []
@@ -130,7 +130,7 @@ def test_stale_replica_serves_no_reads(
     def let_pass(more: float) -> None:
         if has_slept:
             suspend(more)
-        else:  # and the wall clock was set back by as much
+        else:  # and the wall clock was set back by the same amount
             passed.append(more)
 
     any_site.warm()

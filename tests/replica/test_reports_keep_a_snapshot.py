@@ -27,7 +27,7 @@ Change = Callable[[], None]
 
 @pytest.fixture
 def change(site: Site) -> Change:
-    """Adds 1 to the row, and returns when the file has that."""
+    """Return a function that increments the row and waits for the replica to catch up."""
     other, _ = site.warm()
 
     def add_one() -> None:
@@ -39,7 +39,7 @@ def change(site: Site) -> Change:
 
 @pytest.fixture
 def report(site: Site, io_mode: IOMode, change: Change) -> Connection:
-    """A connection that has begun a transaction, and has read the row."""
+    """A connection with an open transaction that has read the row."""
     connection = site.connect(io_mode.connect)
     connection.execute("BEGIN")
     assert query(connection, N) == [(0,)]
@@ -65,7 +65,7 @@ def test_each_transaction_has_its_own_snapshot(
     site: Site, report: Connection, change: Change
 ) -> None:
     change()
-    second = site.connect(discovery=True)  # with other options it has a poller of its own
+    second = site.connect(discovery=True)  # different options give it its own poller
     with second.transaction():
         assert query(second, N) == [(1,)]
         change()

@@ -29,7 +29,7 @@ from tests.transactions.clients import counting, query
         ["ALTER TABLE t ADD COLUMN c DEFAULT 7"],
         ["DROP TABLE t", "CREATE TABLE t (id INTEGER PRIMARY KEY, n)"],
         ["DELETE FROM loose WHERE n = 1", "VACUUM", "DELETE FROM loose WHERE n = 2"],
-        # As after a failover to a node that counts the versions of the schema in another way.
+        # As after a failover to a node with a different schema version counter.
         [
             "UPDATE t SET n = 5",
             "DELETE FROM _pyrqlite_changes WHERE seq = (SELECT max(seq) FROM _pyrqlite_changes)",
@@ -124,7 +124,7 @@ def test_effects_do_not_happen_twice(fk_server: str, tmp_path: Path) -> None:
         """)
         site.without_driver("INSERT INTO child VALUES (1, 1)")
         connection, sent = site.warm()
-        # A CHECK may have another result in another SQLite.
+        # A CHECK constraint may evaluate differently on the replica.
         site.without_driver("UPDATE t SET n = 1", "INSERT INTO child VALUES (1, total_changes())")
         site.assert_same(connection, ROWS, "SELECT * FROM child", "SELECT * FROM audit")
         assert not downloads(sent)
@@ -199,10 +199,10 @@ def test_the_server_answers_during_a_download(site: Site) -> None:
     assert query(connection, ROWS) == [(1, 0, None)]
     assert "needs a download" in str(replica_of(connection).problem)  # the read has not waited
     assert has_begun.wait(60)
-    other = site.connect(connect_timeout=7)  # as another process, it finds the lock taken
+    other = site.connect(connect_timeout=7)  # like another process, it finds the lock taken
     other_sent = counting(other)
     assert query(connection, ROWS) == query(other, ROWS) == [(1, 0, None)]
-    assert replica_of(other).reader.hits == 1  # that of `warm`
+    assert replica_of(other).reader.hits == 1  # the hit from `warm`
     may_end.set()
     site.assert_same(other)
     assert not downloads(other_sent)
@@ -241,7 +241,7 @@ def test_polls_and_downloads_go_to_the_leader(any_site: Site) -> None:
 
 
 def version_of(connection: Connection) -> tuple[int, int]:
-    """Return what is different after each commit to the replica, and after it was opened again."""
+    """Return a value that changes whenever the replica is committed to or reopened."""
     reader = replica_of(connection).reader
     found = reader._run(lambda file: int(file.pragma("data_version")), opens=True)
     assert found is not None

@@ -15,7 +15,7 @@ BY_KEY = "SELECT name FROM t WHERE id = ?"
 
 @pytest.fixture
 def local(connect: Connect, path: str) -> Connection:
-    """A connection in manual mode that reads the file, with 20 rows."""
+    """A connection with autocommit off that reads from a replica with 20 rows."""
     connection = connect(replica=path, autocommit=False)
     connection.executemany("INSERT INTO t (id, name) VALUES (?, 'a')", [(i,) for i in range(20)])
     connection.executemany("INSERT INTO line VALUES (?, ?, 0)", [(i, i % 4) for i in range(20)])
@@ -80,11 +80,11 @@ def test_joins_are_validated_by_their_rows(local: Connection, connect: Connect) 
         local.execute("UPDATE t SET name = 'c' WHERE id = 2")
         with pytest.raises(SerializationError):
             local.commit()
-        local._session.retry_hints.has_conflicted = False  # else the leader is asked
+        local._session.retry_hints.has_conflicted = False  # otherwise reads go to the leader
 
 
 def test_write_missed_by_replica_conflicts(local: Connection, connect: Connect) -> None:
-    """The clock of the file is as late as the leader's, but the name of the row is older in it."""
+    """The replica's clock is as recent as the leader's, but its row is stale."""
     assert query(local, BY_KEY, 1) == [("a",)]
     transaction = local._session.transaction
     assert transaction is not None
@@ -129,7 +129,7 @@ def test_after_a_conflict_the_leader_is_asked(local: Connection, connect: Connec
 
 
 def test_a_lock_asks_the_leader(local: Connection) -> None:
-    """Who has it has to see what its last owner has written, in all reads that follow."""
+    """All reads under a lock must see the previous holder's writes."""
     assert query(local, f"{BY_KEY} FOR UPDATE", 1) == [("a",)]
     sent = counting(local)
     assert query(local, BY_KEY, 2) == [("a",)]

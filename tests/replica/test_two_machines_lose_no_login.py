@@ -23,11 +23,11 @@ USERS, ITEMS = 10, 3
 
 
 class Balancer:
-    """Sends each request to the other machine than the last one."""
+    """Sends requests to the machines in round-robin order."""
 
     def __init__(self, machines: list[subprocess.Popen[str]]) -> None:
         self._turns, self._users, self._cookie = cycle(enumerate(machines)), count(), ""
-        # How many reads the replica of each machine has answered.
+        # The number of reads served by each machine's replica.
         self._hits = [0] * len(machines)
 
     def get(self, address: str) -> Any:
@@ -39,7 +39,7 @@ class Balancer:
         return page
 
     def shop(self, kills_leader_of: LocalCluster | None = None) -> bool:
-        """Log a new user in, and fill the cart. Return whether both replicas have answered reads."""
+        """Log in a new user and fill the cart. Return whether both replicas served reads."""
         name, self._cookie, before = f"user{next(self._users)}", "", [*self._hits]
         self.get(f"/login/{name}")
         for item in range(ITEMS):

@@ -33,7 +33,7 @@ class Counting:
     before: Callable[[Request], None] = lambda request: None
 
     def send(self, node: Node, request: Request) -> Response:
-        if request.body is not LEADER_READ.body:  # the watchdog sends it if the machine is slow
+        if request.body is not LEADER_READ.body:  # sent by the watchdog on a slow machine
             self.requests.append(request)
             self.before(request)
         return self.inner.send(node, request)

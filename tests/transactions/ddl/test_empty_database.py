@@ -18,7 +18,7 @@ COUNT = "SELECT count(*) FROM sqlite_master"
 
 @pytest.fixture
 def connect(server: RunningServer) -> Iterator[Connect]:
-    """Opens connections to a database without any table."""
+    """A connection factory for an empty database."""
     with ExitStack() as stack:
         yield lambda **options: stack.enter_context(
             closing(pyrqlite.connect(server.url, **options))

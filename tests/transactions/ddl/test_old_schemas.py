@@ -39,7 +39,7 @@ FIRST = [
     ("doc", "INSERT INTO doc (id, n) VALUES ('b', 1) RETURNING *"),
     ("item", "PRAGMA table_info(item)"),
     ("item", "INSERT INTO item (n) VALUES (1) RETURNING n"),
-    ("line", "INSERT INTO line (n) VALUES (1) RETURNING *"),  # it needs no row of the server
+    ("line", "INSERT INTO line (n) VALUES (1) RETURNING *"),  # needs no rows from the server
 ]
 
 

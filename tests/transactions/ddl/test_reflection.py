@@ -63,7 +63,7 @@ def _schema(other: Connection) -> None:
 
 
 def migrate(connection: Connection) -> None:
-    """Change the schema, and ask until the transaction has a copy."""
+    """Change the schema, then run reflection queries until the transaction has cached it."""
     for statement in MIGRATION:
         connection.execute(statement)
     answers(connection, FROM_COPY)

@@ -9,7 +9,7 @@ from tests.support.io_modes import sync_only
 from tests.support.servers import RunningServer, fresh
 from tests.transactions.clients import counting, query
 
-io_mode = sync_only  # nothing here depends on how requests are carried
+io_mode = sync_only  # these tests do not depend on the I/O mode
 
 
 def test_pragmas_see_what_was_defined_just_now(other: Connection) -> None:
@@ -31,7 +31,7 @@ def test_maintenance_after_a_definition(other: Connection, sql: str) -> None:
 def test_older_database_that_another_program_loads(
     server: RunningServer, one: Connection, other: Connection
 ) -> None:
-    """None of the driver's tables is there any more."""
+    """The restored database has none of the driver's system tables."""
     one.execute("INSERT INTO t(a) VALUES (1)")
     one.commit()
     query(other, "SELECT * FROM t")
@@ -51,7 +51,7 @@ def test_ddl_with_stale_schema_cache(
     known = schema.schema, schema.time
     other.execute("CREATE TABLE another (a)")
     query(other, "SELECT * FROM another")
-    schema.put(*known)  # as it is in a process that has not heard of it
+    schema.put(*known)  # simulate a process with a stale schema cache
     one.execute("CREATE TABLE made (id INTEGER PRIMARY KEY, b)")
     one.execute("INSERT INTO made(b) VALUES (1)")
     one.commit()
@@ -70,7 +70,7 @@ def test_write_to_table_recreated_by_another_process(
     known = schema.schema, schema.time
     other.execute("DROP TABLE made")
     other.execute(f"CREATE TABLE made ({definition})")
-    schema.put(*known)  # as it is in a process that has not heard of it
+    schema.put(*known)  # simulate a process with a stale schema cache
     returned = query(one, "INSERT INTO made(a) VALUES (2) RETURNING *")
     one.commit()
     assert query(other, "SELECT * FROM made") == returned
@@ -139,13 +139,13 @@ class TestOwnDDL:
             one.execute(f"CREATE TABLE made{number} (id INTEGER PRIMARY KEY)")
             assert len(query(one, f"PRAGMA table_info(made{number})")) == 1
         assert len(carried.requests) == 1 + 5  # the first loads the schema
-        one.execute("CREATE TABLE copied AS SELECT * FROM made0")  # looks at what there is
+        one.execute("CREATE TABLE copied AS SELECT * FROM made0")  # reads existing data
         one.execute("INSERT INTO made4 VALUES (7)")
         assert query(one, "SELECT * FROM made4") == [(7,)]
         one.commit()
 
     def test_commit_needs_no_revalidation(self, one: Connection, other: Connection) -> None:
-        """Else a migration would not end while others write."""
+        """Otherwise a migration could never finish while other clients write."""
         other.execute("INSERT INTO t(a) VALUES (1)")
         one.execute("ALTER TABLE t ADD COLUMN c DEFAULT 5")
         one.execute("CREATE INDEX i ON t(c)")
@@ -314,7 +314,7 @@ class TestTriggers:
 
 
 def test_concurrently_created_trigger_conflicts(one: Connection, other: Connection) -> None:
-    """By it the transaction writes more than it knows."""
+    """The trigger would add writes that the transaction has not accounted for."""
     one.execute("INSERT INTO t(id) VALUES (2)")
     other.execute(
         "CREATE TRIGGER later AFTER INSERT ON t BEGIN INSERT INTO plain VALUES (1, 1); END"

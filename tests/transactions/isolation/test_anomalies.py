@@ -18,7 +18,7 @@ io_mode = asyncio_is_slow
 
 @pytest.fixture(params=["asserted", "unasserted"])
 def asserted(request: pytest.FixtureRequest) -> Iterator[bool]:
-    """With the assertions of commits, and without them."""
+    """Run the test with and without commit validation."""
     with ExitStack() as stack:
         if request.param == "unasserted":
             stack.enter_context(without_assertions())
@@ -37,7 +37,7 @@ def accounts(other: Connection) -> None:
 
 
 def commits(connection: Connection) -> bool:
-    """Whether the commit succeeds."""
+    """Commit, and return whether it succeeded."""
     try:
         connection.commit()
     except SerializationError:
@@ -56,7 +56,7 @@ def pay(connection: Connection, number: int, amount: int) -> None:
 
 
 def test_dirty_read(one: Connection, other: Connection, asserted: bool) -> None:
-    """Nobody ever sees what is not committed, assertions or not: nothing is applied before."""
+    """Uncommitted writes are invisible even without validation, because only the commit applies them."""
     pay(one, 1, 0)
     assert balance(other, 1) == 50
     one.rollback()
@@ -89,7 +89,7 @@ def test_write_skew(
     other: Connection,
     asserted: bool,
 ) -> None:
-    """Each takes 70, from one account each, as long as both together have it."""
+    """Each transaction withdraws 70 from its own account if the combined balance covers it."""
     for number, connection in ((1, one), (2, another)):
         assert total(connection) >= 70
         pay(connection, number, balance(connection, number) - 70)
@@ -114,8 +114,12 @@ def test_phantom(sql: str, one: Connection, other: Connection, asserted: bool) -
 def test_read_only_anomaly(
     sql: str, one: Connection, another: Connection, connect: Connect, asserted: bool
 ) -> None:
-    """Fekete, O'Neil, O'Neil 2004: savings get 20; a withdrawal that saw none of it pays a fee; a reader sees the
-    20 and no fee yet. The order would have to be deposit, reader, withdrawal; the withdrawal has seen otherwise."""
+    """The anomaly described by Fekete, O'Neil and O'Neil (2004).
+
+    A deposit adds 20 to savings. A withdrawal that missed the deposit pays a fee. A reader sees
+    the deposit but not the fee, which implies the order deposit, reader, withdrawal. That order
+    contradicts what the withdrawal read.
+    """
 
     def look(connection: Connection) -> list[Any]:
         return [query(connection, sql, number)[0][0] for number in (1, 2)]
@@ -136,7 +140,7 @@ def test_read_only_anomaly(
 def test_read_skew_of_a_reader(
     sql: str, one: Connection, other: Connection, asserted: bool
 ) -> None:
-    """A transaction that only reads has seen two states: its commit says so."""
+    """A read-only transaction that has seen two different states fails at commit."""
     first = query(one, sql, 1)[0][0]
     other.execute("UPDATE t SET a = a + CASE id WHEN 1 THEN -10 ELSE 10 END")
     second = query(one, sql, 2)[0][0]
@@ -186,7 +190,7 @@ def test_changed_returning_value(
 
 
 def interfering(one: Connection, other: Connection, change: str) -> None:
-    """Have another client come just before the commit."""
+    """Make another client write just before the commit request."""
     from tests.transactions.clients import counting
 
     carried = counting(one)
@@ -230,12 +234,12 @@ def test_change_just_before_commit_is_detected(
 def test_write_that_contradicts_what_was_seen(
     look: str, change: str, write: str, one: Connection, other: Connection
 ) -> None:
-    """An application that has looked expects no IntegrityError, and no row to be missing."""
+    """An application that has checked first gets a conflict, not an IntegrityError or a missing row."""
     query(one, look)
     other.execute(change)
 
     def write_and_commit() -> None:
-        one.execute(write)  # asks the server only if the result is not certain
+        one.execute(write)  # sends a request only if the result is uncertain
         one.commit()
 
     with pytest.raises(SerializationError, match="run the transaction again"):

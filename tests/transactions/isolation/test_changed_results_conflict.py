@@ -15,12 +15,12 @@ from tests.support.fake_clock import FakeClock
 from tests.support.io_modes import sync_only
 from tests.transactions.clients import counting, query, without_assertions
 
-io_mode = sync_only  # nothing here depends on how requests are carried
+io_mode = sync_only  # these tests do not depend on the I/O mode
 
 
 @dataclass(frozen=True)
 class Case:
-    """What the transaction does and sees, and what another client does then."""
+    """A transaction's statements, and the concurrent writes that change their results."""
 
     look: Callable[[Connection], object]
     change: tuple[str, ...]
@@ -35,7 +35,7 @@ def rows(sql: str, *values: Any) -> Callable[[Connection], object]:
 
 
 def in_pipeline(write: str, read: str) -> Callable[[Connection], object]:
-    """A write whose result is not seen, and a query for what it did."""
+    """Return a callback that runs `write` in a pipeline and then runs `read`."""
 
     def look(connection: Connection) -> object:
         with connection.pipeline():
@@ -46,7 +46,7 @@ def in_pipeline(write: str, read: str) -> Callable[[Connection], object]:
 
 
 def read_back(write: str, read: str) -> Callable[[Connection], object]:
-    """A write, and a query for what it did."""
+    """Return a callback that runs `write` and then `read`."""
 
     def look(connection: Connection) -> object:
         connection.execute(write)
@@ -318,7 +318,7 @@ class TestObservation:
         one.commit()
         assert query(filled, "SELECT 1 FROM plain WHERE x = 'done'") == [(1,)]
 
-    @pytest.mark.filterwarnings("ignore::pyrqlite.RowcountWarning")  # it comes after the commit
+    @pytest.mark.filterwarnings("ignore::pyrqlite.RowcountWarning")  # emitted after the commit
     @pytest.mark.slow
     def test_without_assertions_the_change_goes_unseen(
         self, case: Case, one: Connection, filled: Connection
@@ -353,7 +353,7 @@ def test_unobserved_change_does_not_conflict(
 
 @pytest.fixture
 def by_names_alone(fake_clock: FakeClock) -> None:
-    """A slow transaction repeats its reads, which would hide a missing name."""
+    """Rely on versions only. Rechecking the reads would hide a missing conflict range."""
     fake_clock.be_fast()
 
 
@@ -397,7 +397,7 @@ def test_a_query_without_tables_has_nothing_to_lock(one: Connection) -> None:
 
 
 def test_trigger_reads_are_validated_once_observed(one: Connection, other: Connection) -> None:
-    """The row count of the INSERT is certain; what its trigger has written is not."""
+    """The INSERT's row count is certain, but the rows that its trigger wrote are not."""
     other.execute("INSERT INTO k VALUES ('a', 1)")
     other.execute(
         "CREATE TRIGGER g AFTER INSERT ON t BEGIN INSERT INTO plain SELECT new.id, value FROM k; END"
@@ -427,7 +427,7 @@ def test_an_insert_that_was_rolled_back_had_succeeded(
 @pytest.mark.usefixtures("fake_clock")
 def test_a_read_by_key_and_the_clock_are_one_statement(one: Connection, other: Connection) -> None:
     other.execute("INSERT INTO t VALUES (1, 2, 'x')")
-    sql = "SELECT a, b, id FROM t WHERE id = ?"  # with fewer columns it also fetches the row
+    sql = "SELECT a, b, id FROM t WHERE id = ?"  # selecting fewer columns would also fetch the row
     query(other, sql, 1)
     sent = counting(one)
     assert [query(one, sql, key) for key in (1, 2)] == [[(2, "x", 1)], []]

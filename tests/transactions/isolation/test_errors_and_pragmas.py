@@ -14,9 +14,9 @@ from tests.support.plain_http import PlainClient
 from tests.support.servers import RunningServer
 from tests.transactions.clients import counting, query
 
-io_mode = sync_only  # nothing here depends on how requests are carried
+io_mode = sync_only  # these tests do not depend on the I/O mode
 
-# A statement, and what gives it another result.
+# Maps a statement to a write that changes its result.
 CASES = {
     "PRAGMA user_version": "PRAGMA user_version = 7",
     "PRAGMA table_info(u)": "ALTER TABLE u ADD COLUMN more",
@@ -57,7 +57,7 @@ def test_only_another_result_is_a_conflict(
         one.commit()
 
     fake_clock.be_fast()
-    run_beside("REINDEX")  # it counts as a change of everything
+    run_beside("REINDEX")  # counts as a write to every table
     other.execute("DROP TABLE IF EXISTS own")
     with pytest.raises(SerializationError):
         run_beside(CASES[sql])

@@ -29,7 +29,7 @@ LEVELS = ("SERIALIZABLE", "READ COMMITTED", "AUTOCOMMIT")
 
 
 class Client:
-    """One transaction. After a conflict it does nothing more."""
+    """A transaction that ignores all statements after a conflict."""
 
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
@@ -69,7 +69,7 @@ class Client:
         self._has_failed = True
 
 
-# The rows 1 and 2 begin with 100 and 200.
+# Rows 1 and 2 start with the values 100 and 200.
 
 
 def write_cycle(ann: Client, bob: Client, cy: Client) -> bool:

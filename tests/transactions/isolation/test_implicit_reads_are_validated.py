@@ -12,12 +12,12 @@ from tests.support.fake_clock import FakeClock
 from tests.support.io_modes import sync_only
 from tests.transactions.clients import query
 
-io_mode = sync_only  # nothing here depends on how requests are carried
+io_mode = sync_only  # these tests do not depend on the I/O mode
 pytestmark = pytest.mark.filterwarnings("ignore::pyrqlite.DeterminismWarning")
 
 NEW = "CREATE TABLE IF NOT EXISTS new (id INTEGER PRIMARY KEY, a INTEGER, b TEXT)"
 NAMED = "CREATE TABLE named (name TEXT PRIMARY KEY, n)"
-# What is there, what the transaction runs, and what another client runs before the commit.
+# The setup, the transaction's statements, and another client's write before the commit.
 CASES = {
     "own index": (
         "",
@@ -77,7 +77,7 @@ CASES = {
 
 @pytest.fixture(autouse=True)
 def only_versions(fake_clock: FakeClock) -> None:
-    """Else commits repeat old reads, whatever the version table says."""
+    """Otherwise commits would recheck old reads, regardless of the version table."""
     fake_clock.be_fast()
 
 
@@ -144,7 +144,7 @@ def test_an_undone_insert_among_too_many_steps_to_keep(
 def test_a_write_whose_schema_another_thread_replaces(
     one: Connection, other: Connection, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """By its old schema the write would not note the value for the new index."""
+    """With the old schema, the write would not bump the version for the new index value."""
 
     def interrupted(*arguments: Any) -> Any:
         monkeypatch.setattr("pyrqlite._database.writes.autocommit.prepare", prepare)

@@ -15,17 +15,17 @@ from tests.support.servers import RunningServer, empty_database, fresh
 from tests.support.write_queue import write_by_queue
 from tests.transactions.clients import query
 
-io_mode = sync_only  # nothing here depends on how requests are carried
+io_mode = sync_only  # these tests do not depend on the I/O mode
 
 
 @pytest.fixture(autouse=True)
 def commits_rely_on_version_bumps(fake_clock: FakeClock) -> None:
-    """Else they repeat reads that are older than that."""
+    """Otherwise a slow transaction would recheck its reads at commit."""
     fake_clock.be_fast()
 
 
 def plainly(url: str, *statements: str) -> None:
-    """Write as another program does, which knows nothing of the driver's tables."""
+    """Write over plain HTTP, without updating the driver's system tables."""
     response = send_once(url, "POST", "/db/execute", json.dumps(statements).encode())
     assert "error" not in response.body.decode()
 
@@ -37,7 +37,7 @@ def test_queued_write_with_an_old_schema(one: Connection, other: Connection) -> 
     known = schema.schema, schema.time
     other.execute("CREATE TABLE another (a)")
     [(found,)] = query(one, "SELECT a FROM t")
-    schema.put(*known)  # as it is in a process that has not heard of the new table
+    schema.put(*known)  # simulate a process with a stale schema cache
     write_by_queue(other, "UPDATE t SET a = a - 3")
     one.execute("UPDATE t SET a = ?", (found + 1,))
     with pytest.raises(SerializationError):
@@ -67,7 +67,7 @@ def test_vacuum_gives_rows_another_rowid(one: Connection, other: Connection) -> 
 
 
 def test_database_is_loaded_from_a_file(other: Connection) -> None:
-    """It has none of the driver's tables."""
+    """The file has none of the driver's system tables."""
     token = other.last_write()
     other.admin.load(io.BytesIO(empty_database()))
     assert other.last_write() > token
@@ -76,7 +76,7 @@ def test_database_is_loaded_from_a_file(other: Connection) -> None:
 def test_another_program_replaces_the_database(
     server: RunningServer, one: Connection, other: Connection
 ) -> None:
-    """With it the times of all changes are gone."""
+    """The replacement discards all versions."""
     other.execute("INSERT INTO t VALUES (1, 10, '')")
     [(found,)] = query(one, "SELECT a FROM t")
     one.execute("UPDATE t SET a = ?", (found + 1,))

@@ -61,12 +61,12 @@ COUNTERS = {
 
 
 @pytest.mark.parametrize("foreign_keys", [False, True])
-@pytest.mark.usefixtures("fake_clock")  # else a last look would avoid the conflicts
+@pytest.mark.usefixtures("fake_clock")  # rechecking the reads would avoid the conflicts
 def test_each_takes_one_raft_entry(cluster_factory: ClusterFactory, foreign_keys: bool) -> None:
     cluster = cluster_factory(3, NodeOptions(foreign_keys=foreign_keys))
     entries = {}
     for name, (schema, increment) in COUNTERS.items():
-        leader = cluster.leader()  # on a busy machine the lead moves, and a follower's log lags
+        leader = cluster.leader()  # on a busy machine, leadership changes and a follower's log lags
         fresh(leader.url)
         with ExitStack() as stack:
             setup, *clients = (
@@ -74,7 +74,7 @@ def test_each_takes_one_raft_entry(cluster_factory: ClusterFactory, foreign_keys
                 for number in range(CLIENTS + 1)
             )
             setup.executescript(f"{schema}; {ROW}")
-            for _ in range(2):  # the first round may make the driver's tables
+            for _ in range(2):  # the first round may create the system tables
                 before = leader.status("store.raft.last_log_index")
                 for client in clients * 2:
                     assert client.execute(increment).rowcount == 1

@@ -98,7 +98,7 @@ def test_a_lone_client_writes_after_more_reads_than_are_kept(
     monkeypatch.setattr("pyrqlite._transaction.log.statement_log._MAX_READ_ONLY_ENTRIES", 5)
     monkeypatch.setattr("pyrqlite._transaction.log.read_set._MAX_ASSERTED", 5)
     one = connect()
-    for _ in range(2):  # the first reservation of keys also makes a table
+    for _ in range(2):  # the first key reservation also creates a table
         for key in range(10):
             query(one, "SELECT a FROM t WHERE id = ?", key)
         one.execute("INSERT INTO u (name) VALUES (NULL)")

@@ -13,7 +13,7 @@ from tests.support.io_modes import sync_only
 from tests.transactions.clients import query
 
 pytestmark = pytest.mark.usefixtures("each_age")
-io_mode = sync_only  # nothing here depends on how requests are carried
+io_mode = sync_only  # these tests do not depend on the I/O mode
 
 
 VALUES: list[Any] = [
@@ -73,7 +73,7 @@ class TestValues:
             order = f"SELECT y FROM c ORDER BY y {direction}"
             rows = query(one, order)
             for count in range(len(values) + 1):
-                # Which of equal texts comes first is open.
+                # The order of equal strings is unspecified.
                 assert len(query(one, f"{order} LIMIT ?", count)) == count
             assert query(one, f"{order} LIMIT ?", len(values) + 1) == rows
         for number, value in enumerate(values):
@@ -86,7 +86,7 @@ class TestValues:
 
     def test_in_sums(self, one: Connection, other: Connection) -> None:
         other.execute("CREATE TABLE n (id INTEGER PRIMARY KEY, v INTEGER)")
-        numbers = [5, -1, -(2**63), 2**63 - 1, None]  # sorted, they overflow on the way
+        numbers = [5, -1, -(2**63), 2**63 - 1, None]  # in sorted order, a partial sum overflows
         other.executemany("INSERT INTO n VALUES (?, ?)", list(enumerate(numbers)))
         for highest, total in enumerate([5, 4, 4 - 2**63, 3, 3]):
             sql = "SELECT sum(v), count(v), count(*) FROM n WHERE id <= ?"
@@ -305,7 +305,7 @@ CREATE TRIGGER remove INSTEAD OF DELETE ON shown BEGIN DELETE FROM days WHERE id
 
 
 def test_returned_through_a_view(one: Connection, other: Connection) -> None:
-    """A server that knows their declared types would take texts for dates."""
+    """A server that knew the declared column types would parse the strings as dates."""
     other.executescript(VIEW)
     for connection in (other, one):
         for value in VALUES:

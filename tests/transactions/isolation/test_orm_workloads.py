@@ -136,7 +136,7 @@ def test_a_loop_of_writes_needs_few_requests(one: Connection) -> None:
 def test_inserts_into_tables_without_integer_keys_do_not_conflict(
     library: Connection, connect: Connect
 ) -> None:
-    """Their rowids are nobody's business."""
+    """The application never observes their rowids."""
     one, another = connect(), connect()
     for connection, name in ((one, "a"), (another, "b")):
         connection.execute("INSERT INTO tag VALUES (?)", (name,))

@@ -22,12 +22,12 @@ from tests.support.write_queue import write_by_queue
 from tests.transactions.clients import Connect, query
 from tests.unit.local_node import LocalNode
 
-io_mode = sync_only  # nothing here depends on how requests are carried
+io_mode = sync_only  # these tests do not depend on the I/O mode
 
 
 @pytest.fixture
 def shell(server: RunningServer, fake_clock: FakeClock) -> Iterator[PlainClient]:
-    """The other program. Commits do not repeat their reads first: the request itself has to notice it."""
+    """A plain HTTP client. Commits skip rechecking reads, so the commit request must detect changes."""
     fake_clock.be_fast()
     with PlainClient(server.url) as client:
         yield client
@@ -82,7 +82,7 @@ def test_a_block_does_not_see_its_own_row_with_two_widths(
 
 
 def test_a_dropped_index_refuses_nothing_before_the_first_commit(fk_server: str) -> None:
-    """Until then there is no version table, so the clock does not tell the version of the schema."""
+    """Before the first commit there is no version table, so the clock cannot reveal a schema change."""
     with PlainClient(fk_server) as shell, closing(pyrqlite.connect(fk_server)) as client:
         run(shell, "CREATE TABLE tag (id INT PRIMARY KEY, name); INSERT INTO tag VALUES (1, 'a')")
         run(shell, "CREATE UNIQUE INDEX named ON tag (name)")
@@ -311,7 +311,7 @@ def test_a_vacuum_of_one_node_keeps_the_fingerprint() -> None:
 def test_no_version_depends_on_the_rowid_of_an_earlier_request(
     insert: str, queue: bool, other: Connection, shell: PlainClient
 ) -> None:
-    """A node that has restarted has another one. It would refuse a commit that the others apply."""
+    """A restarted node has a different last rowid, and would reject a commit that the others apply."""
     run(shell, "INSERT INTO u (id, name) VALUES (77, 'taken')")
     if queue:
         write_by_queue(other, insert)

@@ -18,7 +18,7 @@ from tests.support.plain_http import send_once
 from tests.support.servers import RunningServer
 from tests.transactions.clients import Connect, counting, query
 
-io_mode = sync_only  # nothing here depends on how requests are carried
+io_mode = sync_only  # these tests do not depend on the I/O mode
 pytestmark = [
     pytest.mark.every_case,
     pytest.mark.filterwarnings("ignore::pyrqlite.errors.DeterminismWarning"),
@@ -156,7 +156,7 @@ def test_a_read_validates_in_its_own_small_request(one: Connection, other: Conne
         other.execute("UPDATE account SET n = n + 1 WHERE id = 99")
         query(one, BALANCE, key)
     one.commit()
-    # The clients share a transport, which also asks for the nodes after a second.
+    # The clients share a transport, which also runs node discovery after a second.
     requests = [each for each in sent.requests if each.path.startswith("/db/")]
     assert [each.path for each in requests] == ["/db/execute", "/db/query"] * 80
     assert len({len(request.body or b"") for request in requests[135::2]}) == 1

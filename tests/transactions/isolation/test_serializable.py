@@ -35,7 +35,7 @@ def made(
 
 
 class TestChecker:
-    """The checker itself finds what it is there for."""
+    """Tests for the serializability checker itself."""
 
     def test_serial_history(self) -> None:
         history = [made(1, [(0, 10)], []), made(2, [(0, 20)], [(0, (10,))])]
@@ -64,11 +64,11 @@ class TestChecker:
 
 
 class TestInterleaved:
-    """Statement by statement in one thread: the same every time."""
+    """Deterministic interleavings of statements in a single thread."""
 
     @pytest.fixture(autouse=True)
     def _nobody_waits(self, monkeypatch: pytest.MonkeyPatch) -> None:
-        """Who waits for a lock would keep the one that has it from going on."""
+        """Never wait for a lock, because the holder runs in the same thread."""
         monkeypatch.setattr(leases, "_OPTIONAL_SECONDS", -1.0)
 
     @pytest.mark.parametrize("seed", SEEDS)
@@ -97,7 +97,7 @@ class TestInterleaved:
 
 
 def in_threads(jobs: Sequence[Callable[[], None]]) -> None:
-    """Run all at once; raises the first error."""
+    """Run the jobs concurrently, and raise the first error."""
     start = threading.Barrier(len(jobs))
 
     def run(job: Callable[[], None]) -> None:
@@ -110,7 +110,7 @@ def in_threads(jobs: Sequence[Callable[[], None]]) -> None:
 
 
 def check_threads(connections: Sequence[Connection], seed: int, transactions: int) -> None:
-    """Clients that run freely."""
+    """Run the clients in parallel threads and check their history."""
     running = clients(connections, seed, OPERATIONS, transactions)
     in_threads([lambda client=client: list(client.steps) and None for client in running])  # type: ignore[misc]
     history = history_of(running)
@@ -122,7 +122,7 @@ ACCOUNTS = 8
 
 
 def transfers(connection: Connection, seed: int, count: int) -> Callable[[], None]:
-    """Read two accounts, write both, again and again."""
+    """Return a job that runs `count` read-modify-write transfers between random accounts."""
     random = Random(seed)
 
     def transfer(within: Connection) -> None:
@@ -141,7 +141,7 @@ def transfers(connection: Connection, seed: int, count: int) -> Callable[[], Non
 
 
 def check_bank(connections: Sequence[Connection], count: int) -> None:
-    """The sum stays what it was, for whoever looks, and at the end."""
+    """Assert that the total balance is constant, both for a concurrent reader and at the end."""
     bank = connections[0]
     with bank.transaction():
         bank.execute("DROP TABLE IF EXISTS bank")
@@ -171,7 +171,7 @@ class TestThreads:
 
 
 class TestCluster:
-    """The same over three nodes, each client at its own."""
+    """The same workloads on three nodes, with the clients spread across them."""
 
     @pytest.fixture
     def connections(self, rqlited_cluster: RqlitedCluster) -> Iterator[list[Connection]]:

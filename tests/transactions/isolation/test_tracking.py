@@ -14,7 +14,7 @@ from tests.support.plain_http import PlainClient
 from tests.support.servers import RunningServer
 from tests.transactions.clients import query
 
-io_mode = sync_only  # nothing here depends on how requests are carried
+io_mode = sync_only  # these tests do not depend on the I/O mode
 
 
 Execute = Callable[[str], None]
@@ -22,7 +22,7 @@ Execute = Callable[[str], None]
 
 @pytest.fixture
 def outsider(server: RunningServer) -> Iterator[Execute]:
-    """How a program writes that knows nothing of the driver."""
+    """Return a function that writes over plain HTTP, bypassing the driver."""
     with PlainClient(server.url) as client:
 
         def execute(sql: str) -> None:
@@ -80,7 +80,7 @@ def test_track_is_idempotent_and_untrack_drops_triggers(other: Connection) -> No
 def test_long_transaction_detects_untracked_write(
     one: Connection, other: Connection, outsider: Execute, fake_clock: FakeClock
 ) -> None:
-    """Without triggers a change is seen if it is not younger than some milliseconds."""
+    """Without triggers, a change is detected only if it is more than a few milliseconds old."""
     fake_clock.be_slow()
     other.execute("INSERT INTO t VALUES (1, 1, 'x')")
     query(one, "SELECT a FROM t WHERE id = 1")
@@ -120,7 +120,7 @@ def test_tracking_outlasts_a_migration(
     assert query(other, "SELECT name FROM sqlite_schema WHERE type = 'trigger'") == []
 
 
-@pytest.mark.usefixtures("fake_clock")  # no last look
+@pytest.mark.usefixtures("fake_clock")  # the commit does not recheck its reads
 def test_the_triggers_of_an_older_driver_are_replaced(
     one: Connection, other: Connection, outsider: Execute
 ) -> None:
@@ -136,7 +136,7 @@ def test_the_triggers_of_an_older_driver_are_replaced(
 def test_a_search_index_follows_its_tracked_table(
     one: Connection, other: Connection, outsider: Execute
 ) -> None:
-    """A virtual table takes no triggers, so it cannot be tracked itself."""
+    """A virtual table cannot have triggers, so it cannot be tracked directly."""
     other.executescript("""
         CREATE VIRTUAL TABLE search USING fts5(b);
         CREATE TRIGGER indexed AFTER INSERT ON t BEGIN INSERT INTO search VALUES (new.b); END;

@@ -28,7 +28,7 @@ def outbox(request: pytest.FixtureRequest, other: Connection) -> str:
 
 @pytest.fixture
 def independent_client(connect: Connect) -> Connection:
-    """A client that shares no keys with the others, like one of another process."""
+    """A client that shares no reserved keys with the others, as if in another process."""
     return connect(connect_timeout=101)
 
 
@@ -192,7 +192,7 @@ def test_keys_under_database_lock_match_sqlite(outbox: str, server: RunningServe
 def test_an_upsert_does_not_update_the_row_that_took_its_key(
     server: RunningServer, other: Connection
 ) -> None:
-    """The key was the next one at the first INSERT, which has failed."""
+    """The key was the next free key when the first INSERT failed."""
     other.execute("INSERT INTO u (name) VALUES ('first')")
     with closing(pyrqlite.sqlite3.connect(server.url)) as one:
         with pytest.raises(pyrqlite.IntegrityError):

@@ -62,7 +62,7 @@ def test_bulk_insert_avoids_reserved_keys(verb: str, one: Connection, other: Con
     other.execute("CREATE TABLE s (id INTEGER PRIMARY KEY, v UNIQUE)")
     other.execute("INSERT INTO s(v) VALUES (0)")
     key = one.execute("INSERT INTO s(v) VALUES (-1)").lastrowid
-    skipped = 1000 if verb == "INSERT OR IGNORE" else 0  # as many as one statement has
+    skipped = 1000 if verb == "INSERT OR IGNORE" else 0  # the number of rows in one statement
     rows = [*[0] * skipped, *range(1, 2100)]
     other.executemany(f"{verb} INTO s(v) VALUES (?)", [(row,) for row in rows])
     one.commit()
@@ -135,14 +135,14 @@ def test_a_taken_key_of_a_later_row_is_a_conflict(
 
 
 @pytest.mark.parametrize("autocommit", [False, True])
-# The result of each is known only once it has run.
+# The results of these statements cannot be predicted without running them.
 @pytest.mark.parametrize(
     "sql", ["INSERT INTO t(a) VALUES (abs(?))", "INSERT OR IGNORE INTO t(a) VALUES (?)"]
 )
 def test_reserved_keys_used_by_another_client_are_skipped(
     one: Connection, other: Connection, sql: str, autocommit: bool
 ) -> None:
-    """An error would be about a value that the application does not know."""
+    """An error would refer to a key that the application never chose."""
 
     def take_next_keys() -> None:
         [(last,)] = query(other, "SELECT max(id) FROM t")
@@ -163,7 +163,7 @@ def test_reserved_keys_used_by_another_client_are_skipped(
 
 
 def test_concurrent_row_is_not_mistaken_for_own_insert(one: Connection, other: Connection) -> None:
-    """SQLite makes the key here, and makes another one as soon as it is taken."""
+    """SQLite generates this key, and would generate a different key once it is taken."""
     key = one.execute("INSERT INTO t(a) SELECT 1").lastrowid
     other.execute("INSERT INTO t(id, a) VALUES (?, 2)", (key,))
     with pytest.raises(SerializationError):

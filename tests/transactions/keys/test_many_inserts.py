@@ -11,7 +11,7 @@ INSERT = "INSERT INTO t(a, b) VALUES (?, ?) RETURNING id"
 
 
 def insert(connection: Connection, count: int) -> list[int]:
-    """The keys of so many new rows."""
+    """Insert `count` rows and return their keys."""
     return [query(connection, INSERT, number, f"'{number}")[0][0] for number in range(count)]
 
 

@@ -33,7 +33,7 @@ SCHEMA = """
 """
 UPSERT = "INSERT INTO user VALUES (?, ?, 0) ON CONFLICT (name) DO UPDATE SET n = 1"
 ROWID, CHANGES, TOTAL = FUNCTIONS = ("last_insert_rowid", "changes", "total_changes")
-# A write, its rows of values, and the functions that may raise after it.
+# A write, its parameter sets, and the SQL functions that may raise an error afterwards.
 WRITES: list[tuple[str, list[Any], tuple[str, ...]]] = [
     ("INSERT INTO user VALUES (40, 'ann', 0), (30, 'al', 0)", [()], ()),
     (UPSERT, [(50, "bob")], ()),
@@ -54,7 +54,7 @@ WRITES: list[tuple[str, list[Any], tuple[str, ...]]] = [
 
 
 class Twice(Counting):
-    """A transport that sends each request twice, and drops the first answer."""
+    """A transport that sends each request twice and drops the first response."""
 
     def send(self, node: Node, request: Request) -> Response:
         super().send(node, request)

@@ -67,7 +67,7 @@ class TestOwnWrites:
     def test_many_rows_are_one_entry(self, one: Connection, other: Connection) -> None:
         carried = counting(one)
         one.executemany("INSERT INTO t(a) VALUES (?)", [(n,) for n in range(50)])
-        assert carried.paths.count("/db/request") <= 2  # the keys, and their table
+        assert carried.paths.count("/db/request") <= 2  # reserves keys and creates the key table
         assert one.execute("SELECT count(*) FROM t").fetchone() == (50,)
         found = one.executemany("UPDATE t SET b = ? WHERE a < ?", [("x", 10), ("y", 5)])
         assert found.rowcount == 15
@@ -101,7 +101,7 @@ class TestConnectionAsContext:
 
 class TestTransactionBlock:
     def fail(self, connection: Connection, *before: Callable[[], object]) -> None:
-        """A block that does something, and fails."""
+        """Run the `before` callbacks in a transaction block, then raise an error."""
         with connection.transaction():
             for do in before:
                 do()
@@ -117,7 +117,7 @@ class TestTransactionBlock:
         assert ids(other) == [1]
 
     def insert(self, connection: Connection, number: int) -> Callable[[], object]:
-        """A block within, that works."""
+        """Return a callback that inserts a row in its own transaction block."""
 
         def run() -> None:
             with connection.transaction():
@@ -210,7 +210,7 @@ class TestModes:
             one.commit()
 
     def test_read_committed_sees_its_own_writes(self, connect: Connect, other: Connection) -> None:
-        """Also by a column with an index, where the rows' keys tell whether any of them was written."""
+        """This includes lookups by an indexed column, where the row keys show whether a row was written."""
         other.execute("INSERT INTO u VALUES (1, 'a', 0), (2, 'b', 0)")
         one = connect(isolation_level="READ COMMITTED")
         assert query(one, "SELECT n FROM u WHERE name = 'a'") == [(0,)]
@@ -274,7 +274,7 @@ class TestConflictResolution:
             one.execute("INSERT OR ABORT INTO u(name) VALUES ('q'), ('a')")
         assert one.execute("UPDATE OR IGNORE u SET name = 'a' WHERE id = 9").rowcount == 0
         one.commit()
-        # The key of the row that was ignored is a gap.
+        # The ignored row leaves a gap in the keys.
         assert query(other, "SELECT id, name FROM u ORDER BY id") == [(1, "a"), (4, "c"), (9, "b")]
 
 
@@ -421,19 +421,19 @@ class TestRunTransaction:
 
 class TestPipeline:
     def test_costs_one_read_and_one_write(self, one: Connection, other: Connection) -> None:
-        query(one, "SELECT 1 FROM u")  # the schema is known then
+        query(one, "SELECT 1 FROM u")  # caches the schema
         one.commit()
         carried = counting(one)
         with one.pipeline():
             for number in range(20):
                 one.execute("INSERT INTO t(id, a) VALUES (?, ?)", (number, number))
             one.executemany("UPDATE t SET b = ? WHERE id = ?", [("x", 1), ("y", 2)])
-            assert carried.paths == ["/db/query"]  # is the cached schema old?
+            assert carried.paths == ["/db/query"]  # checks whether the cached schema is stale
         one.commit()
         assert carried.paths == ["/db/query", "/db/execute"]
         assert query(other, "SELECT count(*), count(b) FROM t") == [(20, 2)]
 
-    @pytest.mark.usefixtures("fake_clock")  # slow transactions look again before they commit
+    @pytest.mark.usefixtures("fake_clock")  # slow transactions recheck their reads at commit
     def test_without_pipeline_each_statement_costs_a_request(self, one: Connection) -> None:
         query(one, "SELECT 1 FROM u")
         one.commit()
@@ -587,7 +587,7 @@ def test_exactly_once_returning_takes_lock_after_conflict(
 def test_server_makes_snapshots_after_large_dry_runs(
     one: Connection, other: Connection, server: RunningServer
 ) -> None:
-    """rqlited makes none of a WAL file that ends in what was rolled back."""
+    """rqlited cannot snapshot a WAL file that ends in rolled-back pages."""
     other.executemany("INSERT INTO plain VALUES (?, ?)", [(n, "x" * 150) for n in range(20_000)])
     for _ in range(2):
         assert one.execute("UPDATE plain SET y = y || x").rowcount == 20_000

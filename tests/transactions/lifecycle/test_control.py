@@ -17,7 +17,7 @@ from pyrqlite import (
 from tests.support.io_modes import sync_only
 from tests.transactions.clients import Connect, counting, query
 
-io_mode = sync_only  # nothing here depends on how requests are carried
+io_mode = sync_only  # these tests do not depend on the I/O mode
 
 
 def ids(connection: Connection) -> list[int]:
@@ -54,7 +54,7 @@ ROLLBACKS = ["ROLLBACK", "rollback transaction;", "/**/ROLLBACK", 'ROLLBACK TRAN
 def test_begin_opens(begin: str, other: Connection, one: Connection) -> None:
     carried = counting(other)
     other.execute(begin)
-    assert bool(carried.requests) is ("IMM" in begin or "EXCL" in begin)  # these lock
+    assert bool(carried.requests) is ("IMM" in begin or "EXCL" in begin)  # these take the lock
     insert(other, 1)
     assert ids(one) == []
     one.rollback()
@@ -390,7 +390,7 @@ def test_settings_in_a_script(one: Connection) -> None:
 
 
 def failure(run: Callable[[], object]) -> Exception | None:
-    """How it failed, if it did."""
+    """Call `run` and return its exception, if any."""
     try:
         run()
     except Exception as error:
@@ -409,7 +409,7 @@ def prepared(one: Connection, other: Connection) -> Connection:
 def test_hidden_transaction_control_cannot_commit_dry_run(
     sql: str, prepared: Connection, other: Connection
 ) -> None:
-    """Whatever the text does, what stands before it in the transaction is not applied."""
+    """Whatever the SQL contains, the transaction's earlier writes are not applied."""
     insert(prepared, 100)
     for text in (sql, f"{sql} "):
         error = failure(lambda text=text: prepared.execute(text))  # type: ignore[misc]
@@ -424,7 +424,7 @@ def test_hidden_transaction_control_cannot_commit_dry_run(
 def test_hidden_transaction_control_cannot_split_commit(
     sql: str, prepared: Connection, other: Connection
 ) -> None:
-    """In a pipeline nothing is looked at before the commit: all is applied, or nothing."""
+    """A pipeline runs nothing before the commit, which applies all of its statements or none."""
 
     def run() -> None:
         with prepared.pipeline():

@@ -26,7 +26,7 @@ INSERT = "INSERT INTO t VALUES (1)"
 
 @pytest.fixture
 def url(server: RunningServer) -> str:
-    gc.collect()  # the connections of other tests
+    gc.collect()  # collect connections left by other tests
     connection = pyrqlite.connect(server.url, autocommit=True)
     connection.execute("CREATE TABLE t (a)")
     connection.close()

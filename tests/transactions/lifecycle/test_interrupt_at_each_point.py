@@ -23,7 +23,7 @@ from pyrqlite import Connection
 from pyrqlite._plan.binding.system_table_names import QUEUE
 from tests.support.servers import RunningServer
 
-# Python reports and drops an exception that strikes in a finalizer.
+# Python reports and then ignores an exception raised in a finalizer.
 pytestmark = pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
 STRIDES = pytest.mark.parametrize(
     "stride", [pytest.param(53, id="sample"), pytest.param(1, id="all", marks=pytest.mark.slow)]

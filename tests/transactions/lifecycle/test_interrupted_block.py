@@ -22,7 +22,7 @@ from tests.support.servers import RunningServer
 
 
 class TimeLimitError(Exception):
-    """What a task queue raises from its signal handler."""
+    """Raised by a task queue's signal handler."""
 
 
 INTERRUPTS = pytest.mark.parametrize("error", [KeyboardInterrupt, SystemExit, TimeLimitError])
@@ -30,7 +30,7 @@ INTERRUPTS = pytest.mark.parametrize("error", [KeyboardInterrupt, SystemExit, Ti
 
 @INTERRUPTS
 def test_connection_is_usable_afterwards(server: RunningServer, error: type[BaseException]) -> None:
-    """Nobody can repeat the end of a block, so it must not leave a failed transaction open."""
+    """The application cannot retry the exit from a block, so no failed transaction may stay open."""
     with closing(pyrqlite.connect(server.url)) as connection:
         interrupt = mock.patch.object(Committer, "run", side_effect=error)
         with pytest.raises(error), interrupt, connection:
@@ -86,7 +86,7 @@ def test_application_timeout_is_not_mistaken_for_socket_timeout(server: RunningS
 
 
 def test_socket_timeout_is_recognized_with_frozen_clock(server: RunningServer) -> None:
-    """Tests of applications stop the clocks. The time-out of the socket must not look early then."""
+    """Application tests often freeze the clock. A socket timeout must not appear premature then."""
     with closing(pyrqlite.connect(server.url, autocommit=True)) as connection:
         connection.execute("SELECT 1")
         with (
@@ -98,13 +98,13 @@ def test_socket_timeout_is_recognized_with_frozen_clock(server: RunningServer) -
 
 
 def commit_until_new_line(connection: pyrqlite.Connection, seen: set[tuple[str, int]]) -> Any:
-    """Interrupt a commit at the first line that was not `seen`, and return the error; None if there is none."""
+    """Interrupt a commit at the first line not in `seen`. Return the error, or None if no line is new."""
 
     def trace(frame: FrameType, event: str, _: object) -> Any:
         line = frame.f_code.co_filename, frame.f_lineno
         if not line[0].endswith(("_runner.py", "transaction.py", "commit.py")):
             return None
-        # No handler runs at `try:`, which does nothing.
+        # Signal handlers never run at `try:`, which is a no-op.
         if event == "line" and line not in seen and getline(*line).strip() != "try:":
             seen.add(line)
             raise TimeLimitError

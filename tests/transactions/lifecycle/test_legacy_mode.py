@@ -28,7 +28,7 @@ LEVELS = ["", "DEFERRED", "IMMEDIATE", "EXCLUSIVE"]
 
 @pytest.fixture
 def one(connect: Connect) -> Connection:
-    """A connection in the mode that `sqlite3` has by default."""
+    """A connection in the default transaction mode of `sqlite3`."""
     return connect(isolation_level="")
 
 
@@ -98,7 +98,7 @@ def test_a_failed_write_leaves_the_transaction_open(one: Connection) -> None:
 
 
 def test_an_invalid_write_opens_no_transaction(one: Connection, other: Connection) -> None:
-    """A program may then create the table, and never commit."""
+    """The application may then create the table and never commit."""
     for write in (one.execute, lambda sql: one.executemany(sql, [()])):
         with pytest.raises(OperationalError, match="no such table"):
             write("INSERT INTO nope VALUES (1)")
@@ -151,7 +151,7 @@ def test_begin_may_follow_reads(connect: Connect, other: Connection) -> None:
 
 
 def test_own_tables_are_no_conflict(server: RunningServer) -> None:
-    """The first transaction creates the tables of the driver, after it has looked which tables there are."""
+    """The first transaction creates the system tables after the application has listed all tables."""
     with pyrqlite.connect(server.url, isolation_level=None) as one:
         one.execute("BEGIN")
         assert one.execute("SELECT name FROM sqlite_master").fetchall() == []
@@ -167,7 +167,7 @@ def test_writers_wait_until_the_timeout(one: Connection, connect: Connect) -> No
     with pytest.raises(OperationalError, match="database is locked") as caught:
         impatient.execute("INSERT INTO t(id) VALUES (2)")
     assert caught.value.sqlite_errorname == "SQLITE_BUSY"
-    assert str(caught.value) == "database is locked"  # diskcache tries again only after this text
+    assert str(caught.value) == "database is locked"  # diskcache retries only on this exact message
     impatient.rollback()
     one.commit()
     impatient.execute("INSERT INTO t(id) VALUES (2)")
@@ -204,7 +204,7 @@ def test_begin_can_be_retried_after_lock_timeout(
     ],
 )
 def test_single_writes_wait_too(call: str, sql: str, connect: Connect) -> None:
-    """Else a transaction that has locked the database first could still not commit."""
+    """Otherwise a transaction that holds the database lock could still fail to commit."""
     one = connect(isolation_level=None)
     impatient = connect(isolation_level=None, lock_timeout=0, max_redirects=8)
     one.execute("INSERT INTO t VALUES (1, 5, NULL)")
@@ -243,7 +243,7 @@ def test_busy_timeout(one: Connection, connect: Connect) -> None:
 
 @pytest.mark.parametrize("last", ["ROLLBACK", "INSERT OR ROLLBACK INTO t(id) VALUES (1)"])
 def test_every_rollback_ends_the_lock(last: str, one: Connection, connect: Connect) -> None:
-    """Also for clients that share nothing, like those of two processes."""
+    """This also holds for clients that share no state, as if in separate processes."""
     independent_client = connect(isolation_level="", lock_timeout=0, max_redirects=8)
     one.execute("INSERT INTO t(id) VALUES (1)")
     one.commit()
@@ -269,7 +269,7 @@ def test_a_write_after_an_old_read_takes_no_lock(
 
 
 def test_reacquired_lock_is_not_evicted(connect: Connect, clock: Clock) -> None:
-    """Its ticket has the same number and counter as the one that the waiter has watched."""
+    """The new ticket has the same number and counter as the ticket that the waiter was watching."""
     one = connect(isolation_level="IMMEDIATE", max_redirects=7)
     two = connect(isolation_level="IMMEDIATE", lock_timeout=0, max_redirects=8)
     clock.each_round = lambda: keep(one)
@@ -286,9 +286,9 @@ def test_a_lost_lock_costs_a_conflict_and_no_data(connect: Connect, other: Conne
     other.execute("INSERT INTO t VALUES (1, 5, NULL)")
     one.execute("BEGIN IMMEDIATE")
     (value,) = one.execute("SELECT a FROM t WHERE id = 1").fetchone()
-    write_by_queue(other, "UPDATE t SET a = 7")  # it does not wait for the lock
+    write_by_queue(other, "UPDATE t SET a = 7")  # a queued write ignores the lock
     one.execute("UPDATE t SET a = ? WHERE id = 1", (value + 1,))
-    for _ in range(2):  # a program may repeat only the commit
+    for _ in range(2):  # an application may retry only the commit
         with pytest.raises(OperationalError, match="database is locked"):
             one.commit()
     with pytest.raises(OperationalError, match="has to be rolled back"):
@@ -340,7 +340,7 @@ def test_eight_threads_lose_nothing_and_do_not_fail(
 
 @pytest.mark.parametrize("begin", ["BEGIN", "BEGIN IMMEDIATE"])
 def test_keys_ascend_in_the_order_of_the_commits(begin: str, connect: Connect) -> None:
-    """Also if the clients share no reserved keys, like those of two processes."""
+    """This holds even if the clients share no reserved keys, as if in separate processes."""
     clients = [connect(isolation_level="", max_redirects=limit) for limit in (7, 8)]
     keys: list[int] = []
     for number in range(12):
@@ -375,7 +375,7 @@ def test_two_processes(server: RunningServer) -> None:
 
 
 def test_ddl_that_has_nothing_to_do_does_not_wait(one: Connection, connect: Connect) -> None:
-    """Programs run it at each start, while their other processes write."""
+    """Applications run such DDL at every startup, while their other processes are writing."""
     impatient = connect(isolation_level=None, lock_timeout=0)
     one.execute("INSERT INTO t(id) VALUES (1)")
     impatient.execute("DROP INDEX IF EXISTS missing")

@@ -14,7 +14,7 @@ from tests.support.io_modes import sync_only
 from tests.transactions.clients import query
 from tests.unit.plan.plain_sqlite import Database
 
-io_mode = sync_only  # nothing here depends on how requests are carried
+io_mode = sync_only  # these tests do not depend on the I/O mode
 
 ITEM = "CREATE TABLE item (id INTEGER PRIMARY KEY, stock CHECK (stock >= 0), note TEXT)"
 

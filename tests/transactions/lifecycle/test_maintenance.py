@@ -51,7 +51,7 @@ def test_as_in_sqlite(statements: list[str], one: Connection) -> None:
     with closing(sqlite3.connect(":memory:")) as plain:
         plain.execute("CREATE TABLE t (id INTEGER PRIMARY KEY, a, b)")
         expected = outcomes(plain, statements)
-    # SQLite describes a result of no columns for this PRAGMA.
+    # SQLite reports a result with no columns for this PRAGMA.
     assert [each or None for each in outcomes(one, statements)] == [
         each or None for each in expected
     ]

@@ -23,7 +23,7 @@ CREATE TABLE item (id INTEGER PRIMARY KEY, code INT UNIQUE);
 CREATE TABLE visit (n INTEGER PRIMARY KEY);
 INSERT INTO item VALUES (1, 1), (2, 2), (3, 3);
 """
-# Each runs in a transaction, which then fails.
+# Each of these runs in an internal transaction that fails.
 RANDOM = "UPDATE item SET code = 7 + random() % 1"
 RETURNING = "UPDATE item SET code = 7 RETURNING id"
 FUNCTION = "UPDATE item SET code = seven(id)"
@@ -34,7 +34,7 @@ VISITS = 40
 
 
 def visits_beside(connection: Any, fail: Callable[[], object]) -> list[int]:
-    """Return the visits that are stored, after one thread made them while another kept failing."""
+    """Insert visits in one thread while another calls `fail` repeatedly. Return the stored visits."""
     with ThreadPoolExecutor(1) as pool:
         visiting = pool.submit(lambda: [connection.execute(VISIT, (n,)) for n in range(VISITS)])
         while not visiting.done():
@@ -91,7 +91,7 @@ def test_tasks_cannot_share_temp_tables_at_the_same_time(server: RunningServer) 
         try:
             await connection.executescript(SCHEMA + "CREATE TEMP TABLE seven AS SELECT 7 AS n")
             first = asyncio.create_task(connection.execute(VISIT, (1,)))
-            await asyncio.sleep(0)  # it has begun
+            await asyncio.sleep(0)  # let the task start
             with pytest.raises(pyrqlite.ProgrammingError, match="TEMP"):
                 await connection.execute(VISIT, (2,))
             await first

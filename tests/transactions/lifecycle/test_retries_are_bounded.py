@@ -28,7 +28,7 @@ MARKERS = [
     "not leader",
     "leadership lost while committing log",
 ]
-# SQLite puts a path without $ into its message.
+# SQLite quotes a JSON path that lacks the leading $ in its error message.
 INSERT = "INSERT OR IGNORE INTO t (a, b) VALUES (1, json_extract('{}', ?)), (2, NULL)"
 
 

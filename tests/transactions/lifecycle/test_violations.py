@@ -119,7 +119,7 @@ def test_computed_message_of_a_new_trigger(connect: Connect) -> None:
     if query(one, "SELECT sqlite_version() < '3.47'") == [(1,)]:
         pytest.skip("this SQLite has only constant messages")
     one.execute("INSERT INTO t (id) VALUES (1)")
-    connect(autocommit=True, connect_timeout=77).execute(  # it shares no cache
+    connect(autocommit=True, connect_timeout=77).execute(  # uses a separate schema cache
         "CREATE TRIGGER g BEFORE INSERT ON u BEGIN SELECT RAISE(ROLLBACK, new.name || ' is out'); END"
     )
     with pytest.raises(IntegrityError, match="ann is out"):
@@ -148,7 +148,7 @@ def test_refused_commit_fails_until_the_next_transaction(
     one.execute("INSERT INTO plain VALUES (7, 0)")
     transaction = one._session.transaction
     assert transaction is not None
-    assert transaction.log.writes[0].is_local  # a conflict is no reason for dry runs
+    assert transaction.log.writes[0].is_local  # a conflict does not cause dry runs
     one.commit()
     assert query(other, "SELECT * FROM plain") == [(7, 0)]
 

@@ -34,7 +34,7 @@ FINISH = "UPDATE job SET state = 'done' WHERE id = ?"
 
 @pytest.fixture(autouse=True)
 def jobs(other: Connection, clock: Clock, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Jobs 1 and 1025 share a region. Heartbeats have the time of `clock`."""
+    """A job table in which jobs 1 and 1025 share a conflict range. Heartbeats use `clock`."""
     monkeypatch.setattr(lock_tickets, "stamp", lambda: int(clock.now * 500) * 2)
     other.executescript("""
         CREATE TABLE job (id INTEGER PRIMARY KEY, state TEXT, kind INTEGER DEFAULT 7);
@@ -50,7 +50,7 @@ def two(connect: Connect) -> Connection:
 
 
 def before_the_take(connection: Connection, action: Callable[[], object]) -> None:
-    """Do something once, between the look of a claim and the request that takes its ticket."""
+    """Call `action` once, after a claim has found its rows and before it requests its ticket."""
     due = [action]
 
     def before(request: Request) -> None:

@@ -53,7 +53,7 @@ WRITES: dict[str, Callable[[Connection], object]] = {
 
 @pytest.fixture
 def holder(one: Connection, other: Connection, clock: Clock) -> Connection:
-    """It has locked the database, and has changed what it has read."""
+    """A connection that holds the database lock and has updated a row that it read."""
     other.execute("CREATE TABLE child (t REFERENCES t)")
     other.execute("INSERT INTO t(id, a) VALUES (1, 100)")
     one.execute("BEGIN IMMEDIATE")
@@ -146,7 +146,7 @@ def test_a_refused_writer_goes_before_the_next_lock(
     writer = connect(autocommit=True, max_redirects=8)
 
     def once() -> None:
-        # The writer sleeps further up in this thread, so the test answers for it.
+        # The writer is sleeping further up this thread's stack, so send its heartbeat here.
         answer = lock_tickets.heartbeat(
             each.id for each in writer._session.database.locks.tickets()
         )
@@ -160,7 +160,7 @@ def test_a_refused_writer_goes_before_the_next_lock(
 
 
 def test_refused_writers_do_not_stop_other_writers(holder: Connection, other: Connection) -> None:
-    """Else under load each writer would take a ticket, for good."""
+    """Otherwise, under load, every writer would need a ticket indefinitely."""
     other._run(send_repeatable(other._session, [lock_tickets.take(7, lock_tickets.ONE_WRITE)]))
     holder.commit()
     assert lock_counter(other) == 0
@@ -180,7 +180,7 @@ def test_a_failed_write_leaves_no_ticket(
 def test_a_node_that_refuses_the_commit_opens_the_lock_counter_too(
     holder: Connection, other: Connection, server: RunningServer
 ) -> None:
-    """Else it would drop all later writes. Nothing but the request of the commit is sent here."""
+    """Otherwise the node would reject all later writes. Only the commit request is sent here."""
     sent = counting(holder)
 
     def refuse(request: Request) -> None:

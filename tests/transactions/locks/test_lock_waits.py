@@ -21,7 +21,7 @@ from tests.transactions.clients import Connect, counting
 
 
 class Sleeps(list[float]):
-    """Notes the seconds of each wait. Only those that can be woken take any time."""
+    """Records the duration of each sleep. Only sleeps that can be woken take real time."""
 
     def __init__(self) -> None:
         self.begun = threading.Event()

@@ -54,7 +54,7 @@ def test_a_living_holder_keeps_its_lock(
 def test_waiter_times_out_only_after_seeing_a_heartbeat(
     level: str | None, connect: Connect, clock: Clock
 ) -> None:
-    """Else writers that each wait only for a moment would never evict the dead."""
+    """Otherwise writers with short timeouts would never evict a dead holder."""
     holder = connect(isolation_level="")
     waiter = connect(isolation_level=level, lock_timeout=0, max_redirects=8)
     holder.execute(INSERT)
@@ -256,7 +256,7 @@ def test_delayed_heartbeat_keeps_newer_tickets(one: Connection, other: Connectio
 
 @pytest.fixture
 def keepers(monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[[], list[threading.Thread]]]:
-    """Let real threads keep the locks, and end them after the test. It returns those that run."""
+    """Use real lease renewal threads. Yield a function that lists them, and stop them afterwards."""
     monkeypatch.setattr(_lease_renewal, "HEARTBEAT_SECONDS", 0.05)
     before = set(threading.enumerate())
 

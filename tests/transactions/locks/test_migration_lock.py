@@ -76,7 +76,7 @@ def test_the_lock_of_a_dead_migration_ends(
 def test_a_writer_waits_for_a_migration_that_has_checked_all_keys(
     one: Connection, connect: Connect, clock: Clock
 ) -> None:
-    """Else each write would make the commit repeat the migration."""
+    """Otherwise each write would force the commit to replay the migration."""
     writer = connect(autocommit=True, max_redirects=8)
     writer.execute(INSERT)
     with one.migration():

@@ -26,7 +26,7 @@ def test_the_wait_is_extended_by_up_to_30_seconds(
     one.lock("report")
     clock.each_round = each_round
     waiter = connect(max_redirects=process, lock_timeout=5)
-    for seconds in (end, 5):  # the next wait gains nothing from it
+    for seconds in (end, 5):  # the outage does not extend the next wait
         began = clock.now
         with pytest.raises(OperationalError, match="database is locked"):
             waiter.lock("report")

@@ -37,7 +37,7 @@ def test_one_round(
     seconds: float,
     one: Connection,
 ) -> None:
-    """The leader answers only the paths in `statuses`."""
+    """The leader responds only to the paths in `statuses`."""
     written: list[Node] = []
     waits: list[float] = []
 

@@ -23,7 +23,7 @@ ROW = "SELECT id FROM t WHERE id = ? FOR UPDATE"
 
 
 class Queue:
-    """The server's lock queue in a local SQLite."""
+    """The server's lock queue, simulated in a local SQLite database."""
 
     def __init__(self, database: sqlite3.Connection) -> None:
         self._database = database

@@ -27,8 +27,8 @@ def send(connection: Connection, *wire_statements: WireStatement) -> None:
 
 
 def line_up(connection: Connection, count: int) -> None:
-    """Put tickets of other processes in the queue, with ids from 0."""
-    connection.lock("report")  # that creates the table
+    """Queue `count` tickets for other processes, with IDs starting at 0."""
+    connection.lock("report")  # creates the lock table
     connection.rollback()
     send(connection, *(lock_tickets.take(each, ["lock report"]) for each in range(count)))
 
@@ -55,7 +55,7 @@ def test_waiter_does_not_write_while_holder_sends_heartbeats(
 def test_no_heartbeat_is_requested_while_queue_moves(
     one: Connection, connect: Connect, clock: Clock
 ) -> None:
-    """Each ticket has long been silent when it becomes the first."""
+    """Each ticket has had no heartbeat for a long time when it reaches the front."""
     line_up(one, 8)
     waiter, ids = connect(max_redirects=8), iter(range(8))
     clock.each_round = lambda: send(one, lock_tickets.release([next(ids)]))

@@ -36,7 +36,7 @@ def url(fk_server: str) -> str:
 
 @pytest.fixture
 def connection(url: str) -> Iterator[Connection]:
-    """A connection with tables that refer to each other."""
+    """A connection with foreign keys off, and tables that reference each other."""
     opened = pyrqlite.connect(url, isolation_level=None)
     opened.executescript(FAMILY)
     opened.execute("PRAGMA foreign_keys = OFF")
@@ -189,7 +189,7 @@ def test_a_script_that_may_cascade_is_no_dump(rest: str) -> None:
 
 
 def test_server_without_fk_keeps_foreign_keys_off() -> None:
-    """A node replays its log with the flags that it has now."""
+    """A node replays its log with its current flags, which may no longer include -fk."""
     with closing(sqlite3.connect(":memory:", isolation_level=None)) as node:
         for wire_statement in KEYS_OFF.wire_statements([["CREATE TABLE t (a)"]]):
             for sql in str(wire_statement).split(";"):
@@ -229,7 +229,7 @@ def test_foreign_keys_default_to_off_in_sqlite3_mode() -> None:
 
 @pytest.mark.parametrize("before", ["PRAGMA foreign_keys = OFF", "SELECT 1"])
 def test_enabling_foreign_keys_in_transaction_has_no_effect(url: str, before: str) -> None:
-    """Airflow's migrations try that. In SQLite it has no effect, so the next rebuild deletes no child."""
+    """Airflow's migrations do this. SQLite ignores it, so the next rebuild deletes no child rows."""
     steps = [FAMILY, before, "BEGIN", "PRAGMA foreign_keys = ON", "COMMIT", *STEPS]
     with (
         closing(pyrqlite.connect(url, isolation_level=None)) as ours,

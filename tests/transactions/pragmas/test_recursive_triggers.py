@@ -65,7 +65,7 @@ CALLS: list[Call] = [
 
 
 def outcome(call: Call, connection: Any) -> Any:
-    """Return what a call gives, and all rows after it."""
+    """Return the result or error of `call`, and all rows afterwards."""
     try:
         cursor = call(connection)
         result = cursor and (cursor.fetchall(), cursor.rowcount)
@@ -117,7 +117,7 @@ def test_writes_are_as_in_sqlite(
 
 def test_a_write_that_fails_leaves_it_off(connection: sqlite3.Connection, fk_server: str) -> None:
     connection.execute("PRAGMA foreign_keys = ON")
-    for row in ("3, 'c', 'cat'", "2, 'c', 'cat'"):  # in the statement, and at its commit
+    for row in ("3, 'c', 'cat'", "2, 'c', 'cat'"):  # fails in the statement, then at commit
         with pytest.raises(sqlite3.IntegrityError):
             connection.execute(f"REPLACE INTO note VALUES ({row})")
         assert not is_on_at_server(fk_server)

@@ -13,7 +13,7 @@ from tests.support.plain_http import PlainClient
 from tests.support.servers import RunningServer
 from tests.transactions.clients import counting, query
 
-io_mode = sync_only  # nothing here depends on how requests are carried
+io_mode = sync_only  # these tests do not depend on the I/O mode
 
 LOGGED = "CREATE TRIGGER logged AFTER DELETE ON t BEGIN INSERT INTO plain VALUES (old.id, 0); END"
 REPLACE = "REPLACE INTO t VALUES (1, 0, 'new')"

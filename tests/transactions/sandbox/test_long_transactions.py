@@ -65,7 +65,7 @@ def server(request: pytest.FixtureRequest) -> RunningServer:
 
 @pytest.fixture
 def oracle(other: Connection) -> Iterator[sqlite3.Connection]:
-    """SQLite in a transaction, with the same tables as the server."""
+    """A plain SQLite connection in a transaction, with the same tables as the server."""
     other.executescript(SETUP)
     with closing(
         sqlite3.connect(":memory:", isolation_level=None, cached_statements=0)
@@ -270,7 +270,7 @@ def test_one_warning_names_the_cause(one: Connection) -> None:
 
 
 def larger_limits() -> Any:
-    """As after many dry runs: the workspace runs the transaction again, with the writes that it had left out."""
+    """Raise the fetch limits as many dry runs would. The workspace then replays its skipped writes."""
     return mock.patch("pyrqlite._transaction.workspace.workspace.scale_for", return_value=4)
 
 
@@ -289,7 +289,7 @@ def test_old_rows_have_a_default_as_on_the_server(
 ) -> None:
     update = "UPDATE old SET a = 7 WHERE id = 5"
     compare(one, oracle, [f"ALTER TABLE old ADD b {column}", update])
-    told = query(one, "SELECT * FROM old")  # versions of SQLite differ
+    told = query(one, "SELECT * FROM old")  # the result depends on the SQLite version
     one.commit()
     assert query(one, "SELECT * FROM old") == told
 

@@ -57,7 +57,7 @@ PROGRAMS = {
     "cascade": "DELETE FROM owner WHERE id = 'a'; SELECT * FROM toy WHERE id = 1",
     "parent": "UPDATE toy SET pet = 7 WHERE id = 1; UPDATE toy SET pet = 1 WHERE id = 1",
     "trigger": "INSERT INTO note VALUES (1, 'bad'); INSERT INTO note VALUES (1, 'good')",
-    # The action of the latest table runs first, whichever table was needed first.
+    # The newest table's action runs first, whichever table the sandbox needed first.
     "restrict first": "UPDATE bill SET id = 1 WHERE id = 9; DELETE FROM owner WHERE id = 'b'",
     "cascade first": "UPDATE boat SET owner = 'c' WHERE id = 1; DELETE FROM owner WHERE id = 'c'",
     "savepoint": """INSERT INTO word VALUES ('x'); SAVEPOINT s; DELETE FROM pet WHERE id = 1; ROLLBACK TO s;
@@ -97,7 +97,7 @@ def test_results_match_sqlite(connection: Connection, program: str) -> None:
         mock.patch.object(SchemaCopy, "accepts", autospec=True, side_effect=accepts) as made,
     ):
         oracle.executescript(f"PRAGMA foreign_keys = ON; {TABLES}")
-        # The second transaction takes the sandbox of the first.
+        # The second transaction reuses the first transaction's sandbox.
         for sql in f"BEGIN; {program}; ROLLBACK; BEGIN; {program}; COMMIT".split(";"):
             assert outcome(connection, sql) == outcome(oracle, sql), sql
     texts = [call.args[1] for call in made.call_args_list]

@@ -16,7 +16,7 @@ from tests.transactions.clients import Connect, connecting, counting, query
 
 pytestmark = pytest.mark.rqlited
 
-# In UTF-8, the cases of most Latin letters differ in one bit of the last byte.
+# In UTF-8, most uppercase and lowercase Latin letters differ in one bit of the last byte.
 SOURCE = r"""
 #include "sqlite3ext.h"
 SQLITE_EXTENSION_INIT1

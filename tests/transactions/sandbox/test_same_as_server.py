@@ -107,7 +107,7 @@ def test_read_committed_refreshes(connect: Any, other: Connection) -> None:
 
     assert [sum_after_increment(), sum_after_increment()] == [12, 13]
     with mock.patch.object(Dependencies, "observes_possibly_stale", return_value=False):
-        assert sum_after_increment() == 13  # so the rows were those of the workspace
+        assert sum_after_increment() == 13  # so the rows came from the workspace
 
 
 @pytest.mark.usefixtures("fake_clock")

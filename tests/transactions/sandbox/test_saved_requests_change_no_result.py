@@ -9,7 +9,7 @@ from pyrqlite._protocol.messages import dumps
 from tests.support.io_modes import sync_only
 from tests.transactions.clients import query
 
-io_mode = sync_only  # nothing here depends on how requests are carried
+io_mode = sync_only  # these tests do not depend on the I/O mode
 
 BILLS = """
 CREATE TABLE bill (shop INTEGER, id INTEGER, PRIMARY KEY (shop, id));
@@ -21,7 +21,7 @@ CREATE TABLE line (
 
 @pytest.fixture
 def sent(monkeypatch: pytest.MonkeyPatch) -> list[bytes]:
-    """The bodies of all requests with statements."""
+    """A list that collects the body of each request with statements."""
     bodies: list[bytes] = []
 
     def record(wire_statements: object) -> bytes:

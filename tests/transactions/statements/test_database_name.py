@@ -34,7 +34,7 @@ WRITES: dict[str, Callable[[Connection], Any]] = {
 
 @pytest.fixture(autouse=True)
 def no_trusted_names(server: RunningServer) -> None:
-    """A connection that an earlier test has left open keeps what the process knows of the server."""
+    """Clear the cached database names, which a connection left open by another test would keep."""
     with closing(pyrqlite.connect(server.url)) as connection:
         connection._session.database.checked_names.clear()
         connection._session.database.recorded_names.clear()

@@ -7,7 +7,7 @@ import pytest
 from pyrqlite import Connection, DatabaseError
 from tests.support.io_modes import sync_only
 
-io_mode = sync_only  # nothing here depends on how requests are carried
+io_mode = sync_only  # these tests do not depend on the I/O mode
 
 INCOMPLETE = [
     "DELETE FROM t WHERE",

@@ -31,7 +31,7 @@ CREATE TABLE archive (id TEXT PRIMARY KEY, value, token);
 
 @pytest.fixture
 def oracle(other: Connection, monkeypatch: pytest.MonkeyPatch) -> Iterator[sqlite3.Connection]:
-    """SQLite with the same events as the server. The limits are lowered to make them a large result."""
+    """Plain SQLite with the same events as the server. Lowered limits make them a large result."""
     monkeypatch.setattr(packed_query, "_MAX_EAGER_ROWS", 20)
     monkeypatch.setattr(packed_query, "_CHUNK_LENGTH", 37)
     monkeypatch.setattr(row_window, "_WINDOW_ROWS", 5)
@@ -49,7 +49,7 @@ def test_rows_are_neither_kept_decoded_nor_hashed(
     before = sys.getallocatedblocks()
     cursor = one.execute("SELECT * FROM t")
     assert sum(1 for _ in cursor) == cursor.rowcount == 25_000
-    assert sys.getallocatedblocks() - before < 50_000  # a decoded row takes four
+    assert sys.getallocatedblocks() - before < 50_000  # a decoded row takes four blocks
     one.execute("SELECT * FROM t LIMIT 3")
     one.commit()
     assert all(len(call.args[0]) <= 3 for call in hashed.call_args_list)

@@ -10,7 +10,7 @@ from pyrqlite import Connection
 from tests.support.io_modes import sync_only
 from tests.transactions.clients import Connect
 
-io_mode = sync_only  # nothing here depends on how requests are carried
+io_mode = sync_only  # these tests do not depend on the I/O mode
 
 DAYS = {
     "now": "1970-01-02",

@@ -11,7 +11,7 @@ import pyrqlite
 from pyrqlite import Connection
 from tests.support.servers import Server
 
-# Without statistics SQLite reads the index of `state`; with them the other, which has the reverse order.
+# Without statistics, SQLite uses the index on `state`. With them, it uses an index with the reverse order.
 JOBS = """
 DROP TABLE IF EXISTS job;
 CREATE TABLE job ({key}, state, due, priority, owner);

@@ -1,5 +1,5 @@
 """The Django application of the endurance run."""
 
 ACCOUNTS = 200
-BALANCE = 1000  # of each account, at the start
+BALANCE = 1000  # each account's initial balance
 LETTERS = 100_000

@@ -1,4 +1,4 @@
-"""Change the schema as a migration does: `create` makes the tables, `rebuild` alters a column."""
+"""Change the schema as a migration does: `create` creates the tables, `rebuild` alters a column."""
 
 import sys
 

@@ -8,7 +8,7 @@ class Account(models.Model):
 
 
 class Transfer(models.Model):
-    # Not unique, so that a transfer which is applied twice shows.
+    # Not unique, so that a transfer applied twice can be detected.
     token = models.CharField(max_length=40, db_index=True)
     source = models.ForeignKey(Account, models.PROTECT, related_name="+")
     target = models.ForeignKey(Account, models.PROTECT, related_name="+")
