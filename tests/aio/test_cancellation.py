@@ -94,7 +94,7 @@ class Cancelling:
         raise asyncio.CancelledError
 
 
-async def told(connection: AsyncConnection) -> OutcomeUnknownError | None:
+async def previous_outcome(connection: AsyncConnection) -> OutcomeUnknownError | None:
     """Run a statement and return the error, if any, that it raises about the previous statement."""
     try:
         await connection.execute("SELECT 1")
@@ -123,18 +123,18 @@ async def judge(
 ) -> None:
     """Check the reported outcome against the stored data, and that the connection still works."""
     assert not connection.in_transaction
-    said = await told(connection)
-    assert await told(connection) is None, "it is said once"
+    reported = await previous_outcome(connection)
+    assert await previous_outcome(connection) is None, "it is said once"
     found = await renumbered(url)
     if not cancelled:
-        assert (said, found) == (None, work.after)
-    elif said is None:
+        assert (reported, found) == (None, work.after)
+    elif reported is None:
         assert found == BEFORE
     elif exactly_once:
-        assert (said.applied, found) == (True, work.after)
+        assert (reported.applied, found) == (True, work.after)
     else:
         assert found in (BEFORE, work.after)
-        assert "may have been applied" in str(said)
+        assert "may have been applied" in str(reported)
     await connection.rollback()
     await reset(url)
     await work.run(connection)
@@ -181,11 +181,11 @@ def test_each_exchange(work: Work, behind: bool, exactly_once: bool, url: str) -
 def test_cancellation_at_each_loop_iteration(work: Work, exactly_once: bool, url: str) -> None:
     """Cancel after more and more loop iterations: while connecting, sending, waiting or reading."""
 
-    async def attempt(turns: int) -> bool:
+    async def attempt(iterations: int) -> bool:
         connection = await aio.connect(url, autocommit=work.autocommit, exactly_once=exactly_once)
 
         async def expire(timeout: asyncio.Timeout) -> None:
-            for _ in range(turns):
+            for _ in range(iterations):
                 await asyncio.sleep(0)
             timeout.reschedule(0)
 
@@ -204,9 +204,9 @@ def test_cancellation_at_each_loop_iteration(work: Work, exactly_once: bool, url
 
     async def main() -> int:
         # The first iterations each make progress. Later ones mostly wait, so take larger steps.
-        turns = count = 0
-        while await attempt(turns):
-            turns += 1 + turns // 8
+        iterations = count = 0
+        while await attempt(iterations):
+            iterations += 1 + iterations // 8
             count += 1
         return count
 
@@ -240,7 +240,7 @@ def test_cancelled_block_is_rolled_back(url: str) -> None:
             with pytest.raises(asyncio.TimeoutError):
                 await work()
             assert not connection.in_transaction
-            assert await told(connection) is None
+            assert await previous_outcome(connection) is None
         assert await stored(url) == BEFORE
 
     asyncio.run(main())
@@ -286,8 +286,8 @@ def test_each_cancelled_task_learns_its_outcome(applied: tuple[bool, bool], url:
             with pytest.raises(asyncio.CancelledError):
                 await connection.execute(COUNT)
             transport.send = inner
-            said = await told(connection)
-            return said is not None and said.applied
+            reported = await previous_outcome(connection)
+            return reported is not None and reported.applied
 
         assert list(await asyncio.gather(write(), write())) == list(applied)
         assert await stored(url) == [(1, 3)]
@@ -304,9 +304,9 @@ def test_outcome_resolution_can_be_cancelled(url: str) -> None:
         for behind in (True, False, True):
             with Cancelling(connection, 0, behind), pytest.raises(asyncio.CancelledError):
                 await connection.execute(COUNT)
-        said = await told(connection)
-        assert said is not None
-        assert said.applied
+        reported = await previous_outcome(connection)
+        assert reported is not None
+        assert reported.applied
         assert await stored(url) == [(1, 3)]
         await connection.close()
 

@@ -8,7 +8,7 @@ import time
 import pytest
 
 from pyrqlite import aio
-from tests.aio.test_cancellation import COUNT, Cancelling, both, stored, told
+from tests.aio.test_cancellation import COUNT, Cancelling, both, previous_outcome, stored
 
 
 @both
@@ -25,7 +25,7 @@ def test_cancelled_write(url: str, exactly_once: bool, has_ended: bool) -> None:
                     else connection.execute(COUNT)
                 )
             await asyncio.ensure_future(connection.execute("INSERT INTO t VALUES (2, 2)"))
-            assert (await told(connection) is None) == has_ended
+            assert (await previous_outcome(connection) is None) == has_ended
         assert await stored(url) == [(1, 3), (2, 2)]
 
     asyncio.run(main())
@@ -38,7 +38,7 @@ def test_blocked_loop(url: str, monkeypatch: pytest.MonkeyPatch) -> None:
 
     async def main() -> None:
         async with aio.connect(url, autocommit=True) as connection:
-            assert await told(connection) is None
+            assert await previous_outcome(connection) is None
             await asyncio.gather(*[connection.execute(f"SELECT {n}") for n in range(5)], block())
 
     asyncio.run(main())

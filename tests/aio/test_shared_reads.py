@@ -319,20 +319,20 @@ def test_only_equal_timeouts_share_a_load_of_the_schema(
 
 
 def test_threads_share_a_request(server: RunningServer, monkeypatch: pytest.MonkeyPatch) -> None:
-    waiting, gate, bodies = threading.Semaphore(0), threading.Event(), list[bytes]()
+    waiting, may_send, bodies = threading.Semaphore(0), threading.Event(), list[bytes]()
     send, join = BlockingTransport.send, group_commit.GroupQueues.join
 
     def held(transport: BlockingTransport, node: Node, request: Request) -> Response:
         if request.path == "/db/query":
             bodies.append(request.body or b"")
             waiting.release()
-            assert gate.wait(SECONDS)
+            assert may_send.wait(SECONDS)
         return send(transport, node, request)
 
     def counted(queues: group_commit.GroupQueues, member: group_commit.GroupMember) -> bool:
-        if not (has_turn := join(queues, member)):
+        if not (may_send_now := join(queues, member)):
             waiting.release()
-        return has_turn
+        return may_send_now
 
     def read(key: int) -> Sequence[Any]:
         return connection.execute(BY_ID, [key]).fetchall()
@@ -349,6 +349,6 @@ def test_threads_share_a_request(server: RunningServer, monkeypatch: pytest.Monk
             for key in keys:
                 results.append(pool.submit(read, key))
                 assert waiting.acquire(timeout=SECONDS)
-            gate.set()
+            may_send.set()
             assert [each.result(SECONDS) for each in results] == expected
     assert [json.loads(body)[-1][1:] for body in bodies[MAX_UNMERGED_READS:]] == [[1], [2, 9, 1]]

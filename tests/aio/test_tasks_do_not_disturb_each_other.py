@@ -53,7 +53,7 @@ async def fill(url: str, count: int) -> None:
 def test_many_cancellations(url: str) -> None:
     """Each client can determine which of its writes were applied, and the total never changes."""
     accounts, clients, rounds = 12, 8, 15
-    told = {"done": 0, "cancelled": 0, "found": 0}
+    outcomes = {"done": 0, "cancelled": 0, "found": 0}
 
     async def client(seed: int) -> None:
         chance = random.Random(seed)
@@ -70,15 +70,15 @@ def test_many_cancellations(url: str) -> None:
             except SerializationError:
                 continue
             except TimeoutError:
-                told["cancelled"] += 1
+                outcomes["cancelled"] += 1
                 span *= 1.5  # let some rounds finish on slow machines too
                 try:
                     await connection.execute("SELECT 1")
                 except OutcomeUnknownError as error:
-                    told["found"] += 1
+                    outcomes["found"] += 1
                     certain += error.applied
             else:
-                told["done"] += 1
+                outcomes["done"] += 1
                 certain += 1
                 span = time.monotonic() - began
         async with connection:
@@ -100,8 +100,8 @@ def test_many_cancellations(url: str) -> None:
         assert sum(n for key, n in rows.items() if key <= accounts) == 0
 
     asyncio.run(main())
-    assert told["cancelled"]
-    assert told["done"]
+    assert outcomes["cancelled"]
+    assert outcomes["done"]
 
 
 @pytest.mark.parametrize("tasks", [500])
@@ -112,7 +112,7 @@ def test_many_tasks(tasks: int, url: str) -> None:
         async with aio.connect(url, autocommit=True) as connection:
             await connection.execute("INSERT INTO t VALUES (?, ?)", (number, number))
             cursor = await connection.execute("SELECT n FROM t WHERE id = ?", (number,))
-            maximum.append(open_sockets())
+            socket_counts.append(open_sockets())
             return int((await cursor.fetchone())[0])
 
     async def main() -> None:
@@ -120,13 +120,13 @@ def test_many_tasks(tasks: int, url: str) -> None:
             numbers = range(10, 10 + tasks)
             assert await asyncio.gather(*map(work, numbers)) == list(numbers)
 
-    maximum: list[int] = []
+    socket_counts: list[int] = []
     gc.collect()
     before = open_sockets()
     asyncio.run(main())
     gc.collect()
     # The embedded server runs in this process, so each connection counts twice.
-    assert max(maximum) - before < 2 * MAX_CONNECTIONS + 50
+    assert max(socket_counts) - before < 2 * MAX_CONNECTIONS + 50
     wait_until(lambda: open_sockets() - before < 10, what="the sockets are closed")
 
 
@@ -226,15 +226,15 @@ def test_same_connection_in_many_tasks(url: str) -> None:
             async def ask(number: int) -> Any:
                 return await (await connection.execute("SELECT ?", (number,))).fetchone()
 
-            async def asked() -> list[Any]:
+            async def query_all() -> list[Any]:
                 return await asyncio.gather(*map(ask, range(50)), return_exceptions=True)
 
-            assert await asked() == [(number,) for number in range(50)]
+            assert await query_all() == [(number,) for number in range(50)]
             async with connection.transaction():
-                answers = await asked()
-                assert answers[0] == (0,)
-                assert all(isinstance(answer, pyrqlite.ProgrammingError) for answer in answers[1:])
-            running = asyncio.ensure_future(asked())
+                results = await query_all()
+                assert results[0] == (0,)
+                assert all(isinstance(result, pyrqlite.ProgrammingError) for result in results[1:])
+            running = asyncio.ensure_future(query_all())
             while not connection._running:
                 await asyncio.sleep(0)
             with pytest.raises(pyrqlite.ProgrammingError, match="another task is using"):

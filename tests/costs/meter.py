@@ -60,14 +60,14 @@ def measure(work: Callable[[], object]) -> Cost:
     """Do the work, and return its cost."""
     cost = Cost()
 
-    def note(call: events.Call) -> None:
+    def record(call: events.Call) -> None:
         cost.requests += [each for each in call.requests if each.target.startswith("/db/")]
 
-    events.listeners.append(note)
+    events.listeners.append(record)
     try:
         cost.calls = calls_of(work)
     finally:
-        events.listeners.remove(note)
+        events.listeners.remove(record)
     return cost
 
 

@@ -49,7 +49,7 @@ class Cost(NamedTuple):
 
 class Comparison(NamedTuple):
     query: RecordedQuery
-    way: str
+    mode: str
     small: Cost
     large: Cost
 
@@ -91,15 +91,15 @@ def _costs(
             closing(pyrqlite.connect(server.url, autocommit=True)) as client,
             closing(pyrqlite.connect(server.url, autocommit=True)) as other,
         ):
-            ways = _Ways(server.counter, client, other, tables)
+            modes = _ExecutionModes(server.counter, client, other, tables)
             for query in queries:
                 if (result := _run_plain(plain, counter, query)) is None:
                     continue
                 steps, rows = result
                 for_rows = sum(STEPS_PER_ROW + STEPS_PER_VALUE * len(row) for row in rows)
-                for way, sent in ways.run(query):
+                for mode, sent in modes.run(query):
                     statements = server.counter.by_statement.most_common(3)
-                    yield (query, way), Cost(steps, sent, for_rows, statements)
+                    yield (query, mode), Cost(steps, sent, for_rows, statements)
 
 
 def _run_plain(
@@ -122,7 +122,7 @@ def _run_plain(
         plain.set_progress_handler(None, id="steps")
 
 
-class _Ways(NamedTuple):
+class _ExecutionModes(NamedTuple):
     """The execution modes in which the driver sends a query."""
 
     counter: StepCounter

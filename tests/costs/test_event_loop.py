@@ -32,13 +32,13 @@ def _large_table(url: str, monkeypatch: pytest.MonkeyPatch) -> None:
 def test_large_fetch_is_spread_over_loop_iterations(
     url: str, change: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    turns = [Counter[str]()]
+    iterations = [Counter[str]()]
 
     def count(owner: object, name: str, rows_in: Callable[[Any], int]) -> None:
         function = getattr(owner, name)
 
         def counted(*arguments: Any, **options: Any) -> Any:
-            turns[-1][name] += rows_in(arguments)
+            iterations[-1][name] += rows_in(arguments)
             return function(*arguments, **options)
 
         monkeypatch.setattr(owner, name, counted)
@@ -47,13 +47,13 @@ def test_large_fetch_is_spread_over_loop_iterations(
     count(TableLayout, "identity", lambda _: 1)  # loaded
     count(prefetch, "encode", lambda rows: str(rows).count("old "))  # compared
 
-    def next_turn() -> None:
-        if turns[-1]:
-            turns.append(Counter())
-        asyncio.get_running_loop().call_soon(next_turn)
+    def next_iteration() -> None:
+        if iterations[-1]:
+            iterations.append(Counter())
+        asyncio.get_running_loop().call_soon(next_iteration)
 
     async def transact() -> None:
-        next_turn()
+        next_iteration()
         one = await pyrqlite.aio.connect(url)
         other = await pyrqlite.aio.connect(url, autocommit=True)
         try:
@@ -68,7 +68,7 @@ def test_large_fetch_is_spread_over_loop_iterations(
 
     asyncio.run(transact())
     for name in "unpack_rows", "identity", "encode":
-        counts = [turn[name] for turn in turns]
+        counts = [iteration[name] for iteration in iterations]
         assert sum(counts) >= ROWS, name
         assert max(counts) <= ROWS / 3, name
 

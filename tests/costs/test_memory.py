@@ -70,8 +70,8 @@ def test_rows_in_a_file_are_validated(url: str, changed: str, conflicts: bool) -
         one.execute("SAVEPOINT s")
         one.execute("DELETE FROM file WHERE name IN ('f0', 'f6')")
         one.execute("ROLLBACK TO s")
-        told = [one.execute(sql, [f"f{key}"]).fetchone() for key in range(12)]
-        assert told == [(2, 500_000)] * 6 + [(1, 500_000)] * 6
+        results = [one.execute(sql, [f"f{key}"]).fetchone() for key in range(12)]
+        assert results == [(2, 500_000)] * 6 + [(1, 500_000)] * 6
         other.execute(f"UPDATE file SET body = {changed} WHERE name = 'f7'")
         with pytest.raises(pyrqlite.SerializationError) if conflicts else nullcontext():
             one.commit()

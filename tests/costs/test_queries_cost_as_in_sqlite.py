@@ -111,7 +111,7 @@ def test_a_scan_is_noticed_in_each_way(
     found = compare(
         counted, [RecordedQuery(SCHEMA, "SELECT max(id) AS slow FROM t")], SPREADS["distinct"]
     )
-    faults = [each.way for each in found if not each.is_within_bound]
+    faults = [each.mode for each in found if not each.is_within_bound]
     assert faults == ["autocommit", "stream", "transaction", "validation"]
 
 

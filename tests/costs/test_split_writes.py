@@ -60,18 +60,18 @@ def connection(url: str) -> Iterator[Connection]:
 )
 def test_the_write_and_later_reads_cost_one_entry(connection: Connection, sql: str) -> None:
     def work(any_connection: Any) -> list[object]:
-        told: list[object] = [any_connection.execute(sql).rowcount]
+        results: list[object] = [any_connection.execute(sql).rowcount]
         for table in ("job", "page", "line"):
-            told += any_connection.execute(f"SELECT * FROM {table} ORDER BY 1, 2")
+            results += any_connection.execute(f"SELECT * FROM {table} ORDER BY 1, 2")
         any_connection.commit()
-        return told
+        return results
 
     with closing(sqlite3.connect(":memory:")) as oracle:
         oracle.executescript(SCHEMA + jobs(5))
         expected = work(oracle)
-    told: list[object] = []
-    assert measure(lambda: told.extend(work(connection))).entries == 1
-    assert told == expected
+    results: list[object] = []
+    assert measure(lambda: results.extend(work(connection))).entries == 1
+    assert results == expected
 
 
 @pytest.mark.parametrize("size", [3000, pytest.param(100_000, marks=pytest.mark.slow)])
@@ -156,12 +156,14 @@ def test_eight_workers_claim_each_job_once(rqlited_cluster: RqlitedCluster, url:
     ]
     printed = [worker.communicate()[0] for worker in workers]
     assert [worker.returncode for worker in workers] == [0] * 8
-    told = sorted([int(job), str(n), 1] for n, lines in enumerate(printed) for job in lines.split())
-    assert [job for job, _, _ in told] == [*range(1, 1001)]
+    results = sorted(
+        [int(job), str(n), 1] for n, lines in enumerate(printed) for job in lines.split()
+    )
+    assert [job for job, _, _ in results] == [*range(1, 1001)]
     target = "/db/query?level=none&q=SELECT+*+FROM+job"
     wait_until(
         lambda: all(
-            send_once(each, "GET", target).json["results"][0]["values"] == told for each in urls
+            send_once(each, "GET", target).json["results"][0]["values"] == results for each in urls
         ),
         what="each node has what the workers were told",
     )

@@ -19,7 +19,7 @@ from pyrqlite._sandbox.sandbox import Sandbox
 from pyrqlite._transport import Transport
 from pyrqlite._transport.sans_io import Request, Response
 from pyrqlite.node import Node
-from tests.crossed.ways import AT_LEADER, PLAIN, Configuration
+from tests.crossed.configurations import AT_LEADER, PLAIN, Configuration
 from tests.support import io_modes
 from tests.support.rqlited import wait_until
 
@@ -36,17 +36,17 @@ ANALYZE
 """
 
 
-def connect(ways: Configuration, url: str, folder: Path) -> Any:
+def connect(config: Configuration, url: str, folder: Path) -> Any:
     """Open a connection of this configuration."""
-    is_none = (ways["interface"], ways["mode"]) == ("sqlite3", "AUTOCOMMIT")
-    return INTERFACES[ways["interface"]].connect(
+    is_none = (config["interface"], config["mode"]) == ("sqlite3", "AUTOCOMMIT")
+    return INTERFACES[config["interface"]].connect(
         url,
-        isolation_level=None if is_none else ways["mode"],
-        level=ways["level"],
-        freshness="1h" if ways["freshness"] else None,
-        replica=folder / "replica.db" if ways["replica"] else None,
+        isolation_level=None if is_none else config["mode"],
+        level=config["level"],
+        freshness="1h" if config["freshness"] else None,
+        replica=folder / "replica.db" if config["replica"] else None,
         timeout=60,
-        **({"autocommit": False} if ways["mode"] == "SERIALIZABLE" else {}),
+        **({"autocommit": False} if config["mode"] == "SERIALIZABLE" else {}),
     )
 
 
@@ -78,8 +78,8 @@ class Application:
     `other` is a second connection with the PLAIN configuration.
     """
 
-    def __init__(self, ways: Configuration, connection: Any, other: Any) -> None:
-        self.ways, self.connection, self.other = ways, connection, other
+    def __init__(self, config: Configuration, connection: Any, other: Any) -> None:
+        self.config, self.connection, self.other = config, connection, other
         self.balances = {1: 100, 2: 50}
         self.sent: list[Request] = []
         io_modes.replace_transport(connection, lambda inner: Recorder(inner, self.sent))
@@ -107,20 +107,20 @@ class Application:
         return targets
 
     def check_targets(self, targets: list[str]) -> None:
-        level = self.ways["level"]
+        level = self.config["level"]
         assert targets
         if level in (None, "weak"):  # the driver may raise the level after a write
             assert "level=none" not in targets[0], targets
-        elif self.ways["replica"] and "level=linearizable" in targets[0]:
+        elif self.config["replica"] and "level=linearizable" in targets[0]:
             # This read replaces a replica poll, so it must see all earlier commits.
-            assert level in ("auto", "linearizable") or self.ways["freshness"], targets
+            assert level in ("auto", "linearizable") or self.config["freshness"], targets
         else:
             assert f"level={level}" in targets[0], targets
-            assert ("freshness=1h" in targets[0]) == self.ways["freshness"], targets
+            assert ("freshness=1h" in targets[0]) == self.config["freshness"], targets
 
-    def check_who_answers(self, folder: Path) -> None:
-        is_at_leader = self.ways["level"] in AT_LEADER
-        uses_replica = self.ways["replica"] and self.ways["mode"] != "READ COMMITTED"
+    def check_read_source(self, folder: Path) -> None:
+        is_at_leader = self.config["level"] in AT_LEADER
+        uses_replica = self.config["replica"] and self.config["mode"] != "READ COMMITTED"
         if is_at_leader or not uses_replica:
             self.check_targets(self.read())
         if uses_replica:
@@ -131,7 +131,7 @@ class Application:
     def write(self) -> None:
         assert self.connection.execute(DEPOSIT).rowcount == 1
         assert self.rows(BALANCE) == [(self.balances[1] + 1,)]
-        self.balances[1] += self.ways["mode"] == "AUTOCOMMIT"
+        self.balances[1] += self.config["mode"] == "AUTOCOMMIT"
         assert self.other.execute(BALANCE).fetchall() == [(self.balances[1],)]
         self.connection.rollback()
         self.connection.execute("INSERT INTO account VALUES (3, 30)")
@@ -146,7 +146,7 @@ class Application:
         self.connection.execute("BEGIN")
         assert self.rows(BALANCE) == [(self.balances[1],)]
         self.other.execute(DEPOSIT)
-        if self.ways["mode"] != "READ COMMITTED":
+        if self.config["mode"] != "READ COMMITTED":
             with pytest.raises(pyrqlite.SerializationError):
                 overwrite()
             self.connection.rollback()
@@ -166,7 +166,7 @@ class Application:
         with pytest.raises(pyrqlite.OperationalError, match="database is locked"):
             self.rows(f"{first} NOWAIT")
         assert self.rows(f"{first} SKIP LOCKED") == [(2, 50)]
-        if self.ways["interface"] != "sqlite3":
+        if self.config["interface"] != "sqlite3":
             assert self.connection.lock("report", wait=False) is False
             assert self.connection.lock("backup", wait=False) is True
         self.connection.execute("UPDATE account SET balance = 50 WHERE id = 2")
@@ -218,7 +218,7 @@ class Application:
             assert cursor.rowcount == 1
         fetches = len(self.targets(b"invoice"))
         # At READ COMMITTED each statement has to see the latest rows.
-        assert fetches >= 60 if self.ways["mode"] == "READ COMMITTED" else fetches < 40
+        assert fetches >= 60 if self.config["mode"] == "READ COMMITTED" else fetches < 40
         self.connection.execute("COMMIT")
         assert self.other.execute("SELECT sum(reminders) FROM invoice").fetchall() == [(60,)]
         self.commit()
@@ -240,7 +240,7 @@ class Application:
     def queue(self) -> None:
         self.sent.clear()
         # In the modes of `sqlite3`, a queued write begins no transaction.
-        if self.ways["mode"] in ("SERIALIZABLE", "READ COMMITTED"):
+        if self.config["mode"] in ("SERIALIZABLE", "READ COMMITTED"):
             with pytest.raises(pyrqlite.NotSupportedError, match="queued write"):
                 self.connection.execute(DEPOSIT, queue=True)
         else:
@@ -255,8 +255,8 @@ class Application:
             try:
                 return int(self.connection.execute(DEPOSIT).rowcount)
             except pyrqlite.ProgrammingError:
-                has_state = self.ways["temp"] or self.ways["mode"] != "AUTOCOMMIT"
-                if self.ways["interface"] == "asyncio" and has_state:
+                has_state = self.config["temp"] or self.config["mode"] != "AUTOCOMMIT"
+                if self.config["interface"] == "asyncio" and has_state:
                     return 0  # tasks must not share a transaction or TEMP tables
                 raise
 
@@ -267,16 +267,16 @@ class Application:
         self.commit()
 
     def second(self, url: str, folder: Path) -> None:
-        level = "none" if self.ways["level"] == "strong" else "strong"
-        ways = PLAIN | {"level": level, "replica": self.ways["replica"]}
-        with closing(connect(ways, url, folder)) as connection:
-            Application(ways, connection, self.other).check_who_answers(folder)
+        level = "none" if self.config["level"] == "strong" else "strong"
+        config = PLAIN | {"level": level, "replica": self.config["replica"]}
+        with closing(connect(config, url, folder)) as connection:
+            Application(config, connection, self.other).check_read_source(folder)
             connection.execute(DEPOSIT)
             self.balances[1] += 1
             self.commit()
 
 
-def run(ways: Configuration, url: str, folder: Path) -> None:
+def run(config: Configuration, url: str, folder: Path) -> None:
     """Run every scenario that applies to the configuration."""
     with ExitStack() as stack:
         # Raise the time limits so that reads do not fall back to a node on a busy machine.
@@ -286,29 +286,31 @@ def run(ways: Configuration, url: str, folder: Path) -> None:
             )
         )
         stack.enter_context(mock.patch("pyrqlite._replica.replica_reads.WAIT_SECONDS", 60))
-        connection = stack.enter_context(closing(connect(ways, url, folder)))
+        connection = stack.enter_context(closing(connect(config, url, folder)))
         other = stack.enter_context(closing(connect(PLAIN, url, folder)))
         stack.callback(io_modes.restore_transports)
-        application = Application(ways, connection, other)
-        changes = list(connection.changes(tables=["account"], follow=False)) if ways["feed"] else []
+        application = Application(config, connection, other)
+        changes = (
+            list(connection.changes(tables=["account"], follow=False)) if config["feed"] else []
+        )
         application.commit()
-        if ways["temp"]:
+        if config["temp"]:
             application.temp()
             application.pushdown()
         application.table_cache()
         application.partial_fetch()
         application.write()
-        if ways["queue"]:
+        if config["queue"]:
             application.queue()
-        if ways["shared"]:
+        if config["shared"]:
             application.shared()
-        if ways["second"]:
+        if config["second"]:
             application.second(url, folder)
         application.claim()
         application.script()
         application.stream()
         application.conflict()
-        if ways["feed"]:
+        if config["feed"]:
             changes += connection.changes(
                 after=changes[-1].position, tables=["account"], follow=False
             )
@@ -316,12 +318,12 @@ def run(ways: Configuration, url: str, folder: Path) -> None:
             assert {
                 row["id"]: row["balance"] for row in latest.values() if row
             } == application.balances
-        application.check_who_answers(folder)  # last, so that an expected failure hides no step
+        application.check_read_source(folder)  # last, so that an expected failure hides no step
 
 
-def run_after_fork(ways: Configuration, url: str, folder: Path) -> None:
+def run_after_fork(config: Configuration, url: str, folder: Path) -> None:
     """Run the application in a forked child while the parent keeps using its connection."""
-    with closing(connect(ways, url, folder)) as connection:
+    with closing(connect(config, url, folder)) as connection:
 
         def balance() -> Any:
             rows = connection.execute(BALANCE).fetchall()
@@ -330,14 +332,14 @@ def run_after_fork(ways: Configuration, url: str, folder: Path) -> None:
 
         assert balance() == [(100,)]
         with ProcessPoolExecutor(1, multiprocessing.get_context("fork")) as child:
-            child.submit(_run_in_child, ways, url, folder).result()
+            child.submit(_run_in_child, config, url, folder).result()
         wait_until(lambda: balance() == [(500,)], what="the write of the child")
 
 
-def _run_in_child(ways: Configuration, url: str, folder: Path) -> None:
+def _run_in_child(config: Configuration, url: str, folder: Path) -> None:
     signal.alarm(300)  # a deadlock must fail the test
     io_modes._started.cache_clear()  # the event loop's thread does not survive the fork
     try:
-        run(ways, url, folder)
+        run(config, url, folder)
     except pytest.fail.Exception as error:  # the exception cannot be pickled
         raise AssertionError(str(error)) from error

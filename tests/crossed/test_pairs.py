@@ -15,10 +15,10 @@ import pyrqlite
 from pyrqlite import sqlite3
 from tests.crossed import application
 from tests.crossed.balancer import balancer
-from tests.crossed.ways import (
+from tests.crossed.configurations import (
+    OPTIONS,
     PLAIN,
     REFUSED,
-    WAYS,
     WORKING,
     Configuration,
     name_of,
@@ -28,37 +28,37 @@ from tests.support.servers import RunningServer
 
 
 def test_each_pair_is_covered() -> None:
-    covered = {pair for ways in WORKING + REFUSED for pair in pairs_of(ways)}
-    for first, second in combinations(WAYS, 2):
-        for a, b in product(WAYS[first], WAYS[second]):
+    covered = {pair for config in WORKING + REFUSED for pair in pairs_of(config)}
+    for first, second in combinations(OPTIONS, 2):
+        for a, b in product(OPTIONS[first], OPTIONS[second]):
             assert frozenset({(first, a), (second, b)}) in covered
     assert all(len(pair) == 2 for pair in REFUSED)
     assert len(WORKING) <= 48
 
 
-@pytest.mark.parametrize("interface", WAYS["interface"])
+@pytest.mark.parametrize("interface", OPTIONS["interface"])
 @pytest.mark.parametrize("pair", REFUSED, ids=name_of)
 def test_connect_refuses(pair: Configuration, interface: str, tmp_path: Path) -> None:
     with pytest.raises(pyrqlite.InterfaceError, match="freshness has no effect"):
         application.connect(PLAIN | pair | {"interface": interface}, "http://127.0.0.1:1", tmp_path)
 
 
-@pytest.mark.parametrize("ways", WORKING, ids=name_of)
+@pytest.mark.parametrize("config", WORKING, ids=name_of)
 @pytest.mark.every_case
-def test_application(ways: Configuration, server: RunningServer, tmp_path: Path) -> None:
+def test_application(config: Configuration, server: RunningServer, tmp_path: Path) -> None:
     with closing(pyrqlite.connect(server.url, autocommit=True)) as connection:
         connection.execute("CREATE TABLE account (id INTEGER PRIMARY KEY, balance INTEGER)")
         connection.execute("INSERT INTO account VALUES (1, 100), (2, 50)")
         connection.executescript(application.INVOICES)
-    with balancer(server.url) if ways["balancer"] else nullcontext(server.url) as url:
-        if ways["fork"] and hasattr(os, "fork"):
+    with balancer(server.url) if config["balancer"] else nullcontext(server.url) as url:
+        if config["fork"] and hasattr(os, "fork"):
             # This process must not fork, because an embedded server thread may hold a SQLite mutex.
             context = multiprocessing.get_context("forkserver")
             context.set_forkserver_preload([application.__name__])
             with ProcessPoolExecutor(1, context) as parent:
-                parent.submit(application.run_after_fork, ways, url, tmp_path).result()
+                parent.submit(application.run_after_fork, config, url, tmp_path).result()
         else:
-            application.run(ways, url, tmp_path)
+            application.run(config, url, tmp_path)
 
 
 @pytest.mark.parametrize("autocommit", [False, -1])

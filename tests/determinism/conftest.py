@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.determinism.nodes import PER_NODE, settle
+from tests.determinism.nodes import PER_NODE, wait_for_replication
 from tests.support.rqlited import RqlitedCluster, running_cluster
 from tests.support.servers import fresh
 
@@ -30,5 +30,5 @@ def uneven(uneven_nodes: RqlitedCluster) -> RqlitedCluster:
             node.restart()
     uneven_nodes.wait_ready()
     fresh(uneven_nodes.leader().url)
-    settle(uneven_nodes)
+    wait_for_replication(uneven_nodes)
     return uneven_nodes

@@ -255,7 +255,7 @@ class Tally:
     errors: list[str] = field(default_factory=list)
     lock: threading.Lock = field(default_factory=threading.Lock)
 
-    def note(self, ids: set[str], which: str) -> None:
+    def record(self, ids: set[str], which: str) -> None:
         """Record the attempts `ids` under the outcome `which`."""
         with self.lock:
             found: set[str] = getattr(self, which)
@@ -274,7 +274,7 @@ class FaultInjector:
         execute(cluster, *SCHEMA)
 
     @contextmanager
-    def blowing(self, writers: int) -> Iterator[None]:
+    def running_writers(self, writers: int) -> Iterator[None]:
         """Run the writer threads during the block, and join them on exit."""
         threads = [
             threading.Thread(target=self._guarded, args=(self._write, number))
@@ -366,19 +366,19 @@ class FaultInjector:
             finally:
                 self.tally.counts["conflicts"] += max(len(ids) - 1, 0)
         except OutcomeUnknownError:
-            self.tally.note({ids[-1]}, "unknown")
-            self.tally.note(set(ids[:-1]), "failed")
+            self.tally.record({ids[-1]}, "unknown")
+            self.tally.record(set(ids[:-1]), "failed")
         except (OperationalError, ProgrammingError) as error:
             # Nothing was applied. A node that replays its log may not know a table yet.
             if isinstance(error, ProgrammingError) and "no such table" not in str(error):
                 raise
-            self.tally.note(set(ids), "failed")
+            self.tally.record(set(ids), "failed")
             what = re.sub("http://[0-9.:]+", "node", str(error))
             self.tally.counts[f"{type(error).__name__}: {what[:90]}"] += 1
             self.stop.wait(0.02)
         else:
-            self.tally.note({ids[-1]}, "acknowledged")
-            self.tally.note(set(ids[:-1]), "failed")
+            self.tally.record({ids[-1]}, "acknowledged")
+            self.tally.record(set(ids[:-1]), "failed")
 
     def _write_plainly(self, _: int) -> None:
         """Write over plain HTTP, using each node's clock and ignoring key reservations."""

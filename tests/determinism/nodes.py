@@ -20,11 +20,11 @@ PER_NODE = {
 def post(node: RqlitedNode, target: str, statements: Iterable[Any]) -> list[dict[str, Any]]:
     """Send statements over plain HTTP and return the results. Raise RqlitedError on failure."""
     response = node.send("POST", target, json.dumps(list(statements)).encode())
-    answer: dict[str, Any] = response.json if response.status == 200 else {"error": response.text}
-    failures = [result["error"] for result in answer.get("results", []) if "error" in result]
-    if "error" in answer or failures:
-        raise RqlitedError(f"{node}: {answer.get('error') or failures}")
-    results: list[dict[str, Any]] = answer["results"]
+    payload: dict[str, Any] = response.json if response.status == 200 else {"error": response.text}
+    failures = [result["error"] for result in payload.get("results", []) if "error" in result]
+    if "error" in payload or failures:
+        raise RqlitedError(f"{node}: {payload.get('error') or failures}")
+    results: list[dict[str, Any]] = payload["results"]
     return results
 
 
@@ -40,7 +40,7 @@ def rows(node: RqlitedNode, sql: str) -> list[tuple[Any, ...]]:
     return [tuple(row) for row in result.get("values", [])]
 
 
-def settle(cluster: RqlitedCluster) -> None:
+def wait_for_replication(cluster: RqlitedCluster) -> None:
     """Wait until every node has applied all that was committed so far."""
     leader = cluster.leader()
     post(leader, "/db/query?level=strong", ["SELECT 1"])
@@ -61,7 +61,7 @@ def replay(cluster: RqlitedCluster, nodes: Sequence[RqlitedNode] | None = None) 
     with ThreadPoolExecutor(len(chosen)) as pool:
         list(pool.map(lambda node: node.restart(), chosen))
     cluster.wait_ready()
-    settle(cluster)
+    wait_for_replication(cluster)
 
 
 def snapshot(node: RqlitedNode) -> None:
@@ -71,15 +71,15 @@ def snapshot(node: RqlitedNode) -> None:
         raise RqlitedError(f"{node} made no snapshot: {response}")
 
 
-def let_differ(cluster: RqlitedCluster) -> None:
+def trigger_maintenance(cluster: RqlitedCluster) -> None:
     """Trigger automatic maintenance: one node analyzes its tables, another renumbers rowids."""
-    settle(cluster)
+    wait_for_replication(cluster)
     optimizer = cluster.nodes[OPTIMIZER]
     snapshot(optimizer)
     if not _is_analyzed(optimizer):  # a process examines all tables only once
         replay(cluster, [optimizer])
         execute(cluster, "CREATE TABLE _anew(a)", "DROP TABLE _anew")
-        settle(cluster)
+        wait_for_replication(cluster)
         snapshot(optimizer)
     assert _is_analyzed(optimizer)
     snapshot(cluster.nodes[VACUUMER])

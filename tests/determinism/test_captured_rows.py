@@ -7,7 +7,7 @@ import pytest
 from pyrqlite._plan.binding.system_table_names import IDEMPOTENCY_KEYS
 from pyrqlite._plan.packing.captured_returning import MAX_BYTES
 from pyrqlite.admin import verify
-from tests.determinism.nodes import differing_tables, execute, replay, rows, settle
+from tests.determinism.nodes import differing_tables, execute, replay, rows, wait_for_replication
 from tests.determinism.workload import connected
 from tests.exactly_once.test_captured_rows_are_sqlites import CAPTURED, SCHEMA, result_of
 from tests.support.rqlited import RqlitedCluster
@@ -24,7 +24,7 @@ def test_all_nodes_agree(uneven: RqlitedCluster) -> None:
         connection.executescript(SCHEMA)
         for text in [*CAPTURED, too_large, "UPDATE page SET edits = 777 RETURNING edits"]:
             result_of(connection, text)
-    settle(uneven)
+    wait_for_replication(uneven)
     replay(uneven, uneven.followers()[:1])
     assert differing_tables(uneven) == set()
     assert verify(uneven.leader().url).equal
@@ -39,7 +39,7 @@ def test_verify_ignores_the_stored_rows(uneven: RqlitedCluster) -> None:
     execute(
         uneven, f"UPDATE {IDEMPOTENCY_KEYS} SET counts = (SELECT file FROM pragma_database_list)"
     )
-    settle(uneven)
+    wait_for_replication(uneven)
     stored = {rows(node, f"SELECT counts FROM {IDEMPOTENCY_KEYS}")[0] for node in uneven.nodes}
     assert len(stored) == len(uneven.nodes)
     assert verify(uneven.leader().url).equal

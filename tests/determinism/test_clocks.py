@@ -9,7 +9,7 @@ import pytest
 
 import pyrqlite
 from pyrqlite import Connection
-from tests.determinism.nodes import differing_tables, execute, settle
+from tests.determinism.nodes import differing_tables, execute, wait_for_replication
 from tests.determinism.workload import DONE, Body, connected, run
 from tests.support.rqlited import RqlitedCluster
 
@@ -41,9 +41,9 @@ class TestOwnWrites:
             connection.execute("UPDATE clocked SET exact = julianday('now') WHERE v = 2")
             connection.execute("DELETE FROM clocked WHERE at < datetime('now', '-1 day')")
 
-        fate = run(clocked, body)
-        assert len(fate.acknowledged) == 5
-        assert fate.kept
+        outcomes = run(clocked, body)
+        assert len(outcomes.acknowledged) == 5
+        assert outcomes.kept
         assert differing_tables(clocked) == set()
 
     def test_no_two_rows_share_a_random_value(self, clocked: RqlitedCluster) -> None:
@@ -67,12 +67,12 @@ class TestOwnWrites:
                 "SELECT random FROM clocked WHERE length(random) = 16"
             ).fetchall()
         assert len(set(drawn)) == len(drawn) >= 4
-        settle(clocked)
+        wait_for_replication(clocked)
         assert differing_tables(clocked) == set()
 
     def test_not_frozen_the_nodes_differ(self, clocked: RqlitedCluster) -> None:
         execute(clocked, "INSERT INTO clocked(v) VALUES (1), (2)")
-        settle(clocked)
+        wait_for_replication(clocked)
         assert differing_tables(clocked) == {"clocked"}
 
 
@@ -98,7 +98,7 @@ class TestClocksOfOthers:
     @pytest.fixture
     def filled(self, clocked: RqlitedCluster) -> RqlitedCluster:
         execute(clocked, *(f"INSERT INTO clocked(v) VALUES ({v})" for v in range(10)))
-        settle(clocked)
+        wait_for_replication(clocked)
         assert differing_tables(clocked) == {"clocked"}
         return clocked
 
@@ -107,9 +107,9 @@ class TestClocksOfOthers:
             for query in self.READS:
                 read_then_write(query)(connection)
 
-        fate = run(filled, body)
-        assert len(fate.acknowledged) == 5
-        assert fate.kept
+        outcomes = run(filled, body)
+        assert len(outcomes.acknowledged) == 5
+        assert outcomes.kept
 
     @pytest.mark.parametrize("query", READS)
     def test_changed_timestamp_conflicts(self, filled: RqlitedCluster, query: str) -> None:
@@ -145,9 +145,9 @@ class TestTriggersAndChecks:
             connection.execute(self.WRITE, (1,))
             assert connection.execute("SELECT v FROM watched").fetchall()
 
-        fate = run(watched, body)
-        assert len(fate.acknowledged) == 5
-        assert fate.kept
+        outcomes = run(watched, body)
+        assert len(outcomes.acknowledged) == 5
+        assert outcomes.kept
         assert differing_tables(watched) == {"trail"}
 
     def test_write_emits_determinism_warning(self, watched: RqlitedCluster) -> None:

@@ -1,4 +1,4 @@
-"""Fault injection on a cluster and a single node. Set PYRQLITE_STORM_KILLS=30 for a longer run."""
+"""Fault injection on a cluster and a single node. Set PYRQLITE_FAULT_KILLS=30 for a longer run."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import pytest
 
 from pyrqlite.admin import verify
 from tests.determinism.fault_injection import CLOCKED_TABLES, INVARIANTS, PROVISIONAL, FaultInjector
-from tests.determinism.nodes import contents, differing_tables, replay, rows, settle
+from tests.determinism.nodes import contents, differing_tables, replay, rows, wait_for_replication
 from tests.support.rqlited import (
     NodeOptions,
     RqlitedCluster,
@@ -25,14 +25,14 @@ pytestmark = [
     pytest.mark.filterwarnings(f"ignore:{PROVISIONAL}:pyrqlite.ProvisionalValueWarning"),
 ]
 
-KILLS = int(os.environ.get("PYRQLITE_STORM_KILLS", "3"))  # in each phase
-SEED = int(os.environ.get("PYRQLITE_STORM_SEED", str(random.SystemRandom().randrange(10**6))))
+KILLS = int(os.environ.get("PYRQLITE_FAULT_KILLS", "3"))  # in each phase
+SEED = int(os.environ.get("PYRQLITE_FAULT_SEED", str(random.SystemRandom().randrange(10**6))))
 OPTIMIZE = ("-auto-optimize-int", "1s", "-raft-snap", "40", "-raft-snap-int", "1s")
 DONE = "SELECT id FROM done"
 VACUUM = ("-auto-vacuum-int", "1s", "-raft-snap", "40", "-raft-snap-int", "1s")
 
 
-def look(injector: FaultInjector, cluster: RqlitedCluster) -> set[str]:
+def check_nodes(injector: FaultInjector, cluster: RqlitedCluster) -> set[str]:
     """Assert that all nodes have the same transactions, including every acknowledged one.
 
     No node may have a failed transaction. Return the stored transaction IDs.
@@ -55,7 +55,7 @@ def look(injector: FaultInjector, cluster: RqlitedCluster) -> set[str]:
     return held[0]
 
 
-def tell(injector: FaultInjector) -> None:
+def print_counts(injector: FaultInjector) -> None:
     print(f"seed {SEED}: {dict(injector.tally.counts)}")
 
 
@@ -68,21 +68,22 @@ def test_cluster(rqlited_binary: Path, tmp_path: Path) -> None:
         added = RqlitedNode(rqlited_binary, tmp_path / "added", cluster.nodes[0].options)
         added.join = tuple(node.raft_address for node in cluster.nodes)
         try:
-            with injector.blowing(writers=5):
+            with injector.running_writers(writers=5):
                 injector.kill_nodes(KILLS)
                 added.start()
                 added.wait_ready()
                 injector.kill_nodes(KILLS)
             everything = RqlitedCluster([*cluster.nodes, added])
-            tell(injector)
-            settle(everything)
-            before = look(injector, everything)
+            print_counts(injector)
+            wait_for_replication(everything)
+            before = check_nodes(injector, everything)
             replay(everything)
-            assert look(injector, everything) == before
+            assert check_nodes(injector, everything) == before
             assert injector.tally.acknowledged
             assert injector.tally.counts["kills"]
             report = verify(everything.leader().url)
-            settle(everything)  # a lagging node may still have the table that verify created
+            # A lagging node may still have the table that verify created.
+            wait_for_replication(everything)
             print({table.name: table.differing for table in report.tables})
             assert len(report.compared) == 4
             assert not report.schema
@@ -99,14 +100,14 @@ def test_single_node(rqlited_binary: Path, tmp_path: Path) -> None:
     with running_node(rqlited_binary, tmp_path, options) as node:
         single = RqlitedCluster([node])
         injector = FaultInjector(single, SEED)
-        with injector.blowing(writers=3):
+        with injector.running_writers(writers=3):
             injector.kill_nodes(KILLS)
-        tell(injector)
-        settle(single)
-        look(injector, single)
+        print_counts(injector)
+        wait_for_replication(single)
+        check_nodes(injector, single)
         before = contents(node)
         replay(single)
-        look(injector, single)
+        check_nodes(injector, single)
         after = contents(node)
         assert {name for name in before if before[name] != after[name]} <= CLOCKED_TABLES
         assert before.keys() == after.keys()

@@ -13,7 +13,7 @@ from contextlib import closing, contextmanager
 import pytest
 
 from pyrqlite import Connection
-from tests.determinism.nodes import differing_tables, execute, settle
+from tests.determinism.nodes import differing_tables, execute, wait_for_replication
 from tests.determinism.workload import DONE, connected, held
 from tests.support.rqlited import RqlitedCluster, RqlitedNode, wait_until
 
@@ -62,12 +62,12 @@ def test_commits_wait(
     follower = uneven.followers()[0]
     with connected(uneven, exactly_once=exactly_once) as connection:
         write(connection, 0)
-        settle(uneven)
+        wait_for_replication(uneven)
         before = executions(follower)
         with locked(follower):
             for number in range(1, 4):
                 write(connection, number)
             wait_until(lambda: executions(follower) > before, what="the follower runs a commit")
-    settle(uneven)
+    wait_for_replication(uneven)
     assert held(uneven) == [{0, 1, 2, 3}] * 3
     assert differing_tables(uneven) == set()

@@ -13,9 +13,9 @@ from tests.determinism.nodes import (
     differing_tables,
     execute,
     lead_without_statistics,
-    let_differ,
     rows,
-    settle,
+    trigger_maintenance,
+    wait_for_replication,
 )
 from tests.determinism.workload import DONE, Body, connected, run
 from tests.support.rqlited import RqlitedCluster
@@ -51,11 +51,11 @@ def planned(uneven: RqlitedCluster) -> RqlitedCluster:
         *(["INSERT INTO t VALUES (?, ?, ?, '{}')", n, n % 3, n * 37 % 200] for n in range(200)),
         *(["INSERT INTO few VALUES (?, ?)", n, n % 3] for n in range(6)),
     )
-    let_differ(uneven)
+    trigger_maintenance(uneven)
     return uneven
 
 
-def look_at(query: str) -> Body:
+def querying(query: str) -> Body:
     """Return a transaction body that runs `query` and expects rows."""
 
     def body(connection: Connection) -> None:
@@ -75,11 +75,11 @@ class TestReads:
     def test_transactions_are_kept(self, planned: RqlitedCluster) -> None:
         def body(connection: Connection) -> None:
             for query in READS:
-                look_at(query)(connection)
+                querying(query)(connection)
 
-        fate = run(planned, body)
-        assert len(fate.acknowledged) == 5
-        assert fate.kept
+        outcomes = run(planned, body)
+        assert len(outcomes.acknowledged) == 5
+        assert outcomes.kept
         assert differing_tables(planned) == set()
 
 
@@ -95,9 +95,9 @@ class TestErrors:
         return planned
 
     def test_transactions_are_kept(self, malformed: RqlitedCluster) -> None:
-        fate = run(malformed, look_at(self.QUERY))
-        assert len(fate.acknowledged) == 5
-        assert fate.kept
+        outcomes = run(malformed, querying(self.QUERY))
+        assert len(outcomes.acknowledged) == 5
+        assert outcomes.kept
 
 
 class TestFailingColumns:
@@ -116,9 +116,9 @@ class TestFailingColumns:
         return planned
 
     def test_transactions_are_kept(self, failing: RqlitedCluster) -> None:
-        fate = run(failing, look_at(self.QUERY))
-        assert len(fate.acknowledged) == 5
-        assert fate.kept
+        outcomes = run(failing, querying(self.QUERY))
+        assert len(outcomes.acknowledged) == 5
+        assert outcomes.kept
 
 
 class TestWrites:
@@ -145,9 +145,9 @@ class TestWrites:
             connection.execute(write)
             assert connection.execute(look).fetchall()
 
-        fate = run(planned, body)
-        assert len(fate.acknowledged) == 5
-        assert fate.kept
+        outcomes = run(planned, body)
+        assert len(outcomes.acknowledged) == 5
+        assert outcomes.kept
         assert differing_tables(planned) == set()
 
     @CASES
@@ -159,7 +159,7 @@ class TestWrites:
             pytest.warns(pyrqlite.DeterminismWarning),
         ):
             connection.execute(write)
-        settle(planned)
+        wait_for_replication(planned)
         assert table in differing_tables(planned)
 
 
@@ -171,7 +171,7 @@ class TestTies:
 
     def test_without_the_driver_nodes_take_other_rows(self, planned: RqlitedCluster) -> None:
         execute(planned, self.CLAIM)
-        settle(planned)
+        wait_for_replication(planned)
         assert differing_tables(planned) == {"t"}
 
     def test_all_nodes_take_the_same_rows(self, planned: RqlitedCluster) -> None:
@@ -187,7 +187,7 @@ class TestTies:
             connection.executescript(
                 f"CREATE TABLE kept AS {CUT}; DELETE FROM t WHERE id IN ({CUT})"
             )
-        settle(planned)
+        wait_for_replication(planned)
         assert differing_tables(planned) == set()
 
 
@@ -212,7 +212,7 @@ class TestSteps:
             *(["INSERT INTO u VALUES (?, ?, ?, ?)", *row] for row in values),
             "DELETE FROM u WHERE a = 1 AND b NOT BETWEEN 60 AND 90",
         )
-        let_differ(uneven)
+        trigger_maintenance(uneven)
         lead_without_statistics(uneven)
         return uneven
 
@@ -222,13 +222,13 @@ class TestSteps:
             with connection.pipeline():
                 connection.execute(self.MOVE)
 
-        fate = run(stepwise, body, count=1)
-        assert fate.acknowledged == {0}
-        assert sorted(fate.after, key=len) == [set(), {0}, {0}]
+        outcomes = run(stepwise, body, count=1)
+        assert outcomes.acknowledged == {0}
+        assert sorted(outcomes.after, key=len) == [set(), {0}, {0}]
 
     def test_a_split_step_is_kept(self, stepwise: RqlitedCluster) -> None:
-        fate = run(stepwise, lambda connection: connection.execute(self.MOVE), count=1)
-        assert fate.after == [{0}] * 3
+        outcomes = run(stepwise, lambda connection: connection.execute(self.MOVE), count=1)
+        assert outcomes.after == [{0}] * 3
 
     def test_values_of_their_own_are_kept(self, stepwise: RqlitedCluster) -> None:
         def body(connection: Connection) -> None:
@@ -236,7 +236,7 @@ class TestSteps:
             moves = [(key + 3, row) for row, key in found]
             connection.executemany("UPDATE u SET k = ? WHERE id = ?", moves)
 
-        fate = run(stepwise, body)
-        assert len(fate.acknowledged) == 5
-        assert fate.kept
+        outcomes = run(stepwise, body)
+        assert len(outcomes.acknowledged) == 5
+        assert outcomes.kept
         assert differing_tables(stepwise) == set()

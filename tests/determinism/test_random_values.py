@@ -70,10 +70,10 @@ def test_rows_by_their_keys(server: RunningServer, other: Connection, autocommit
     add_accounts(other, "abc")
     sql = "UPDATE account SET token = random() WHERE tenant = {} AND name = {}"
     with closing(pyrqlite.connect(server.url, autocommit=autocommit)) as connection:
-        [told] = connection.execute(sql.format("?", "? RETURNING token"), (1, "a")).fetchall()
+        [returned] = connection.execute(sql.format("?", "? RETURNING token"), (1, "a")).fetchall()
         connection.executemany(sql.format(":t", ":n"), [{"t": 1, "n": name} for name in "bc"])
         connection.commit()
-    assert other.execute("SELECT token FROM account WHERE name = 'a'").fetchone() == told
+    assert other.execute("SELECT token FROM account WHERE name = 'a'").fetchone() == returned
     assert count_tokens(other) == 3
 
 

@@ -12,7 +12,7 @@ import pytest
 
 import pyrqlite
 from pyrqlite import Connection
-from tests.determinism.nodes import execute, replay, rows, settle, snapshot
+from tests.determinism.nodes import execute, replay, rows, snapshot, wait_for_replication
 from tests.determinism.workload import DONE, connected, held
 from tests.support.rqlited import RqlitedCluster, RqlitedNode
 
@@ -34,12 +34,12 @@ SCHEMA = (
 WRITE = "INSERT INTO watched VALUES (1)"
 
 
-def forget(cluster: RqlitedCluster, refused: str) -> RqlitedNode:
+def diverge_follower(cluster: RqlitedCluster, refused: str) -> RqlitedNode:
     """Restart a follower, and add a trigger that rejects rows on nodes where `refused` is true."""
     execute(cluster, *SCHEMA)
     with connected(cluster) as connection:  # create the system tables first
         count(connection, 0)
-    settle(cluster)
+    wait_for_replication(cluster)
     node = cluster.followers()[0]
     snapshot(node)
     replay(cluster, [node])
@@ -48,7 +48,7 @@ def forget(cluster: RqlitedCluster, refused: str) -> RqlitedNode:
         f"CREATE TRIGGER guard BEFORE INSERT ON watched WHEN {refused} "
         "BEGIN SELECT RAISE(ABORT, 'refused here'); END",
     )
-    settle(cluster)
+    wait_for_replication(cluster)
     return node
 
 
@@ -75,14 +75,14 @@ def write_alone(connection: Connection) -> None:
         connection.autocommit = False
 
 
-def count_on(cluster: RqlitedCluster, write: Callable[[Connection], None] | None = None) -> None:
+def run_counter(cluster: RqlitedCluster, write: Callable[[Connection], None] | None = None) -> None:
     """Call `write` on the first of two clients, then run ten transactions alternating between them."""
     with connected(cluster) as one, connected(cluster) as other:
         if write is not None:
             write(one)
         for number in range(1, 11):
             count((one, other)[number % 2], number)
-    settle(cluster)
+    wait_for_replication(cluster)
 
 
 def expect_all_counted(cluster: RqlitedCluster) -> None:
@@ -94,8 +94,8 @@ def expect_all_counted(cluster: RqlitedCluster) -> None:
 def test_a_node_that_refuses_a_write_lacks_that_row_alone(
     uneven: RqlitedCluster, write: Callable[[Connection], None]
 ) -> None:
-    node = forget(uneven, f"total_changes() < {MANY}")
-    count_on(uneven, write)
+    node = diverge_follower(uneven, f"total_changes() < {MANY}")
+    run_counter(uneven, write)
     expect_all_counted(uneven)
     assert [rows(each, "SELECT * FROM watched") for each in uneven.nodes] == [
         [] if each is node else [(1,)] for each in uneven.nodes
@@ -103,13 +103,13 @@ def test_a_node_that_refuses_a_write_lacks_that_row_alone(
 
 
 def test_a_node_that_applies_a_refused_write_has_that_row_alone(uneven: RqlitedCluster) -> None:
-    node = forget(uneven, f"total_changes() >= {MANY}")
+    node = diverge_follower(uneven, f"total_changes() >= {MANY}")
 
     def refused(connection: Connection) -> None:
         with pytest.raises(pyrqlite.Error, match="refused here"):
             write_alone(connection)
 
-    count_on(uneven, refused)
+    run_counter(uneven, refused)
     expect_all_counted(uneven)
     assert [rows(each, "SELECT * FROM watched") for each in uneven.nodes] == [
         [(1,)] if each is node else [] for each in uneven.nodes
@@ -118,20 +118,20 @@ def test_a_node_that_applies_a_refused_write_has_that_row_alone(uneven: RqlitedC
 
 def test_client_can_commit_after_refused_write(uneven: RqlitedCluster) -> None:
     """The next transaction reads the table of the rejected write, with no other write in between."""
-    forget(uneven, f"total_changes() >= {MANY}")
+    diverge_follower(uneven, f"total_changes() >= {MANY}")
     with connected(uneven) as connection:
         with pytest.raises(pyrqlite.Error, match="refused here"):
             write_alone(connection)
         assert connection.execute("SELECT * FROM watched").fetchall() == []
         connection.execute("INSERT INTO done VALUES (1)")
         connection.commit()
-    settle(uneven)
+    wait_for_replication(uneven)
     assert held(uneven) == [{0, 1}] * 3
 
 
 def test_read_from_diverged_node_conflicts(uneven: RqlitedCluster) -> None:
     """A transaction reads a stale row from the node that rejected a write."""
-    node = forget(uneven, "0")
+    node = diverge_follower(uneven, "0")
     execute(
         uneven,
         f"CREATE TRIGGER late BEFORE UPDATE ON t WHEN old.id = 2 AND total_changes() < {MANY} "
@@ -140,7 +140,7 @@ def test_read_from_diverged_node_conflicts(uneven: RqlitedCluster) -> None:
     with connected(uneven, autocommit=True) as connection:
         connection.execute("UPDATE t SET n = 7 WHERE id = 2")
         connection.execute("UPDATE t SET n = 0 WHERE id = 1")  # the node's clock catches up
-    settle(uneven)
+    wait_for_replication(uneven)
     with connected(uneven, host=node.http_address, level="none", discovery=False) as connection:
         (n,) = connection.execute("SELECT n FROM t WHERE id = 2").fetchone()
         assert n == 0

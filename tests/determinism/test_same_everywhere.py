@@ -8,7 +8,7 @@ import pytest
 
 from pyrqlite import Connection
 from pyrqlite.admin import verify
-from tests.determinism.nodes import differing_tables, execute, replay, rows, settle
+from tests.determinism.nodes import differing_tables, execute, replay, rows, wait_for_replication
 from tests.determinism.workload import connected
 from tests.support.rqlited import RqlitedCluster
 
@@ -51,7 +51,7 @@ def write(connection: Connection) -> list[tuple[Any, ...]]:
 
 
 def replay_a_follower(cluster: RqlitedCluster) -> None:
-    settle(cluster)
+    wait_for_replication(cluster)
     replay(cluster, cluster.followers()[:1])
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 
 import pyrqlite
-from tests.determinism.nodes import contents, execute, replay, settle
+from tests.determinism.nodes import contents, execute, replay, wait_for_replication
 from tests.support.rqlited import RqlitedCluster, RqlitedNode, wait_until
 from tests.support.servers import NodeFactory
 
@@ -45,7 +45,7 @@ def test_defaults_are_frozen(rqlited_factory: NodeFactory) -> None:
         node.spawn()
         insert_at_once(node)
         node.wait_ready()
-    settle(cluster)
+    wait_for_replication(cluster)
     stored = contents(node)["events"]
     replay(cluster)
     assert len(stored) == 3

@@ -15,11 +15,11 @@ from pyrqlite import Connection
 from tests.determinism.nodes import (
     differing_tables,
     execute,
-    let_differ,
     replay,
     rows,
-    settle,
     snapshot,
+    trigger_maintenance,
+    wait_for_replication,
 )
 from tests.determinism.workload import DONE, Body, connected, run
 from tests.support.rqlited import RqlitedCluster
@@ -28,7 +28,7 @@ pytestmark = pytest.mark.cluster
 
 
 @pytest.fixture
-def stated(uneven: RqlitedCluster) -> RqlitedCluster:
+def with_tables(uneven: RqlitedCluster) -> RqlitedCluster:
     """A cluster with the tables for these tests."""
     execute(
         uneven,
@@ -42,7 +42,7 @@ def stated(uneven: RqlitedCluster) -> RqlitedCluster:
 
 def snapshot_all(cluster: RqlitedCluster) -> None:
     """Take a snapshot on every node, so that a restart does not replay earlier entries."""
-    settle(cluster)
+    wait_for_replication(cluster)
     for node in cluster.nodes:
         snapshot(node)
 
@@ -65,25 +65,25 @@ class TestCounts:
         "VALUES (last_insert_rowid(), changes(), total_changes())"
     )
 
-    def test_frozen_to_connection_counters(self, stated: RqlitedCluster) -> None:
-        with connected(stated, autocommit=True) as connection:
+    def test_frozen_to_connection_counters(self, with_tables: RqlitedCluster) -> None:
+        with connected(with_tables, autocommit=True) as connection:
             connection.execute("INSERT INTO t VALUES (90, 'Bert', 1)")
-            snapshot_all(stated)
+            snapshot_all(with_tables)
             connection.execute(self.COPY)
-        fate = run(stated, lambda connection: connection.execute(self.COPY))
-        assert fate.kept
-        assert differing_tables(stated) == set()
-        assert rows(stated.nodes[0], "SELECT * FROM audit LIMIT 1") == [(1, 90, 1, 1)]
+        outcomes = run(with_tables, lambda connection: connection.execute(self.COPY))
+        assert outcomes.kept
+        assert differing_tables(with_tables) == set()
+        assert rows(with_tables.nodes[0], "SELECT * FROM audit LIMIT 1") == [(1, 90, 1, 1)]
 
-    def test_not_frozen_the_nodes_differ(self, stated: RqlitedCluster) -> None:
-        with connected(stated, autocommit=True) as connection:
+    def test_not_frozen_the_nodes_differ(self, with_tables: RqlitedCluster) -> None:
+        with connected(with_tables, autocommit=True) as connection:
             connection.execute("INSERT INTO t VALUES (90, 'Bert', 1)")
-        snapshot_all(stated)
-        stored = {str(rows(node, "SELECT * FROM audit")) for node in stated.nodes}
-        execute(stated, self.COPY)
-        settle(stated)
-        replay(stated)
-        after = [rows(node, "SELECT rowid_seen FROM audit LIMIT 1") for node in stated.nodes]
+        snapshot_all(with_tables)
+        stored = {str(rows(node, "SELECT * FROM audit")) for node in with_tables.nodes}
+        execute(with_tables, self.COPY)
+        wait_for_replication(with_tables)
+        replay(with_tables)
+        after = [rows(node, "SELECT rowid_seen FROM audit LIMIT 1") for node in with_tables.nodes]
         assert stored == {"[]"}
         assert [(0,)] in after, "a node that was started again knows of no rowid"
 
@@ -92,11 +92,11 @@ class TestCounts:
     def ignored(self, connection: Connection) -> None:
         assert connection.execute(self.IGNORED).rowcount == 0
 
-    def test_a_rowid_that_was_not_made_does_not_matter(self, stated: RqlitedCluster) -> None:
-        snapshot_all(stated)
-        fate = run(stated, self.ignored)
-        assert len(fate.acknowledged) == 5
-        assert fate.kept
+    def test_a_rowid_that_was_not_made_does_not_matter(self, with_tables: RqlitedCluster) -> None:
+        snapshot_all(with_tables)
+        outcomes = run(with_tables, self.ignored)
+        assert len(outcomes.acknowledged) == 5
+        assert outcomes.kept
 
 
 class TestPragmas:
@@ -105,33 +105,33 @@ class TestPragmas:
     QUERY = "SELECT count(*) FROM t WHERE name LIKE 'anna'"
 
     @pytest.fixture
-    def sticking(self, stated: RqlitedCluster) -> RqlitedCluster:
+    def sticking(self, with_tables: RqlitedCluster) -> RqlitedCluster:
         statements = ["PRAGMA case_sensitive_like = ON", "SELECT json_extract('{}', 'no path')"]
         body = json.dumps(statements).encode()
-        response = stated.leader().send("POST", "/db/execute?transaction", body).json
+        response = with_tables.leader().send("POST", "/db/execute?transaction", body).json
         assert "error" in response["results"][-1]
-        snapshot_all(stated)
-        return stated
+        snapshot_all(with_tables)
+        return with_tables
 
     def test_transactions_are_kept(self, sticking: RqlitedCluster) -> None:
-        fate = run(sticking, reading(self.QUERY))
-        assert len(fate.acknowledged) == 5
-        assert fate.kept
+        outcomes = run(sticking, reading(self.QUERY))
+        assert len(outcomes.acknowledged) == 5
+        assert outcomes.kept
 
     @pytest.mark.parametrize("autocommit", [True, False])
     @pytest.mark.parametrize(
         "pragma", ["case_sensitive_like", "ignore_check_constraints", "recursive_triggers"]
     )
     def test_pragma_never_reaches_raft_log(
-        self, stated: RqlitedCluster, pragma: str, autocommit: bool
+        self, with_tables: RqlitedCluster, pragma: str, autocommit: bool
     ) -> None:
-        before = stated.leader().status("store.raft.applied_index")
+        before = with_tables.leader().status("store.raft.applied_index")
         with (
-            connected(stated, autocommit=autocommit) as connection,
+            connected(with_tables, autocommit=autocommit) as connection,
             suppress(pyrqlite.NotSupportedError),
         ):
             connection.execute(f"PRAGMA {pragma} = ON")
-        assert stated.leader().status("store.raft.applied_index") == before
+        assert with_tables.leader().status("store.raft.applied_index") == before
 
 
 class TestTemporaryTables:
@@ -140,24 +140,24 @@ class TestTemporaryTables:
     QUERY = "SELECT v FROM scratch"
 
     @pytest.fixture
-    def scratched(self, stated: RqlitedCluster) -> RqlitedCluster:
-        execute(stated, "CREATE TEMP TABLE scratch(v)", "INSERT INTO scratch VALUES (1)")
-        snapshot_all(stated)
-        return stated
+    def scratched(self, with_tables: RqlitedCluster) -> RqlitedCluster:
+        execute(with_tables, "CREATE TEMP TABLE scratch(v)", "INSERT INTO scratch VALUES (1)")
+        snapshot_all(with_tables)
+        return with_tables
 
     def test_transactions_are_kept(self, scratched: RqlitedCluster) -> None:
-        fate = run(scratched, reading(self.QUERY))
-        assert len(fate.acknowledged) == 5
-        assert fate.kept
+        outcomes = run(scratched, reading(self.QUERY))
+        assert len(outcomes.acknowledged) == 5
+        assert outcomes.kept
 
     @pytest.mark.parametrize("autocommit", [True, False])
     def test_temp_table_is_not_created_on_server(
-        self, stated: RqlitedCluster, autocommit: bool
+        self, with_tables: RqlitedCluster, autocommit: bool
     ) -> None:
-        with connected(stated, autocommit=autocommit) as connection:
+        with connected(with_tables, autocommit=autocommit) as connection:
             connection.execute("CREATE TEMP TABLE mine(v)")
             connection.commit()
-        execute(stated, "CREATE TEMP TABLE mine(v)", "DROP TABLE mine")
+        execute(with_tables, "CREATE TEMP TABLE mine(v)", "DROP TABLE mine")
 
 
 class TestNumberedAnew:
@@ -170,17 +170,19 @@ class TestNumberedAnew:
     )
 
     @pytest.fixture
-    def numbered(self, stated: RqlitedCluster) -> RqlitedCluster:
+    def numbered(self, with_tables: RqlitedCluster) -> RqlitedCluster:
         execute(
-            stated,
+            with_tables,
             "CREATE TABLE bag(v INTEGER)",
             *(["INSERT INTO bag VALUES (?)", v] for v in range(1, 51)),
             "DELETE FROM bag WHERE v <= 20",
         )
-        let_differ(stated)
-        bounds = [rows(node, "SELECT min(rowid), max(rowid) FROM bag") for node in stated.nodes]
+        trigger_maintenance(with_tables)
+        bounds = [
+            rows(node, "SELECT min(rowid), max(rowid) FROM bag") for node in with_tables.nodes
+        ]
         assert sorted(bounds) == [[(1, 30)], [(21, 50)], [(21, 50)]]
-        return stated
+        return with_tables
 
     def test_transactions_are_kept(self, numbered: RqlitedCluster) -> None:
         def body(connection: Connection) -> None:
@@ -188,9 +190,9 @@ class TestNumberedAnew:
                 connection.execute(query).fetchall()
             connection.execute("INSERT INTO bag VALUES (0)")
 
-        fate = run(numbered, body)
-        assert len(fate.acknowledged) == 5
-        assert fate.kept
+        outcomes = run(numbered, body)
+        assert len(outcomes.acknowledged) == 5
+        assert outcomes.kept
         assert differing_tables(numbered) == set()
 
 
@@ -200,15 +202,15 @@ class TestStatistics:
     READS = ("SELECT count(*) FROM sqlite_schema", "SELECT name FROM sqlite_master")
 
     @pytest.fixture
-    def analyzed(self, stated: RqlitedCluster) -> RqlitedCluster:
-        let_differ(stated)
-        return stated
+    def analyzed(self, with_tables: RqlitedCluster) -> RqlitedCluster:
+        trigger_maintenance(with_tables)
+        return with_tables
 
     def test_transactions_are_kept(self, analyzed: RqlitedCluster) -> None:
         def body(connection: Connection) -> None:
             for query in self.READS:
                 assert connection.execute(query).fetchall()
 
-        fate = run(analyzed, body)
-        assert len(fate.acknowledged) == 5
-        assert fate.kept
+        outcomes = run(analyzed, body)
+        assert len(outcomes.acknowledged) == 5
+        assert outcomes.kept

@@ -18,7 +18,7 @@ import pytest
 import pyrqlite
 from pyrqlite._sql.statement import parse
 from pyrqlite.admin import check, verify
-from tests.determinism.nodes import contents, rows, settle
+from tests.determinism.nodes import contents, rows, wait_for_replication
 from tests.support.rqlited import (
     NodeOptions,
     RqlitedCluster,
@@ -73,7 +73,7 @@ def upgrade(node: RqlitedNode, binary: Path) -> None:
 def work(urls: list[str], own: int, folder: Path, stop: Event) -> None:
     """Write until `stop` is set. Log each acknowledged round and whether exact JSON reals were used."""
     warnings.simplefilter("error")
-    with closing(connect(urls)) as connection, (folder / str(own)).open("w", 1) as noted:
+    with closing(connect(urls)) as connection, (folder / str(own)).open("w", 1) as progress:
         for n in count(0, 3):
             while not transfer(connection, own, n):
                 stop.wait(0.01)
@@ -83,7 +83,7 @@ def work(urls: list[str], own: int, folder: Path, stop: Event) -> None:
                 connection.executescript(
                     f"CREATE TABLE t{own}_{n} (a); ALTER TABLE t{own}_{n} ADD b DEFAULT 1"
                 )
-            print(n, connection._session.database.capabilities.has_exact_json_reals, file=noted)
+            print(n, connection._session.database.capabilities.has_exact_json_reals, file=progress)
             if stop.wait(0.05):
                 return
 
@@ -119,17 +119,17 @@ def test_rolling_upgrade_under_load(
         for own in range(WORKERS)
     ]
 
-    def noted(own: int) -> list[str]:
+    def progress(own: int) -> list[str]:
         file = tmp_path / str(own)
         return file.read_text().splitlines() if file.exists() else []
 
     def has_worked(own: int, rounds: int, is_fast: bool) -> bool:
         assert workers[own].is_alive()
-        lines = noted(own)
+        lines = progress(own)
         return len(lines) >= rounds and lines[-1].endswith(str(is_fast))
 
     def let_work(is_fast: bool) -> None:
-        for own, rounds in enumerate([len(noted(own)) + 5 for own in range(WORKERS)]):
+        for own, rounds in enumerate([len(progress(own)) + 5 for own in range(WORKERS)]):
             wait_until(partial(has_worked, own, rounds, is_fast), what=f"{own} works", seconds=90)
 
     url = cluster.urls[0]
@@ -153,8 +153,8 @@ def test_rolling_upgrade_under_load(
     assert [worker.exitcode for worker in workers] == [0] * WORKERS
     assert verify(url, watch=0).equal
 
-    settle(cluster)
-    rounds = [len(noted(own)) for own in range(WORKERS)]
+    wait_for_replication(cluster)
+    rounds = [len(progress(own)) for own in range(WORKERS)]
     items = [
         (own, n, real(n), f'["{real(n)}"]')
         for own in range(WORKERS)

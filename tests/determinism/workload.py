@@ -9,7 +9,7 @@ from typing import Any
 
 import pyrqlite
 from pyrqlite import Connection, SerializationError
-from tests.determinism.nodes import replay, rows, settle
+from tests.determinism.nodes import replay, rows, wait_for_replication
 from tests.support.rqlited import RqlitedCluster
 
 Body = Callable[[Connection], Any]
@@ -29,7 +29,7 @@ def connected(cluster: RqlitedCluster, **options: Any) -> Iterator[Connection]:
 
 
 @dataclass
-class Fate:
+class Outcomes:
     """The numbers of acknowledged and refused transactions.
 
     `before` and `after` list the numbers stored on each node before and after a log replay.
@@ -46,9 +46,9 @@ class Fate:
         return all(held == self.acknowledged for held in (*self.before, *self.after))
 
 
-def run(cluster: RqlitedCluster, body: Body, count: int = 5, **options: Any) -> Fate:
+def run(cluster: RqlitedCluster, body: Body, count: int = 5, **options: Any) -> Outcomes:
     """Run `body` in `count` numbered transactions, then replay the log on every node."""
-    fate = Fate()
+    outcomes = Outcomes()
     with connected(cluster, **options) as connection:
         for number in range(count):
             body(connection)
@@ -57,14 +57,14 @@ def run(cluster: RqlitedCluster, body: Body, count: int = 5, **options: Any) -> 
                 connection.commit()
             except SerializationError:
                 connection.rollback()
-                fate.refused.add(number)
+                outcomes.refused.add(number)
             else:
-                fate.acknowledged.add(number)
-    settle(cluster)
-    fate.before = held(cluster)
+                outcomes.acknowledged.add(number)
+    wait_for_replication(cluster)
+    outcomes.before = held(cluster)
     replay(cluster)
-    fate.after = held(cluster)
-    return fate
+    outcomes.after = held(cluster)
+    return outcomes
 
 
 def held(cluster: RqlitedCluster) -> list[set[int]]:

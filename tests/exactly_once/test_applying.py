@@ -336,7 +336,7 @@ class TestInvalidation:
             play(Nodes(LOST, before, LOST, LOST, LOST))
 
     @pytest.mark.parametrize(
-        ("broken", "said"),
+        ("broken", "pattern"),
         [
             (results({"error": f"no such table: {IDEMPOTENCY_KEYS}"}), "no such table"),
             (Reply(400, b"not today"), "not today"),
@@ -345,9 +345,9 @@ class TestInvalidation:
     )
     @pytest.mark.parametrize("before", [REFUSED, Reply(400, b""), TAKEN])
     def test_failed_invalidation_leaves_outcome_unknown(
-        self, before: Reply, broken: Reply, said: str
+        self, before: Reply, broken: Reply, pattern: str
     ) -> None:
-        with pytest.raises(OutcomeUnknownError, match=said):
+        with pytest.raises(OutcomeUnknownError, match=pattern):
             play(Nodes(LOST, before, broken))
 
     def test_definite_failures_without_a_lost_response_invalidate_nothing(self) -> None:

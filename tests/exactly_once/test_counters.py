@@ -71,7 +71,7 @@ def test_counter_matches_acknowledged_writes(bank: Bank, transactions: bool) -> 
         return done
 
     with ThreadPoolExecutor(CLIENTS) as pool:
-        told = sum(pool.map(work, range(CLIENTS)))
-    assert bank.rows() == [(1, told)]
-    assert told == CLIENTS * WRITES or transactions
+        acknowledged = sum(pool.map(work, range(CLIENTS)))
+    assert bank.rows() == [(1, acknowledged)]
+    assert acknowledged == CLIENTS * WRITES or transactions
     assert proxy.count(INVALIDATE) > 0

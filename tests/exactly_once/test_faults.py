@@ -44,14 +44,14 @@ COUNT = "UPDATE t SET n = n + 1 WHERE id = 1"
 
 @dataclass(frozen=True)
 class Work:
-    """A workload. `run` returns one of the values in `told`.
+    """A workload. `run` returns one of the values in `returned`.
 
     `after` contains the table's rows once the workload has been applied exactly once.
     """
 
     name: str
     run: Callable[[Connection], object]
-    told: tuple[object, ...]
+    returned: tuple[object, ...]
     after: list[tuple[int, int]]
     autocommit: bool = True
     has_dry_run: bool = False
@@ -142,7 +142,7 @@ class TestExactlyOnce:
     def succeed(self, bank: Bank, work: Work, acts: dict[str, list[Act]], timeout: float) -> None:
         proxy = bank.proxy(acts)
         connection = bank.connect(proxy, autocommit=work.autocommit, timeout=timeout)
-        assert work.run(connection) in work.told
+        assert work.run(connection) in work.returned
         assert bank.rows() == work.after
         assert proxy.unused() == []
 
@@ -180,14 +180,14 @@ class TestExactlyOnce:
         proxy = bank.proxy({DRY_RUN: [fault]})
         connection = bank.connect(proxy, autocommit=work.autocommit)
         try:  # a dry run is resent after a lost response
-            told = work.run(connection)
+            returned = work.run(connection)
         except OutcomeUnknownError:
             raise
         except OperationalError:
             assert (bank.rows(), proxy.count(APPLY)) == (BEFORE, 0)
             connection.rollback()
-            told = work.run(connection)
-        assert told in work.told
+            returned = work.run(connection)
+        assert returned in work.returned
         assert bank.rows() == work.after
 
     def test_vacuum_which_cannot_be_part_of_a_transaction(self, bank: Bank) -> None:
@@ -237,5 +237,5 @@ class TestWithoutIt:
     def test_undisturbed(self, bank: Bank, work: Work) -> None:
         proxy = bank.proxy({APPLY: [forward]})
         connection = bank.connect(proxy, autocommit=work.autocommit, exactly_once=False)
-        assert work.run(connection) in work.told
+        assert work.run(connection) in work.returned
         assert bank.rows() == work.after

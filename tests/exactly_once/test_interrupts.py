@@ -94,7 +94,7 @@ def count(connection: Connection) -> int:
     return int(n)
 
 
-def told(connection: Connection) -> OutcomeUnknownError | None:
+def previous_outcome(connection: Connection) -> OutcomeUnknownError | None:
     """Run a statement and return the error, if any, that it raises about the previous statement."""
     try:
         connection.execute("SELECT n FROM t")
@@ -110,23 +110,23 @@ def test_every_point(work: str, exactly_once: bool) -> None:
     with closing(connect(exactly_once=exactly_once)) as connection:
         for _ in range(2):  # warm up the caches
             WORKS[work](connection)
-        unsaid: list[int] = []
+        unreported: list[int] = []
         number, before = 0, count(connection)
         while True:
             with Interrupting(number) as interrupting:
                 WORKS[work](connection)
             rollback(connection._session)  # Connection.rollback() would discard the outcome
-            said = told(connection)
+            reported = previous_outcome(connection)
             after = count(connection)  # the outcome is reported only once
             if not interrupting.happened:
                 break
-            if said is None and after != before:
-                unsaid.append(number)
-            if said is not None and exactly_once:
-                assert (said.applied, after) == (True, before + 1)
+            if reported is None and after != before:
+                unreported.append(number)
+            if reported is not None and exactly_once:
+                assert (reported.applied, after) == (True, before + 1)
             number, before = number + STEP, after
-        assert (said, after) == (None, before + 1)
-    assert unsaid == [], "it was applied, and nobody said so"
+        assert (reported, after) == (None, before + 1)
+    assert unreported == [], "it was applied, and nobody said so"
     assert number > 100
 
 
@@ -150,12 +150,12 @@ def test_interrupt_while_reporting_outcome() -> None:
             with pytest.raises(KeyboardInterrupt):
                 connection.execute(COUNT)
             transport.send = send
-            said = None
+            reported = None
             with Interrupting(number) as interrupting:
-                said = told(connection)
+                reported = previous_outcome(connection)
             happened = interrupting.happened
-            said = said or told(connection)
-            assert said is not None, number
-            assert "a write was interrupted, but it was applied" in str(said)
+            reported = reported or previous_outcome(connection)
+            assert reported is not None, number
+            assert "a write was interrupted, but it was applied" in str(reported)
             number, times = number + STEP, times + 1
         assert count(connection) == times + 2

@@ -62,7 +62,7 @@ class Counter:
             self.now += seconds_between
             self.add()
 
-    def move_out_and_in(self) -> None:
+    def restore_without_keys(self) -> None:
         """Drop the idempotency tables, as restoring a plain file does, then write as a new process."""
         drops = [f"DROP TABLE {table}" for table in (IDEMPOTENCY_KEYS, GENERATION)]
         send_once(self.url, "POST", "/db/execute", json.dumps(drops).encode())
@@ -166,7 +166,7 @@ def test_a_key_that_expires_before_the_retry(counter: Counter, act: Act, applied
 def test_late_request_after_restore_without_keys(counter: Counter) -> None:
     with Proxy(counter.url) as proxy:
         counter.add(proxy.url)
-        counter.move_out_and_in()
+        counter.restore_without_keys()
         for message in proxy.seen:
             proxy.forward(message)
         assert counter.value() == 2
@@ -178,7 +178,7 @@ def test_late_request_after_restore_without_keys(counter: Counter) -> None:
 
 def test_retry_after_restore_without_keys(counter: Counter) -> None:
     with Proxy(
-        counter.url, {APPLY: [around(bool, drop_response, counter.move_out_and_in)]}
+        counter.url, {APPLY: [around(bool, drop_response, counter.restore_without_keys)]}
     ) as proxy:
         with pytest.raises(pyrqlite.OutcomeUnknownError, match="replaced"):
             counter.add(proxy.url)

@@ -59,7 +59,7 @@ class Tally:
         for text in sorted({str(error) for error in self.errors}):
             print(text)
 
-    def figures(self, what: str) -> str:
+    def summary(self, what: str) -> str:
         return (
             f"{what}: {len(self.acknowledged)} acknowledged, {len(self.failed)} failed, "
             f"{len(self.ambiguous)} ambiguous, longest gap {self.gap:.2f} s"

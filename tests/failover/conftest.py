@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from tests.determinism.nodes import settle
+from tests.determinism.nodes import wait_for_replication
 from tests.failover.clients import SCHEMA, connecting
 from tests.failover.wires import Wire
 from tests.support.rqlited import RqlitedCluster, RqlitedNode, running_cluster
@@ -36,7 +36,7 @@ def heal(cluster: RqlitedCluster) -> None:
     cluster.revive()
     with closing(connecting(hosts_of(cluster), timeout=30.0)()) as connection:
         connection.executescript(";".join(SCHEMA))
-    settle(cluster)
+    wait_for_replication(cluster)
 
 
 def hosts_of(cluster: RqlitedCluster) -> list[str]:

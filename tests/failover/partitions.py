@@ -18,7 +18,7 @@ from tests.support.rqlited import RqlitedNode, wait_until
 
 CHUNK_SIZE = 65536
 CAN_TELL_NODES_APART = Path("/proc/self/net/tcp").exists() and Path("/proc/self/fd").exists()
-Way = tuple[RqlitedNode, RqlitedNode]
+Link = tuple[RqlitedNode, RqlitedNode]
 
 
 class Network:
@@ -29,7 +29,7 @@ class Network:
 
     def __init__(self) -> None:
         self._relays: dict[RqlitedNode, socket.socket] = {}
-        self._cut: set[Way] = set()
+        self._cut: set[Link] = set()
         self._changed = threading.Condition()
         self._ended = False
         self._open: set[socket.socket] = set()
@@ -42,10 +42,10 @@ class Network:
         self._start(self._accept, node, listener)
         return _address(listener.getsockname())
 
-    def cut(self, *ways: Way) -> None:
+    def cut(self, *links: Link) -> None:
         """Block traffic for each (sender, receiver) pair."""
         with self._changed:
-            self._cut.update(ways)
+            self._cut.update(links)
 
     def part(self, one: RqlitedNode, *others: RqlitedNode) -> None:
         """Block traffic between `one` and `others` in both directions."""
@@ -114,21 +114,21 @@ class Network:
         with self._changed:
             self._open.difference_update((client, server))
 
-    def _pass_all(self, source: socket.socket, target: socket.socket, way: Way) -> None:
+    def _pass_all(self, source: socket.socket, target: socket.socket, link: Link) -> None:
         """Relay data in one direction, including the end of the stream."""
         try:
             while data := source.recv(CHUNK_SIZE):
-                self._wait_for(way)
+                self._wait_for(link)
                 target.sendall(data)
-            self._wait_for(way)
+            self._wait_for(link)
             target.shutdown(socket.SHUT_WR)
         except OSError:
             _hang_up(source)
             _hang_up(target)
 
-    def _wait_for(self, way: Way) -> None:
+    def _wait_for(self, link: Link) -> None:
         with self._changed:
-            self._changed.wait_for(lambda: self._ended or way not in self._cut)
+            self._changed.wait_for(lambda: self._ended or link not in self._cut)
 
     def _caller(self, client: socket.socket) -> RqlitedNode | None:
         """Return the node that opened the connection, or None if it has closed its socket."""

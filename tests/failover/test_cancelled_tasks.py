@@ -30,7 +30,7 @@ class CancelledTally(Tally):
     cancelled = 0
 
 
-class Fickle:
+class CancellingTransport:
     """A transport wrapper that randomly cancels the task a few loop iterations into a request."""
 
     def __init__(self, transport: Any, chance: random.Random) -> None:
@@ -49,10 +49,10 @@ class Fickle:
     async def close(self) -> None:
         """Never called, because the wrapped transport is restored before closing."""
 
-    def _cancel(self, task: asyncio.Task[Any], turns: int) -> None:
+    def _cancel(self, task: asyncio.Task[Any], iterations: int) -> None:
         loop = asyncio.get_running_loop()
-        if turns:
-            loop.call_soon(self._cancel, task, turns - 1)
+        if iterations:
+            loop.call_soon(self._cancel, task, iterations - 1)
         elif not self.calm:
             self.calm = True
             task.cancel()
@@ -70,33 +70,33 @@ class Client:
 
     async def work(self, connection: aio.AsyncConnection) -> None:
         transport = connection._transport
-        connection._transport = fickle = Fickle(transport, self._chance)
+        connection._transport = cancelling = CancellingTransport(transport, self._chance)
         try:
             for number in itertools.count():
                 if self.done >= self.goal:
                     return
-                await self._try(connection, fickle, (self._number, number))
+                await self._try(connection, cancelling, (self._number, number))
         finally:
             connection._transport = transport
 
     async def _try(
-        self, connection: aio.AsyncConnection, fickle: Fickle, operation: Operation
+        self, connection: aio.AsyncConnection, cancelling: CancellingTransport, operation: Operation
     ) -> None:
         perform = self._chance.choice((_transact, _script))
-        fickle.calm = False
+        cancelling.calm = False
         tally = self._tally
         try:
             try:
                 await perform(connection, operation)
             except asyncio.CancelledError:
-                if not fickle.calm:  # the test ends
+                if not cancelling.calm:  # the test ends
                     raise
                 tally.cancelled += 1
                 await self._next(connection)
                 tally.failed.add(operation)
                 return
             finally:
-                fickle.calm = True
+                cancelling.calm = True
                 assert not connection.in_transaction
         except OutcomeUnknownError as error:
             (tally.acknowledged if error.applied else tally.ambiguous).add(operation)
@@ -141,7 +141,9 @@ async def _script(connection: aio.AsyncConnection, operation: Operation) -> None
     )
 
 
-async def _suffer(cluster: RqlitedCluster, fault: Fault, exactly_once: bool) -> CancelledTally:
+async def _run_with_fault(
+    cluster: RqlitedCluster, fault: Fault, exactly_once: bool
+) -> CancelledTally:
     tally = CancelledTally()
     clients = [Client(number, tally) for number in range(CLIENTS)]
     url = f"http://{','.join(hosts_of(cluster))}"
@@ -155,7 +157,7 @@ async def _suffer(cluster: RqlitedCluster, fault: Fault, exactly_once: bool) -> 
 
     tasks = [asyncio.ensure_future(run(client)) for client in clients]
     while not all(client.done >= BEFORE for client in clients):
-        await _turn(tasks)
+        await _poll_tasks(tasks)
     leader = await asyncio.to_thread(cluster.leader)
     await asyncio.to_thread(fault, cluster, leader)
     for client in clients:
@@ -164,7 +166,7 @@ async def _suffer(cluster: RqlitedCluster, fault: Fault, exactly_once: bool) -> 
     return tally
 
 
-async def _turn(tasks: Sequence[asyncio.Future[None]]) -> None:
+async def _poll_tasks(tasks: Sequence[asyncio.Future[None]]) -> None:
     done, _ = await asyncio.wait(tasks, timeout=0.01)
     for task in done:
         task.result()
@@ -176,11 +178,11 @@ async def _turn(tasks: Sequence[asyncio.Future[None]]) -> None:
 def test_reported_outcomes_match_stored_data(
     cluster: RqlitedCluster, fault: Fault, exactly_once: bool
 ) -> None:
-    tally = asyncio.run(_suffer(cluster, fault, exactly_once))
+    tally = asyncio.run(_run_with_fault(cluster, fault, exactly_once))
     cluster.revive()
     tally.show_errors()
     check(connecting(hosts_of(cluster), timeout=30.0), tally, parts=2)
     assert tally.cancelled
     if exactly_once:
         assert not tally.ambiguous
-    print(tally.figures(f"{fault.__name__}, {tally.cancelled} cancelled"))
+    print(tally.summary(f"{fault.__name__}, {tally.cancelled} cancelled"))

@@ -24,7 +24,7 @@ class FaultInjector:
         self._chance = random.Random(seed)
         self.done: list[str] = []
 
-    def blow(self, clients: Clients) -> None:
+    def inject(self, clients: Clients) -> None:
         """Inject a random fault, let the clients make progress, then repair it."""
         cluster, chance = self._wired.cluster, self._chance
         node = chance.choice(cluster.nodes) if chance.random() < 0.3 else cluster.leader()
@@ -51,12 +51,12 @@ def rounds(wired: Wired, seed: int, count: int) -> str:
     clients = Clients(connect, write, count=4)
     with clients.working():
         for _ in range(count):
-            injector.blow(clients)
+            injector.inject(clients)
         clients.inject_fault(lambda: None, then=5)
     clients.tally.show_errors()
     check(connecting(hosts_of(wired.cluster), timeout=30.0), clients.tally)
     assert not clients.tally.ambiguous
-    return clients.tally.figures(f"storm {seed}, {io_mode.name}: {', '.join(injector.done)}")
+    return clients.tally.summary(f"storm {seed}, {io_mode.name}: {', '.join(injector.done)}")
 
 
 @pytest.mark.parametrize("seed", range(int(os.environ.get("FAULT_RUNS", "1"))))
@@ -69,7 +69,7 @@ def test_threads_with_one_connection(cluster: RqlitedCluster) -> None:
     """Eight threads share one connection while the leader is killed."""
     with closing(connecting(hosts_of(cluster), exactly_once=True)()) as connection:
 
-        class Lent:
+        class SharedConnection:
             """A wrapper that keeps the threads from closing the shared connection."""
 
             autocommit = True
@@ -78,11 +78,11 @@ def test_threads_with_one_connection(cluster: RqlitedCluster) -> None:
             def close(self) -> None:
                 """Leave the connection open for the other threads."""
 
-        clients = Clients(lambda: Lent(), write, count=8)  # type: ignore[arg-type,return-value]
+        clients = Clients(lambda: SharedConnection(), write, count=8)  # type: ignore[arg-type,return-value]
         with clients.working():
             clients.wait(5)
             leader = cluster.leader()
             clients.inject_fault(leader.kill, then=5)
     check(connecting(hosts_of(cluster), timeout=30.0), clients.tally)
     assert not clients.tally.ambiguous
-    print(clients.tally.figures("eight threads, one connection"))
+    print(clients.tally.summary("eight threads, one connection"))

@@ -50,7 +50,7 @@ WRITES = Work("writes", write, True, 1)
 TRANSACTIONS = Work("transactions", transact, False, 2)
 
 
-def suffer(
+def run_with_fault(
     cluster: RqlitedCluster, fault: Fault, work: Work, *, exactly_once: bool, io_mode: IOMode = SYNC
 ) -> str:
     """Inject `fault` while clients run, repair the cluster and check the data. Return a summary."""
@@ -76,7 +76,7 @@ def suffer(
     if exactly_once:
         assert not clients.tally.ambiguous
     once = ", exactly once" if exactly_once else ""
-    return clients.tally.figures(f"{fault.__name__}, {work.name}{once}")
+    return clients.tally.summary(f"{fault.__name__}, {work.name}{once}")
 
 
 # Every combination for a killed or suspended leader, and one case for each milder fault.
@@ -99,12 +99,12 @@ CASES = [
 def test_nothing_is_lost_or_doubled(
     cluster: RqlitedCluster, fault: Fault, work: Work, exactly_once: bool
 ) -> None:
-    print(suffer(cluster, fault, work, exactly_once=exactly_once))
+    print(run_with_fault(cluster, fault, work, exactly_once=exactly_once))
 
 
 @pytest.mark.parametrize("fault", [kill, stop])
 def test_in_event_loops(cluster: RqlitedCluster, fault: Fault) -> None:
-    print("asyncio", suffer(cluster, fault, WRITES, exactly_once=True, io_mode=ASYNCIO))
+    print("asyncio", run_with_fault(cluster, fault, WRITES, exactly_once=True, io_mode=ASYNCIO))
 
 
 def read(connection: Connection, operation: Operation) -> None:

@@ -42,7 +42,7 @@ def remove(node: RqlitedNode, by: RqlitedNode) -> None:
     assert response.status == 200
 
 
-def look(connection: Connection) -> set[str]:
+def discover(connection: Connection) -> set[str]:
     """Run node discovery and return the addresses that the connection knows."""
     shared = connection._session.cluster
     run(update_nodes(shared), shared.transport.send)
@@ -57,24 +57,24 @@ def test_all_nodes_are_replaced_in_turn(
     leader = cluster.leader()
     with closing(connecting([leader.http_address], timeout=30.0)()) as connection:
         connection.executescript(";".join(SCHEMA))
-        assert look(connection) == {node.http_address for node in cluster.nodes}
+        assert discover(connection) == {node.http_address for node in cluster.nodes}
         clients = Clients(connecting([leader.http_address]), write, count=2)
         with clients.working():
             clients.wait(5)
             grown = add(spare, cluster)
             # Discovery is skipped while another client is running it.
             addresses = {node.http_address for node in grown.nodes}
-            wait_until(lambda: look(connection) == addresses, what="the new node is known")
+            wait_until(lambda: discover(connection) == addresses, what="the new node is known")
             left = RqlitedCluster([node for node in grown.nodes if node is not leader])
             leader.send("POST", "/leader?wait")
             wait_until(lambda: grown.leader() is not leader, what="another leader")
             remove(leader, grown.leader())
             leader.kill()
             clients.inject_fault(lambda: None, then=10)
-        assert look(connection) >= {node.http_address for node in left.nodes}
+        assert discover(connection) >= {node.http_address for node in left.nodes}
     clients.tally.show_errors()
     check(connecting([left.leader().http_address], timeout=30.0), clients.tally)
-    print(clients.tally.figures("a node is replaced"))
+    print(clients.tally.summary("a node is replaced"))
 
 
 def test_a_removed_node_is_not_read_from(cluster_factory: ClusterFactory) -> None:
@@ -84,13 +84,13 @@ def test_a_removed_node_is_not_read_from(cluster_factory: ClusterFactory) -> Non
     hosts = [gone.http_address, leader.http_address]
     with closing(connecting(hosts)()) as connection:
         connection.execute("CREATE TABLE t (a)")
-        look(connection)
+        discover(connection)
         remove(gone, leader)
         connection.execute("INSERT INTO t VALUES (1)")
         assert (
             gone.send("POST", "/db/query?level=none", b'["SELECT count(*) FROM t"]').status == 200
         )
-        assert gone.http_address not in look(connection)
+        assert gone.http_address not in discover(connection)
         read = connection.cursor(level="none").execute
         wait_until(
             lambda: read("SELECT count(*) FROM t").fetchone() == (1,),
@@ -123,7 +123,7 @@ def test_address_reused_by_another_cluster(cluster_factory: ClusterFactory) -> N
         stray.restart()
         stray.wait_ready()
         assert stray.status("store.raft.term") > term
-        look(connection)
+        discover(connection)
         connection.execute("INSERT INTO t VALUES (2)")
         with closing(connecting(hosts)()) as other:
             other.execute("INSERT INTO t VALUES (3)")
@@ -136,7 +136,7 @@ def test_the_only_named_node_dies(cluster_factory: ClusterFactory) -> None:
     leader = cluster.leader()
     with closing(connecting([leader.http_address])()) as connection:
         connection.execute("CREATE TABLE t (a)")
-        look(connection)
+        discover(connection)
         leader.kill()
         connection.execute("INSERT INTO t VALUES (1)")
         for level in ("strong", "weak", "linearizable"):
@@ -155,7 +155,7 @@ def test_read_replicas_answer_auto(cluster_factory: ClusterFactory, spare: Rqlit
     spare.wait_ready()
     with closing(connecting([cluster.leader().http_address])()) as connection:
         connection.execute("CREATE TABLE t (a)")
-        assert spare.http_address in look(connection)
+        assert spare.http_address in discover(connection)
         read = connection.cursor(level="auto").execute
         wait_until(
             lambda: read("SELECT count(*) FROM t").fetchone() == (0,), what="the replica has it"

@@ -35,7 +35,7 @@ def test_clients_without_a_way_to_the_leader(wired: Wired, exactly_once: bool) -
     check(connecting(hosts_of(wired.cluster), timeout=30.0), clients.tally)
     if exactly_once:
         assert not clients.tally.ambiguous
-    print(clients.tally.figures(f"no way to the leader{', exactly once' * exactly_once}"))
+    print(clients.tally.summary(f"no way to the leader{', exactly once' * exactly_once}"))
 
 
 class TestLateAttempt:
@@ -45,17 +45,17 @@ class TestLateAttempt:
     INSERT = "INSERT INTO late VALUES (1, 1)"
 
     def start(self, connection: Connection) -> tuple[threading.Thread, list[object]]:
-        told: list[object] = []
+        outcomes: list[object] = []
 
         def insert() -> None:
             try:
-                told.append(connection.execute(self.INSERT).rowcount)
+                outcomes.append(connection.execute(self.INSERT).rowcount)
             except pyrqlite.Error as error:
-                told.append(type(error))
+                outcomes.append(type(error))
 
         thread = threading.Thread(target=insert)
         thread.start()
-        return thread, told
+        return thread, outcomes
 
     @pytest.mark.parametrize("exactly_once", [True, False], ids=["once", "plain"])
     def test_its_retry_fails(self, wired: Wired, exactly_once: bool) -> None:
@@ -72,11 +72,11 @@ class TestLateAttempt:
         with closing(wired.connecting(exactly_once=exactly_once, timeout=0.9)()) as connection:
             connection.execute("DELETE FROM late")
             wire.cut()
-            thread, told = self.start(connection)
+            thread, outcomes = self.start(connection)
             assert wire.held.wait(20)
             other.execute("INSERT INTO late VALUES (1, 99)")
             thread.join(60)
-        assert told == [IntegrityError if exactly_once else OutcomeUnknownError]
+        assert outcomes == [IntegrityError if exactly_once else OutcomeUnknownError]
         other.execute("DELETE FROM late")
         before = leader.status("store.raft.applied_index")
         wire.repair()
@@ -99,10 +99,10 @@ class TestLateAttempt:
             other.executescript("DROP TABLE IF EXISTS late; CREATE TABLE late (id, n)")
             connection.execute("DELETE FROM late")
             wire.cut()
-            thread, told = self.start(connection)
+            thread, outcomes = self.start(connection)
             assert wire.held.wait(20)
             thread.join(60)
-            assert told == [1]
+            assert outcomes == [1]
             wire.repair()
             connection.execute("INSERT INTO late VALUES (2, 2)")
             rows = other.execute("SELECT id FROM late ORDER BY id", level="strong").fetchall()

@@ -77,10 +77,10 @@ def isolated_follower(net: Network, leader: RqlitedNode, others: Sequence[Rqlite
 
 
 # Faults that leave the leader without a quorum.
-LONELY_LEADERS = (isolated_leader, deaf_leader, mute_leader)
+QUORUM_LOSSES = (isolated_leader, deaf_leader, mute_leader)
 
 
-def suffer(
+def run_with_fault(
     cluster: RqlitedCluster,
     net: Network,
     fault: Fault,
@@ -102,7 +102,7 @@ def suffer(
     with clients.working():
         clients.wait(5)
         fault(net, leader, others)
-        if fault in LONELY_LEADERS:
+        if fault in QUORUM_LOSSES:
             wait_until(lambda: not claims(leader), what="the leader notices")
         clients.wait(10 // work.parts**2)
         clients.inject_fault(net.repair, then=5)
@@ -112,7 +112,7 @@ def suffer(
     if exactly_once:
         assert not clients.tally.ambiguous
     once = ", exactly once" if exactly_once else ""
-    return clients.tally.figures(f"{fault.__name__}, {io_mode.name}, {work.name}{once}")
+    return clients.tally.summary(f"{fault.__name__}, {io_mode.name}, {work.name}{once}")
 
 
 def claims(node: RqlitedNode) -> bool:
@@ -145,11 +145,11 @@ CASES = [
 def test_nothing_is_lost_or_doubled(
     cluster: RqlitedCluster, net: Network, fault: Fault, work: Work, exactly_once: bool
 ) -> None:
-    print(suffer(cluster, net, fault, work, exactly_once=exactly_once))
+    print(run_with_fault(cluster, net, fault, work, exactly_once=exactly_once))
 
 
 def test_in_event_loops(cluster: RqlitedCluster, net: Network) -> None:
-    print(suffer(cluster, net, isolated_leader, WRITES, exactly_once=True, io_mode=ASYNCIO))
+    print(run_with_fault(cluster, net, isolated_leader, WRITES, exactly_once=True, io_mode=ASYNCIO))
 
 
 @pytest.mark.parametrize("exactly_once", [False, True], ids=["plain", "once"])
@@ -158,39 +158,41 @@ def test_half_of_the_clients_are_with_the_isolated_leader(
 ) -> None:
     """Each half reaches only the nodes on its side."""
     leader, others = cluster.leader(), cluster.followers()
-    with wired_to(cluster) as few, wired_to(cluster) as maximum:
-        lonely, lively = (
+    with wired_to(cluster) as minority, wired_to(cluster) as majority:
+        minority_clients, majority_clients = (
             Clients(
                 wired.connecting(exactly_once=exactly_once, timeout=0.9, retry=SHORT_TIMEOUTS),
                 write,
                 count=2,
                 first=first,
             )
-            for first, wired in ((0, few), (2, maximum))
+            for first, wired in ((0, minority), (2, majority))
         )
-        with lonely.working(), lively.working():
-            for clients in (lonely, lively):
+        with minority_clients.working(), majority_clients.working():
+            for clients in (minority_clients, majority_clients):
                 clients.wait(5)
             net.isolate(leader)
-            maximum.wire(leader).cut()
+            majority.wire(leader).cut()
             for node in others:
-                few.wire(node).cut()
-            lively.wait(15)
+                minority.wire(node).cut()
+            majority_clients.wait(15)
             if not exactly_once:
-                wait_until(lambda: lonely.tally.failed, what="the few are told that nobody leads")
+                wait_until(
+                    lambda: minority_clients.tally.failed, what="the few are told that nobody leads"
+                )
             net.repair()
-            for wire in (*few.wires.values(), *maximum.wires.values()):
+            for wire in (*minority.wires.values(), *majority.wires.values()):
                 wire.repair()
-            for clients in (lonely, lively):
+            for clients in (minority_clients, majority_clients):
                 clients.inject_fault(lambda: None, then=5)
     cluster.wait_ready()
-    tally = lonely.tally | lively.tally
+    tally = minority_clients.tally | majority_clients.tally
     tally.show_errors()
     check(connecting(hosts_of(cluster), timeout=30.0), tally)
     if exactly_once:
         assert not tally.ambiguous
-    print(lonely.tally.figures("with the isolated leader"))
-    print(lively.tally.figures("with the others"))
+    print(minority_clients.tally.summary("with the isolated leader"))
+    print(majority_clients.tally.summary("with the others"))
 
 
 @contextmanager
@@ -206,7 +208,7 @@ def all_working(everybody: Sequence[Clients]) -> Iterator[None]:
             clients.inject_fault(lambda: None, then=3)
 
 
-@pytest.mark.parametrize("fault", [*LONELY_LEADERS, bridge])
+@pytest.mark.parametrize("fault", [*QUORUM_LOSSES, bridge])
 def test_levels(cluster: RqlitedCluster, net: Network, fault: Fault) -> None:
     """Clients that can reach all nodes keep reading."""
     connect = connecting(hosts_of(cluster), timeout=None)
@@ -220,8 +222,8 @@ def test_levels(cluster: RqlitedCluster, net: Network, fault: Fault) -> None:
             clients.wait(10)
         net.repair()
     for level, clients in readers.items():
-        figures = clients.tally.figures(f"{fault.__name__}, reads at {level}")
-        print(figures, f"{watch.stale[level]} stale")
+        summary = clients.tally.summary(f"{fault.__name__}, reads at {level}")
+        print(summary, f"{watch.stale[level]} stale")
         clients.tally.show_errors()
         assert not clients.tally.failed, "a majority lived all the time"
     assert watch.stale["strong"] == 0
@@ -231,7 +233,7 @@ def was_refused(clients: Clients) -> bool:
     return bool(clients.tally.failed)
 
 
-@pytest.mark.parametrize("fault", LONELY_LEADERS)
+@pytest.mark.parametrize("fault", QUORUM_LOSSES)
 def test_reads_from_leader_without_quorum(
     cluster: RqlitedCluster, net: Network, fault: Fault
 ) -> None:
@@ -256,7 +258,7 @@ def test_reads_from_leader_without_quorum(
                 wait_until(partial(was_refused, clients), what=f"{level} is refused")
         net.repair()
     for level, clients in readers.items():
-        figures = clients.tally.figures(f"{fault.__name__}, its answers at {level}")
-        print(figures, f"{watch.stale[level]} stale")
+        summary = clients.tally.summary(f"{fault.__name__}, its answers at {level}")
+        print(summary, f"{watch.stale[level]} stale")
     assert watch.stale["none"]
     assert watch.stale["strong"] == 0

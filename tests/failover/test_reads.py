@@ -76,7 +76,7 @@ def test_levels(
     cluster.wait_ready()
     for level, clients in readers.items():
         print(
-            clients.tally.figures(f"{fault.__name__}, reads at {level}"),
+            clients.tally.summary(f"{fault.__name__}, reads at {level}"),
             f"{watch.stale[level]} stale",
         )
         clients.tally.show_errors()

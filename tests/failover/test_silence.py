@@ -48,4 +48,4 @@ def test_user_without_status(nodes: RqlitedCluster, fault: str, work: str) -> No
             clients.wait(2)
             clients.inject_fault(inject_fault, then=3)
     check(admin, clients.tally, parts)
-    print(clients.tally.figures(f"{fault}, {work}"))
+    print(clients.tally.summary(f"{fault}, {work}"))

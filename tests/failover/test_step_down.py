@@ -41,4 +41,4 @@ def test_successor_is_gone(cluster: RqlitedCluster, end: str) -> None:
         cluster.wait_ready()
     clients.tally.show_errors()
     check(connecting(hosts_of(cluster), timeout=30.0), clients.tally)
-    print(clients.tally.figures(f"step-down, then {end} of the new leader"))
+    print(clients.tally.summary(f"step-down, then {end} of the new leader"))

@@ -33,7 +33,7 @@ class Replica:
         """Assert that reads match `server_file` immediately, and that the replica catches up."""
         with opened(server_file) as server:
             reads = {
-                sql: _texts(server.execute(sql))
+                sql: _as_strings(server.execute(sql))
                 for name in user_tables(server)
                 for sql in [f"SELECT * FROM {quote_name(name)}"]
             }
@@ -43,7 +43,7 @@ class Replica:
         def is_served_by_replica() -> bool:
             before = state.reader.hits
             for sql, rows in reads.items():
-                _assert_same(sql, _texts(query(self.connection, sql)), rows)
+                _assert_same(sql, _as_strings(query(self.connection, sql)), rows)
             return state.reader.hits - before == len(reads)
 
         wait_until(is_served_by_replica, what="the replica answers")
@@ -54,7 +54,7 @@ class Replica:
                 self.downloads.add(file.execute(f"SELECT download FROM {POSITION}").get)
 
 
-def _texts(rows: Any) -> list[str]:
+def _as_strings(rows: Any) -> list[str]:
     return sorted(map(repr, rows))
 
 
@@ -69,7 +69,7 @@ def _content(database: apsw.Connection) -> list[str]:
         rows += database.execute(
             f"SELECT ?, {'_rowid_, ' * has_rowid}* FROM {quote_name(name)}", (name,)
         )
-    return _texts(rows)
+    return _as_strings(rows)
 
 
 def _assert_same(what: str, own: list[str], real: list[str]) -> None:

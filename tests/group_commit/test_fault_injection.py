@@ -17,7 +17,7 @@ from pyrqlite._database import group_commit
 from pyrqlite._transport import Transport
 from pyrqlite._transport.sans_io import Request, RequestKind, Response, ResponseLost
 from pyrqlite.node import Node
-from tests.determinism.nodes import differing_tables, replay, rows, settle
+from tests.determinism.nodes import differing_tables, replay, rows, wait_for_replication
 from tests.group_commit.failures import CONTENTS, FAILURES, SCHEMA, SUCCESSES, oracle, outcome
 from tests.support.io_modes import IOMode, replace_transport
 from tests.support.rqlited import NodeOptions, RqlitedCluster, running_cluster, wait_until
@@ -75,7 +75,7 @@ def check_nodes(
     cluster: RqlitedCluster, check: Callable[[Callable[[str], list[Any]]], None]
 ) -> None:
     """Check the data of each node, now and after all have replayed their logs."""
-    for prepare in (settle, replay):
+    for prepare in (wait_for_replication, replay):
         prepare(cluster)
         assert not differing_tables(cluster)
         for node in cluster.nodes:
@@ -89,18 +89,18 @@ def test_each_write_ends_as_in_sqlite(
     cluster: RqlitedCluster, io_mode: IOMode, has_keys: bool, sizes: list[int]
 ) -> None:
     def work(number: int, connection: Connection) -> list[tuple[str, str, Any]]:
-        dice, told = random.Random(number), []
+        dice, outcomes = random.Random(number), []
         if number % 4 == 0:
             connection.execute("PRAGMA foreign_keys = OFF")
         for step in range(12):
             sql, name = dice.choice([*FAILURES, *SUCCESSES]), f"{number} {step}"
-            told.append((sql, name, outcome(connection, sql, name)))
+            outcomes.append((sql, name, outcome(connection, sql, name)))
         while True:  # all compete for one row
             try:
                 with connection.transaction():
                     [(n,)] = connection.execute("SELECT n FROM total").fetchall()
                     connection.execute("UPDATE total SET n = ?", [n + 1])
-                return told
+                return outcomes
             except SerializationError:
                 continue
 
@@ -112,9 +112,11 @@ def test_each_write_ends_as_in_sqlite(
         # No outcome depends on the order of the writers, except for the rowids.
         for number, history in enumerate(histories):
             plain.execute(f"PRAGMA foreign_keys = {has_keys and number % 4 != 0}")
-            for sql, name, told in history:
+            for sql, name, outcomes in history:
                 expected = outcome(plain, sql, name)
-                assert told == expected or (told[0] == expected[0] and isinstance(told[1], int))
+                assert outcomes == expected or (
+                    outcomes[0] == expected[0] and isinstance(outcomes[1], int)
+                )
         contents = [plain.execute(sql).fetchall() for sql in CONTENTS]
 
     def check(ask: Callable[[str], list[Any]]) -> None:

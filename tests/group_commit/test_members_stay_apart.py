@@ -60,8 +60,8 @@ def check_each_failure(site: Site, *, has_keys: bool, setting: str = "", **optio
         connection.execute(setting)
         calls.append(partial(outcome, connection, *write))
     with closing(oracle(has_keys=has_keys)) as plain:
-        told = together(calls)
-        assert told == [outcome(plain, *write) for write in writes]
+        outcomes = together(calls)
+        assert outcomes == [outcome(plain, *write) for write in writes]
         assert [*map(site.rows, CONTENTS)] == [plain.execute(sql).fetchall() for sql in CONTENTS]
     assert not site.has_open_transaction()
 
@@ -396,8 +396,8 @@ def test_an_insert_that_returns_only_its_key_is_a_member_too(site: Site, is_lost
     ]
     site.create(TABLE)
     site.proxy.script(APPLY, drop_response if is_lost else forward)
-    told = together([partial(returned, site.connect(), sql) for sql in writes])
+    outcomes = together([partial(returned, site.connect(), sql) for sql in writes])
     with closing(sqlite3.connect(":memory:")) as plain:
         plain.execute(TABLE)
-        assert told == [returned(plain, sql) for sql in writes]
+        assert outcomes == [returned(plain, sql) for sql in writes]
     assert is_lost or len(site.proxy.seen) == 1

@@ -145,24 +145,24 @@ def results(futures: Sequence[Future[bytes]]) -> list[bytes]:
     return [each.result(SECONDS) for each in futures]
 
 
-def answered(sent: Sent) -> bytes | None:
+def respond_to(sent: Sent) -> bytes | None:
     sent.respond()
     return sent.body
 
 
 def test_late_arrivals_join_next_request(callers: Callers) -> None:
     first, waiting = callers.behind_one(b"a", b"b", b"c")
-    assert answered(first) == b"first"
+    assert respond_to(first) == b"first"
     second = callers.next()
     waiting += [callers.join(b"d"), callers.join(b"e")]
-    assert [answered(second), answered(callers.next())] == [b"a b c", b"d e"]
+    assert [respond_to(second), respond_to(callers.next())] == [b"a b c", b"d e"]
     assert results(waiting) == [b"a", b"b", b"c", b"d", b"e"]
 
 
 def test_a_member_that_was_not_run_goes_alone(callers: Callers) -> None:
     first, waiting = callers.behind_one(b"a", b"-")
     first.respond()
-    assert [answered(callers.next()), answered(callers.next())] == [b"a -", b"-"]
+    assert [respond_to(callers.next()), respond_to(callers.next())] == [b"a -", b"-"]
     assert results(waiting) == [b"a", b"-"]
 
 
@@ -172,7 +172,7 @@ def test_a_full_group_does_not_wait_for_the_one_before(
     monkeypatch.setattr(group_commit, "MAX_MEMBERS", 2)
     first, waiting = callers.behind_one(b"a", b"b", b"c", b"d")
     first.respond()
-    assert {answered(each) for each in [callers.next(), callers.next()]} == {b"a b", b"c d"}
+    assert {respond_to(each) for each in [callers.next(), callers.next()]} == {b"a b", b"c d"}
     assert results(waiting) == [b"a", b"b", b"c", b"d"]
 
 
@@ -184,7 +184,7 @@ def test_a_full_group_does_not_wait_for_the_one_before(
 def test_some_requests_wait_for_nobody(callers: Callers, fields: dict[str, Any]) -> None:
     first, _ = callers.behind_one()
     own = callers.begin(b"a", **fields)
-    assert answered(callers.next()) == own.result(SECONDS)
+    assert respond_to(callers.next()) == own.result(SECONDS)
     first.respond()
 
 
@@ -193,7 +193,7 @@ def test_slow_request_does_not_block_queue(
 ) -> None:
     monkeypatch.setattr(group_commit._Queue, "is_slow", IS_SLOW)
     stuck, [waiting] = callers.behind_one(b"a")
-    assert answered(callers.next()) == waiting.result(SECONDS) == b"a"
+    assert respond_to(callers.next()) == waiting.result(SECONDS) == b"a"
     stuck.respond()
 
 
@@ -223,7 +223,7 @@ def test_a_deadline_ends_only_its_member(callers: Callers, monkeypatch: pytest.M
     error = hasty.exception(SECONDS)
     assert isinstance(error, ResponseLost)
     assert error.timed_out
-    assert (answered(group), patient.result(SECONDS)) == (b"a b", b"b")
+    assert (respond_to(group), patient.result(SECONDS)) == (b"a b", b"b")
 
 
 @only_threads
@@ -258,7 +258,7 @@ def test_a_cancellation_ends_only_its_member(callers: Callers) -> None:
     cancel(sender)
     group = callers.next()
     cancel(sent)
-    assert (answered(group), other.result(SECONDS)) == (b"b c", b"c")
+    assert (respond_to(group), other.result(SECONDS)) == (b"b c", b"c")
     assert callers.interruptions == {b"first": True, b"a": False, b"b": True}
 
 
@@ -269,7 +269,7 @@ def test_a_blocking_call_does_not_wait_for_the_loop_that_it_stops(callers: Calle
 
     first, _ = callers.behind_one()
     blocking = asyncio.run_coroutine_threadsafe(block(), io_modes.loop())
-    assert answered(callers.next()) == blocking.result(SECONDS) == b"a"
+    assert respond_to(callers.next()) == blocking.result(SECONDS) == b"a"
     first.respond()
 
 
@@ -306,7 +306,7 @@ def test_interrupted_sender_hands_over_queue(callers: Callers) -> None:
 
     with pytest.raises(KeyboardInterrupt):
         _runner.run(callers.flow(b"first"), send)
-    assert answered(callers.next()) == b"a b"
+    assert respond_to(callers.next()) == b"a b"
     assert results(waiting) == [b"a", b"b"]
 
 
@@ -320,7 +320,7 @@ def test_without_a_new_thread_each_member_goes_alone(
     first, waiting = callers.behind_one(b"a", b"b")
     monkeypatch.setattr(threading.Thread, "start", refuse)
     first.respond()
-    assert {answered(callers.next()), answered(callers.next())} == {b"a", b"b"}
+    assert {respond_to(callers.next()), respond_to(callers.next())} == {b"a", b"b"}
     assert results(waiting) == [b"a", b"b"]
 
 
@@ -336,7 +336,7 @@ def test_a_child_neither_waits_for_its_parent_nor_sends_its_requests(callers: Ca
             os._exit(status)
     assert os.waitpid(child, 0)[1] == 0
     first.respond()
-    assert answered(callers.next()) == b"a b"
+    assert respond_to(callers.next()) == b"a b"
     results(waiting)
 
 
@@ -354,5 +354,5 @@ def test_a_finalizer_in_a_flusher_that_starts_may_send_a_request(
     first, waiting = callers.behind_one(b"a", b"b")
     monkeypatch.setattr(threading.Thread, "start", collect_and_start)
     first.respond()
-    assert [answered(callers.next()), answered(callers.next())] == [b"finalizer", b"a b"]
+    assert [respond_to(callers.next()), respond_to(callers.next())] == [b"finalizer", b"a b"]
     assert results(waiting) == [b"a", b"b"]

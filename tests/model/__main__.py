@@ -10,7 +10,7 @@ from collections.abc import Iterable
 from itertools import count
 from pathlib import Path
 
-from tests.model.histories import STEPS, random_program, small_programs, with_file
+from tests.model.histories import STEPS, random_program, small_programs, with_replica
 from tests.model.large_tables import large_program
 from tests.model.program import Program
 from tests.model.search import SERVERS, Checker, refuses_too_much
@@ -39,7 +39,7 @@ def main() -> int:
     generated = (generate(seed, options.steps) for seed in count(options.seed))
     programs: Iterable[Program] = small_programs() if options.small else generated
     if options.replica:
-        programs = map(with_file, programs, count(options.seed))
+        programs = map(with_replica, programs, count(options.seed))
     counts: Counter[str] = Counter()
     kinds: Counter[str] = Counter()
     with Checker(options.server, options.oracle) as checker:

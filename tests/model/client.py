@@ -53,14 +53,14 @@ class Client:
 
     def run(self, step: Step) -> Outcome:
         try:
-            told = self._run(step)
+            observed = self._run(step)
             if step.keys:
-                told = told._replace(keys=self._new_keys(step, told))
+                observed = observed._replace(keys=self._new_keys(step, observed))
         except InvalidStatementError as error:
-            told = Outcome("OperationalError", message=str(error))
+            observed = Outcome("OperationalError", message=str(error))
         except Exception as error:  # a crash is a difference too, and is shrunk like one
-            told = Outcome(type(error).__name__, message=str(error))
-        return told._replace(in_transaction=self.connection.in_transaction)
+            observed = Outcome(type(error).__name__, message=str(error))
+        return observed._replace(in_transaction=self.connection.in_transaction)
 
     def _run(self, step: Step) -> Outcome:
         connection = self.connection
@@ -105,15 +105,15 @@ class Client:
             if call == "rollback":
                 raise Abandoned
 
-    def _new_keys(self, step: Step, told: Outcome) -> tuple[int | None, ...]:
+    def _new_keys(self, step: Step, observed: Outcome) -> tuple[int | None, ...]:
         """Return each row's generated key.
 
         Prefer `lastrowid`, because an extra query would change the driver's state.
         """
         assert step.keys
         tags = step.keys.tags
-        if len(tags) == 1 and told.lastrowid and "DO UPDATE" not in step.sql:
-            return (told.lastrowid if told.rowcount else None,)
+        if len(tags) == 1 and observed.lastrowid and "DO UPDATE" not in step.sql:
+            return (observed.lastrowid if observed.rowcount else None,)
         was_open = self.connection.in_transaction
         found = dict(self.connection.execute(step.keys.query, (tags[0], tags[-1])).fetchall())
         if not was_open:

@@ -66,7 +66,7 @@ def _with_late_columns(statements: Statements, steps: list[Step]) -> Iterator[St
         yield step
 
 
-def with_file(program: Program, seed: int) -> Program:
+def with_replica(program: Program, seed: int) -> Program:
     """Return a variant of `program` whose clients read a replica that sometimes lags."""
     random, steps = Random(seed), list[Step]()
     for step in program.steps:

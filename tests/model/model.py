@@ -79,19 +79,19 @@ class Model:
     @property
     def has_lock(self) -> bool:
         events = (event for event in self._events if not event[0].writes_private)
-        has_written = any(step.is_write and not told.error for step, told in events)
+        has_written = any(step.is_write and not observed.error for step, observed in events)
         return self.mode == "sqlite3" and has_written and not self.has_met_restore
 
-    def judge_locked(self, step: Step, told: Outcome) -> bool:
+    def judge_locked(self, step: Step, observed: Outcome) -> bool:
         """Like `judge`, for "database is locked" while another client has the lock."""
         is_applied_now = not self._events or step.call == "commit"
         if not (is_applied_now and self._may_have_written(step)):
-            raise Difference("locked without a write", f"{step}\n{told}")
+            raise Difference("locked without a write", f"{step}\n{observed}")
         self.counts["locked"] += 1
         self.knows_functions = False
         return bool(self._events)
 
-    def judge(self, step: Step, told: Outcome) -> bool:
+    def judge(self, step: Step, observed: Outcome) -> bool:
         """Raise Difference if the outcome is wrong. Return whether the transaction has failed."""
         if not self._events:
             self._began, self._functions = self._newest, self.oracle.functions
@@ -99,30 +99,30 @@ class Model:
             self.has_met_outside_ddl, self.has_met_restore, self._undone = False, False, []
             self.has_rival_for_keys, self._inserts, self._outdated = False, [], []
             self._has_refused_write = False
-        if told.error == "SerializationError":
-            self._judge_conflict(step, told)
+        if observed.error == "SerializationError":
+            self._judge_conflict(step, observed)
             return True
-        if told.error == "NotSupportedError" and step.uses_state:
-            self._judge_unknown(step, told)
+        if observed.error == "NotSupportedError" and step.uses_state:
+            self._judge_unknown(step, observed)
             return False
-        difference = self._explain(self._newest, step, told)
+        difference = self._explain(self._newest, step, observed)
         while difference and self._forget_reused_key(difference):
-            difference = self._explain(self._newest, step, told)
+            difference = self._explain(self._newest, step, observed)
         if difference is None:
-            self._judge_keys(step, told)
+            self._judge_keys(step, observed)
             self.knows_functions |= self.oracle.has_inserted_key
             if not self.oracle.db.in_transaction and self._may_have_written(step):
                 self.states.append(self.oracle.db.serialize("main"))
                 self._loaded = self._newest
-        elif not self._is_explained_earlier(step, told):
-            if not self._may_mix_states(step, told):
+        elif not self._is_explained_earlier(step, observed):
+            if not self._may_mix_states(step, observed):
                 raise Difference(difference.kind, f"{difference.detail}\nnoticed at {step}")
             self.counts["mixed states"] += 1
             self.knows_functions = False
-        if told.error and (step.call == "commit" or not self.oracle.db.in_transaction):
-            return bool(self._events) or told.in_transaction
-        if told.in_transaction:
-            self._remember(step, told)
+        if observed.error and (step.call == "commit" or not self.oracle.db.in_transaction):
+            return bool(self._events) or observed.in_transaction
+        if observed.in_transaction:
+            self._remember(step, observed)
         else:
             if not self.oracle.db.in_transaction:
                 self.oracle.keep_temporary()
@@ -134,7 +134,7 @@ class Model:
         self._events, self._loaded = [], None
         self.oracle.has_inserted_key = False
 
-    def _remember(self, step: Step, told: Outcome) -> None:
+    def _remember(self, step: Step, observed: Outcome) -> None:
         if not self._events and step.call != "begin":
             self._events.append(
                 (Step(step.client, "begin", "implicit"), Outcome(in_transaction=True))
@@ -143,21 +143,21 @@ class Model:
             write, outcome = self._events[-1]
             if not (write.sql == step.rereads and outcome.rowcount):
                 return
-        if step.sql.startswith("ROLLBACK TO") and not told.error:
+        if step.sql.startswith("ROLLBACK TO") and not observed.error:
             if self.mode == "read committed":
                 self._forget(self._since_savepoint())
             else:
                 self._undone.append(self._since_savepoint())
-        self._events.append((step, told))
+        self._events.append((step, observed))
         if step.keys:
-            self._inserts.append((step, told))
+            self._inserts.append((step, observed))
 
     def _since_savepoint(self) -> list[Event]:
         savepoints = []
-        for place, (step, told) in enumerate(self._events):
+        for place, (step, observed) in enumerate(self._events):
             if step.sql.startswith("SAVEPOINT"):
                 savepoints.append(place)
-            elif step.sql.startswith("RELEASE") and not told.error:
+            elif step.sql.startswith("RELEASE") and not observed.error:
                 savepoints.pop()
         return self._events[savepoints[-1] + 1 :]
 
@@ -168,9 +168,9 @@ class Model:
     def _forget_reused_key(self, difference: Difference) -> bool:
         """Discard undone steps that SQLite cannot replay because another row now has their generated key."""
         for events in self._undone:
-            for step, told in events:
+            for step, observed in events:
                 if difference.detail.startswith(str(step)) and self._is_reused(
-                    step, told, difference
+                    step, observed, difference
                 ):
                     self.counts["reused keys"] += 1
                     self._undone.remove(events)
@@ -182,7 +182,7 @@ class Model:
                     return True
         return False
 
-    def _is_reused(self, step: Step, told: Outcome, difference: Difference) -> bool:
+    def _is_reused(self, step: Step, observed: Outcome, difference: Difference) -> bool:
         if step.keys is None:
             return False
         table = step.keys.table
@@ -190,15 +190,15 @@ class Model:
         added = {*keys_in(self.states[-1], table)} - {*keys_in(self.states[self._first], table)}
         return (
             f"UNIQUE constraint failed: {table}.id'" in difference.detail
-            or not added.isdisjoint(told.keys)
+            or not added.isdisjoint(observed.keys)
         )
 
     def _may_have_written(self, step: Step) -> bool:
         steps = [step, *(earlier for earlier, _ in self._events)]
         return any(map(_is_write, steps))
 
-    def _explain(self, state: int, step: Step, told: Outcome) -> Difference | None:
-        events = [(step, told)]
+    def _explain(self, state: int, step: Step, observed: Outcome) -> Difference | None:
+        events = [(step, observed)]
         if self._loaded != state:
             self.oracle.load(self.states[state], self._functions)
             events = self._events + events
@@ -207,33 +207,33 @@ class Model:
         self._loaded = None if difference else state
         return difference
 
-    def _compare(self, step: Step, told: Outcome) -> Difference | None:
-        truth = self.oracle.run(step, told.keys)
-        if step.call == "queue" and not told.error:
+    def _compare(self, step: Step, observed: Outcome) -> Difference | None:
+        truth = self.oracle.run(step, observed.keys)
+        if step.call == "queue" and not observed.error:
             return None  # errors in queued writes are not reported
-        if told.lastrowid is None and not self.oracle.has_inserted_key:
+        if observed.lastrowid is None and not self.oracle.has_inserted_key:
             truth = truth._replace(lastrowid=None)
         if not self.knows_functions and not self.oracle.has_inserted_key:
-            truth = truth._replace(lastrowid=told.lastrowid)
+            truth = truth._replace(lastrowid=observed.lastrowid)
         if truth.error and (step.call == "commit" or not truth.in_transaction):
-            truth = truth._replace(in_transaction=told.in_transaction)  # it has failed
+            truth = truth._replace(in_transaction=observed.in_transaction)  # it has failed
         for name in COMPARED:
-            if getattr(told, name) != getattr(truth, name):
-                kind = f"{told.error or 'success'} for {truth.error or 'success'}"
-                detail = f"{step}\ndriver: {told}\nSQLite: {truth}"
+            if getattr(observed, name) != getattr(truth, name):
+                kind = f"{observed.error or 'success'} for {truth.error or 'success'}"
+                detail = f"{step}\ndriver: {observed}\nSQLite: {truth}"
                 return Difference(f"{kind if name == 'error' else name} of {step.call}", detail)
         return None
 
-    def _oldest(self, step: Step, told: Outcome) -> int:
+    def _oldest(self, step: Step, observed: Outcome) -> int:
         """Return the oldest state that may explain a step."""
-        is_first_error = step.is_write and told.error and len(self._events) <= 1
+        is_first_error = step.is_write and observed.error and len(self._events) <= 1
         return self._began if is_first_error or self.has_lock else self._first
 
-    def _is_explained_earlier(self, step: Step, told: Outcome) -> bool:
+    def _is_explained_earlier(self, step: Step, observed: Outcome) -> bool:
         if self.mode == "read committed" and step.is_read and len(self._events) <= 1:
             return False
-        for state in reversed(range(self._oldest(step, told), self._newest)):
-            if self._explain(state, step, told) is None and (
+        for state in reversed(range(self._oldest(step, observed), self._newest)):
+            if self._explain(state, step, observed) is None and (
                 self.oracle.db.in_transaction
                 or contents(self.oracle.db.execute) == contents_of(self.states[state])
             ):
@@ -241,8 +241,10 @@ class Model:
         self._loaded = None
         return False
 
-    def _may_mix_states(self, step: Step, told: Outcome) -> bool:
-        if self._oldest(step, told) == self._newest or not (told.in_transaction or told.error):
+    def _may_mix_states(self, step: Step, observed: Outcome) -> bool:
+        if self._oldest(step, observed) == self._newest or not (
+            observed.in_transaction or observed.error
+        ):
             return False
         is_strict = self._events[0][0].sql != "implicit" and self.mode != "read committed"
         if is_strict and not self.has_met_outside_ddl:
@@ -250,36 +252,36 @@ class Model:
         if step.is_read and all(earlier.is_read for earlier, _ in self._events[1:]):
             # Without uncommitted writes, the result must still match some committed state.
             self.oracle.load(self.states[-1], self._functions)
-            return self._compare(step, told) is None
+            return self._compare(step, observed) is None
         return True
 
-    def _judge_conflict(self, step: Step, told: Outcome) -> None:
+    def _judge_conflict(self, step: Step, observed: Outcome) -> None:
         is_for_key = self.has_rival_for_keys and any(
-            each.keys and (each.sql[:40] in told.message or each.keys.query in told.message)
+            each.keys and (each.sql[:40] in observed.message or each.keys.query in observed.message)
             for each, _ in self._events
         )
         if self._first == self._newest and not is_for_key:
-            raise Difference("conflict of a lone client", f"{step}\n{told.message}")
+            raise Difference("conflict of a lone client", f"{step}\n{observed.message}")
         self.counts["conflicts"] += 1
         if self._explain(self._newest, Step(step.client, "commit"), Outcome()) is None:
             self.counts["needless conflicts"] += 1
         self.knows_functions = False
 
-    def _judge_unknown(self, step: Step, told: Outcome) -> None:
+    def _judge_unknown(self, step: Step, observed: Outcome) -> None:
         if step.call == "execute" and self.oracle.has_inserted_key and self._loaded is not None:
-            raise Difference("refusal", f"{step}\n{told.message}")
+            raise Difference("refusal", f"{step}\n{observed.message}")
         self.counts["unknown functions"] += 1
         self.knows_functions &= step.is_read
-        if told.in_transaction and not self._events:
+        if observed.in_transaction and not self._events:
             self.judge(Step(step.client, "begin", "implicit"), Outcome(in_transaction=True))
         self._has_refused_write |= _is_write(step)
 
-    def _judge_keys(self, step: Step, told: Outcome) -> None:
-        if step.call == "commit" and not told.error:
+    def _judge_keys(self, step: Step, observed: Outcome) -> None:
+        if step.call == "commit" and not observed.error:
             for event in self._outdated:
                 if event in self._events:
                     raise Difference("order of keys", f"{event[0]}\n{event[1].keys} committed")
-        new = [key for key in told.keys if key is not None]
+        new = [key for key in observed.keys if key is not None]
         if not (step.keys and new):
             return
         table, highest = step.keys.table, self.oracle.highest_key
@@ -299,10 +301,10 @@ class Model:
             highest = max((key for key in seen if key <= highest), default=0)
         if [highest, *new] == sorted({highest, *new}):
             return
-        if not (told.in_transaction and self._is_outdated(table, new)):
+        if not (observed.in_transaction and self._is_outdated(table, new)):
             raise Difference("order of keys", f"{step}\n{new} after {highest}")
         self.counts["outdated keys"] += 1
-        self._outdated.append((step, told))
+        self._outdated.append((step, observed))
 
     def _is_outdated(self, table: str, new: list[int]) -> bool:
         """Return whether all higher keys belong to rows committed concurrently by other clients."""

@@ -75,7 +75,7 @@ class Run:
 
     def take(self, step: Step) -> None:
         if self.file is not None:
-            self._update_file(self.file)
+            self._update_replica(self.file)
         if step.call in ("lag", "miss", "follow"):
             assert self.file is not None
             self.file.mode = step.call
@@ -101,7 +101,7 @@ class Run:
                 if contents_of(before) != contents_of(self.states[-1]):
                     self._own_state = len(self.states) - 1
 
-    def _update_file(self, file: Replica) -> None:
+    def _update_replica(self, file: Replica) -> None:
         file.update(len(self.states) - 1)
         for model in self.models:
             model.file_state = max(file.state, self._own_state)
@@ -160,12 +160,12 @@ class Run:
             for model in self.models:
                 model.has_met_outside_ddl = True
 
-    def _judge(self, model: Model, step: Step, told: Outcome) -> bool:
+    def _judge(self, model: Model, step: Step, observed: Outcome) -> bool:
         others = [each for each in self.models if each is not model]
-        if told.message == "database is locked" and any(each.may_have_lock for each in others):
-            return model.judge_locked(step, told)
+        if observed.message == "database is locked" and any(each.may_have_lock for each in others):
+            return model.judge_locked(step, observed)
         before = self.states[-1]
-        has_failed = model.judge(step, told)
+        has_failed = model.judge(step, observed)
         must_wait = step.call != "queue" and any(each.has_lock for each in others)
         if must_wait and contents_of(before) != contents_of(self.states[-1]):
             raise Difference("write in spite of a lock", str(step))
@@ -175,18 +175,18 @@ class Run:
         if not client.can_run(step) or (step.uses_state and not model.knows_functions):
             return
         is_plain_commit = step.call == "commit" and not client.block
-        told = client.run(step)
+        observed = client.run(step)
         self.counts["statements"] += bool(step.sql)
-        self.counts["errors"] += bool(told.error)
+        self.counts["errors"] += bool(observed.error)
         for other in self.models:
             other.has_rival_for_keys |= bool(step.keys) and other is not model
         if step.call == "rollback":
-            if told != Outcome():
-                raise Difference("rollback", str(told))
+            if observed != Outcome():
+                raise Difference("rollback", str(observed))
             model.roll_back()
-        elif self._judge(model, step, told):
+        elif self._judge(model, step, observed):
             # After RAISE(ROLLBACK) outside of a block the transaction may be over, as in SQLite.
-            must_fail = is_plain_commit or client.block or told.in_transaction
+            must_fail = is_plain_commit or client.block or observed.in_transaction
             if must_fail and not client.run(Step(step.client, "commit")).error:
-                raise Difference("commit of a failed transaction", f"after {step}\n{told}")
+                raise Difference("commit of a failed transaction", f"after {step}\n{observed}")
             self._call(client, model, Step(step.client, "rollback"))

@@ -6,7 +6,7 @@ from collections import Counter
 
 import pytest
 
-from tests.model.histories import random_program, with_file
+from tests.model.histories import random_program, with_replica
 from tests.model.program import Mode, Program
 from tests.model.search import Checker
 from tests.model.test_mutations import (
@@ -22,7 +22,7 @@ from tests.support.properties import SCALE
 OTHER = "SELECT n FROM t WHERE id = 2"
 
 
-def on_file(mode: Mode, *lines: str) -> Program:
+def on_replica(mode: Mode, *lines: str) -> Program:
     """Return a program whose `lines` run after the replica is in use."""
     program = history(mode, f"1 {RAISE}", f"1 {GET}", f"1 {GET}", *lines)
     counter = "CREATE TABLE counter (id INTEGER PRIMARY KEY AUTOINCREMENT)"
@@ -34,17 +34,19 @@ MUTATIONS = {
     "its reads run again at the leader": Mutation(
         "_transaction.validation.commit.Committer._entries_to_recheck",
         returns([]),
-        on_file("serializable", "0 miss", f"shell {RAISE}", f"0 {GET}", f"0 {WORD}", "0 commit"),
+        on_replica("serializable", "0 miss", f"shell {RAISE}", f"0 {GET}", f"0 {WORD}", "0 commit"),
     ),
     "so do its fetches": Mutation(
         "_transaction.log.statement_log.StatementLog.mark_follower_read",
         returns(None),
-        on_file("serializable", "0 miss", f"shell {RAISE}", f"0 {RAISE} RETURNING n", "0 commit"),
+        on_replica(
+            "serializable", "0 miss", f"shell {RAISE}", f"0 {RAISE} RETURNING n", "0 commit"
+        ),
     ),
     "reads that wait become steps": Mutation(
         "_replica.optimistic_reads.TransactionReads.flush",
         returns(None),
-        on_file(
+        on_replica(
             "serializable",
             *(f"0 {GET}", "0 commit", f"0 {GET}", f"1 {RAISE}", f"0 {WORD}", "0 commit"),
         ),
@@ -53,14 +55,14 @@ MUTATIONS = {
         "_replica.optimistic_reads.encode",
         returns(b""),
         # Without its write, the transaction would keep a snapshot.
-        on_file(
+        on_replica(
             "autocommit", "0 begin", f"0 {WORD}", f"0 {GET}", "1 UPDATE t SET n = 9", f"0 {OTHER}"
         ),
     ),
     "it has no sqlite_sequence": Mutation(
         "_replica.eligibility._INTERNAL",
         (),
-        on_file(
+        on_replica(
             "autocommit",
             "1 INSERT INTO counter VALUES (8)",
             "1 DELETE FROM counter",
@@ -70,14 +72,14 @@ MUTATIONS = {
     "the leader confirms an error": Mutation(
         "_transaction.workspace.prefetch.FetchedPredicates.has_follower_rows",
         False,
-        on_file(
+        on_replica(
             "serializable", f"1 {WORD}", "0 follow", "0 lag", "shell DELETE FROM word", f"0 {WORD}"
         ),
     ),
     "the leader answers under a lock": Mutation(
         "_transaction.read_policy.ReadPolicy.may_read_replica",
         returns(True),
-        on_file(
+        on_replica(
             "sqlite3",
             # The first lock creates a table, and the resulting download would include the missed row.
             *(f"0 {WORD}", "0 rollback"),
@@ -105,7 +107,7 @@ def test_model_notices(checker: Checker, rule: str) -> None:
 def test_random_programs(checker: Checker, programs: int) -> None:
     counts: Counter[str] = Counter()
     for seed in range(round(programs * SCALE)):
-        program = with_file(random_program(seed), seed)
+        program = with_replica(random_program(seed), seed)
         if difference := checker.difference(program, counts):
             pytest.fail(checker.report(program, difference), pytrace=False)
     assert counts["answers of the file"] > 0

@@ -12,9 +12,9 @@ from tests.model.program import Program, Step
 from tests.model.search import Checker
 
 
-@pytest.mark.parametrize(("pause", "looks"), [(0.0, False), (0.05, True)])
+@pytest.mark.parametrize(("pause", "rechecks"), [(0.0, False), (0.05, True)])
 def test_delay_determines_whether_commit_rechecks_reads(
-    checker: Checker, monkeypatch: pytest.MonkeyPatch, pause: float, looks: bool
+    checker: Checker, monkeypatch: pytest.MonkeyPatch, pause: float, rechecks: bool
 ) -> None:
     repeated: list[Any] = []
     find = Committer._entries_to_recheck
@@ -34,7 +34,7 @@ def test_delay_determines_whether_commit_rechecks_reads(
         Step(0, "commit", pause=pause),
     )
     assert checker.difference(Program(setup, steps, ("serializable",))) is None
-    assert bool(repeated) == looks
+    assert bool(repeated) == rechecks
 
 
 def test_seed_determines_delays() -> None:

@@ -96,14 +96,14 @@ def from_replica(connection: Connection, sql: str = ROWS) -> list[Any]:
     reader = replica_of(connection).reader
     poll_next(connection)
 
-    def answered() -> list[list[Any]] | None:
+    def read_from_replica() -> list[list[Any]] | None:
         before, rows = reader.hits, query(connection, sql)
         if reader.hits > before:
             return [rows]
         replica_of(connection).ask(0)  # replaces a background poll
         return None
 
-    return wait_until(answered, what=f"the replica answers {sql}")[0]
+    return wait_until(read_from_replica, what=f"the replica answers {sql}")[0]
 
 
 def downloads(sent: Counting) -> int:

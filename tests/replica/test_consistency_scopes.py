@@ -23,21 +23,21 @@ POOLS = [
 
 
 @pytest.mark.parametrize("level", [None, "auto"])
-@pytest.mark.parametrize("unit", ["connection", "implicit", "BEGIN", "rollback"])
+@pytest.mark.parametrize("scope", ["connection", "implicit", "BEGIN", "rollback"])
 def test_the_first_read_waits_for_one_poll(
-    site: Site, io_mode: IOMode, unit: str, level: str | None
+    site: Site, io_mode: IOMode, scope: str, level: str | None
 ) -> None:
     warm, sent = site.warm()
-    connection = site.connect(io_mode.connect, level=level, autocommit=unit != "implicit")
+    connection = site.connect(io_mode.connect, level=level, autocommit=scope != "implicit")
     for n in (1, 2, 3):  # a cached query takes a fast path
-        if unit == "rollback":  # as a pool does when a connection is returned
+        if scope == "rollback":  # as a pool does when a connection is returned
             connection.rollback()
             query(site.connect(), ROWS)
         site.without_driver(f"UPDATE t SET n = {n}")
         sent.requests.clear()
-        if unit == "connection":
+        if scope == "connection":
             connection = site.connect(io_mode.connect, level=level)
-        elif unit == "BEGIN":
+        elif scope == "BEGIN":
             connection.execute("BEGIN")
         assert sent.paths == []
         assert query(connection, ROWS) == [(1, n)]

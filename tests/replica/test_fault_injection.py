@@ -1,6 +1,6 @@
 """Eight processes share a replica through a migration and a killed leader.
 
-With REPLICA_STORM=50 in the environment, each worker does 50 rounds before the kill and 50 after it.
+With REPLICA_FAULT_ROUNDS=50 in the environment, each worker does 50 rounds before the kill and 50 after it.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from tests.transactions.clients import query
 pytestmark = pytest.mark.slow
 
 ROOT = Path(__file__).parents[2]
-ROUNDS = int(os.environ.get("REPLICA_STORM", "1"))
+ROUNDS = int(os.environ.get("REPLICA_FAULT_ROUNDS", "1"))
 WORKERS = 8
 
 

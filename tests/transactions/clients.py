@@ -60,7 +60,7 @@ def counting(connection: Connection) -> Counting:
 
 
 @contextmanager
-def without_assertions() -> Iterator[None]:
+def without_validation() -> Iterator[None]:
     """Disable validation, so that a test can show which anomalies it prevents."""
     with (
         mock.patch.object(StatementLog, "asserted", return_value={}),

@@ -26,7 +26,7 @@ from tests.support.haproxy import HAPROXY
 from tests.support.rqlited import RqlitedError, wait_until
 
 
-def suffer(
+def run_with_fault(
     deployment: Deployment, fault: Fault, seconds: float, all_pages: list[Page]
 ) -> Iterator[str]:
     """Run the clients through one fault, add their pages to `all_pages`, and yield the problems."""
@@ -76,7 +76,7 @@ def run(arguments: argparse.Namespace) -> int:
         elapsed = time.monotonic() - began
         title = f"{elapsed // 60:02.0f}:{int(elapsed % 60):02} {name}"
         print(title)
-        for problem in suffer(deployment, FAULTS[name], arguments.fault_seconds, all_pages):
+        for problem in run_with_fault(deployment, FAULTS[name], arguments.fault_seconds, all_pages):
             print(f"    FAILED: {problem}")
             problems.append(f"{title}: {problem}")
         megabytes.append(largest(deployment.workers()))

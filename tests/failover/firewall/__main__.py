@@ -18,7 +18,7 @@ from contextlib import closing
 from pathlib import Path
 
 import pyrqlite
-from tests.determinism.nodes import differing_tables, rows, settle
+from tests.determinism.nodes import differing_tables, rows, wait_for_replication
 from tests.failover.endurance import network
 from tests.failover.firewall.workload import SCHEMA
 from tests.support.rqlited import NodeOptions, RqlitedCluster, RqlitedNode, wait_until
@@ -196,7 +196,7 @@ def main(binary: str, folder: Path, flags: Sequence[str]) -> None:
     other.stop()
     busy.stop()
     print(busy.events + other.events)
-    settle(cluster)
+    wait_for_replication(cluster)
     assert not differing_tables(cluster)
     names = ("list", "item", "account", "ledger")
     tables = {name: rows(cluster.nodes[0], f"SELECT * FROM {name}") for name in names}

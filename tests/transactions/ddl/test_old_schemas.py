@@ -127,11 +127,11 @@ def test_a_table_may_change_until_the_transaction_reads_it(
 @pytest.mark.usefixtures("oracle")
 def test_write_is_not_committed_if_schema_check_fails(one: Connection, other: Connection) -> None:
     def fail(_: Request) -> None:
-        carried.before = lambda _: None
+        recorder.before = lambda _: None
         raise OperationalError("no node answers")
 
-    carried = counting(one)
-    carried.before = fail
+    recorder = counting(one)
+    recorder.before = fail
     with pytest.raises(OperationalError, match="no node answers"):
         one.execute("INSERT INTO line VALUES (1)")
     with pytest.raises(OperationalError, match="roll back"):

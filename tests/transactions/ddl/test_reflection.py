@@ -52,8 +52,8 @@ FROM_SERVER = [
 ]
 
 
-def answers(connection: Connection, questions: Sequence[str]) -> list[Any]:
-    cursors = map(connection.execute, questions)
+def results_of(connection: Connection, queries: Sequence[str]) -> list[Any]:
+    cursors = map(connection.execute, queries)
     return [([column[0] for column in each.description or ()], each.fetchall()) for each in cursors]
 
 
@@ -66,26 +66,26 @@ def migrate(connection: Connection) -> None:
     """Change the schema, then run reflection queries until the transaction has cached it."""
     for statement in MIGRATION:
         connection.execute(statement)
-    answers(connection, FROM_COPY)
+    results_of(connection, FROM_COPY)
 
 
 def test_reflection_matches_server(one: Connection, other: Connection) -> None:
     migrate(one)
-    assert measure(lambda: answers(one, FROM_COPY)).requests == []
-    found = answers(one, FROM_COPY + FROM_SERVER)
+    assert measure(lambda: results_of(one, FROM_COPY)).requests == []
+    found = results_of(one, FROM_COPY + FROM_SERVER)
     one.commit()
-    assert found == answers(other, FROM_COPY + FROM_SERVER)
+    assert found == results_of(other, FROM_COPY + FROM_SERVER)
 
 
 def test_the_responses_follow_ddl_and_savepoints(one: Connection) -> None:
     migrate(one)
-    before = answers(one, FROM_COPY)
+    before = results_of(one, FROM_COPY)
     one.execute("SAVEPOINT s")
     one.execute("ALTER TABLE step ADD COLUMN late")
-    assert measure(lambda: answers(one, FROM_COPY)).entries == 1
+    assert measure(lambda: results_of(one, FROM_COPY)).entries == 1
     assert one.execute("PRAGMA table_info(step)").fetchall()[-1][1] == "late"
     one.execute("ROLLBACK TO s")
-    assert answers(one, FROM_COPY) == before
+    assert results_of(one, FROM_COPY) == before
     one.commit()
 
 

@@ -118,27 +118,27 @@ class TestOwnDDL:
 
     def test_migrations_are_sent_once(self, one: Connection, other: Connection) -> None:
         query(other, "SELECT * FROM plain")
-        carried = counting(one)
+        recorder = counting(one)
         one.execute("CREATE TABLE migrations (version INTEGER NOT NULL)")
         assert one.execute("INSERT INTO migrations VALUES (0)").rowcount == 1
-        carried.requests.clear()  # the schema
+        recorder.requests.clear()  # the schema
         for number in range(10):
             one.execute(f"CREATE TABLE made{number} (id INTEGER PRIMARY KEY)")
             one.execute(f"ALTER TABLE made{number} ADD COLUMN a NOT NULL DEFAULT 1")
             assert one.execute(f"INSERT INTO made{number}(a) VALUES (?)", (number,)).lastrowid == 1
             assert one.execute("UPDATE migrations SET version = version + 1").rowcount == 1
-        assert not carried.requests
+        assert not recorder.requests
         one.commit()
         assert query(other, "SELECT version, a FROM migrations, made9") == [(10, 9)]
 
     @pytest.mark.usefixtures("fake_clock")
     def test_only_cost_a_request_when_they_are_read(self, one: Connection) -> None:
         query(one, "SELECT * FROM plain")
-        carried = counting(one)
+        recorder = counting(one)
         for number in range(5):
             one.execute(f"CREATE TABLE made{number} (id INTEGER PRIMARY KEY)")
             assert len(query(one, f"PRAGMA table_info(made{number})")) == 1
-        assert len(carried.requests) == 1 + 5  # the first loads the schema
+        assert len(recorder.requests) == 1 + 5  # the first loads the schema
         one.execute("CREATE TABLE copied AS SELECT * FROM made0")  # reads existing data
         one.execute("INSERT INTO made4 VALUES (7)")
         assert query(one, "SELECT * FROM made4") == [(7,)]

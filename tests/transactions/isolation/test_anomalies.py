@@ -10,19 +10,19 @@ import pytest
 
 from pyrqlite import Connection, RowcountWarning, SerializationError
 from tests.support.io_modes import asyncio_is_slow
-from tests.transactions.clients import Connect, query, without_assertions
+from tests.transactions.clients import Connect, query, without_validation
 
 pytestmark = pytest.mark.every_case
 io_mode = asyncio_is_slow
 
 
-@pytest.fixture(params=["asserted", "unasserted"])
-def asserted(request: pytest.FixtureRequest) -> Iterator[bool]:
+@pytest.fixture(params=["validated", "unvalidated"])
+def validated(request: pytest.FixtureRequest) -> Iterator[bool]:
     """Run the test with and without commit validation."""
     with ExitStack() as stack:
-        if request.param == "unasserted":
-            stack.enter_context(without_assertions())
-        yield request.param == "asserted"
+        if request.param == "unvalidated":
+            stack.enter_context(without_validation())
+        yield request.param == "validated"
 
 
 @pytest.fixture
@@ -55,7 +55,7 @@ def pay(connection: Connection, number: int, amount: int) -> None:
     connection.execute("UPDATE t SET a = ? WHERE id = ?", (amount, number))
 
 
-def test_dirty_read(one: Connection, other: Connection, asserted: bool) -> None:
+def test_dirty_read(one: Connection, other: Connection, validated: bool) -> None:
     """Uncommitted writes are invisible even without validation, because only the commit applies them."""
     pay(one, 1, 0)
     assert balance(other, 1) == 50
@@ -64,13 +64,13 @@ def test_dirty_read(one: Connection, other: Connection, asserted: bool) -> None:
 
 
 def test_lost_update(
-    one: Connection, another: Connection, other: Connection, asserted: bool
+    one: Connection, another: Connection, other: Connection, validated: bool
 ) -> None:
     seen, seen_too = balance(one, 1), balance(another, 1)
     pay(one, 1, seen + 10)
     pay(another, 1, seen_too + 7)
-    assert (commits(one), commits(another)) == (True, not asserted)
-    assert balance(other, 1) == (60 if asserted else 57)
+    assert (commits(one), commits(another)) == (True, not validated)
+    assert balance(other, 1) == (60 if validated else 57)
 
 
 def total_of_rows(connection: Connection) -> int:
@@ -87,32 +87,32 @@ def test_write_skew(
     one: Connection,
     another: Connection,
     other: Connection,
-    asserted: bool,
+    validated: bool,
 ) -> None:
     """Each transaction withdraws 70 from its own account if the combined balance covers it."""
     for number, connection in ((1, one), (2, another)):
         assert total(connection) >= 70
         pay(connection, number, balance(connection, number) - 70)
-    assert (commits(one), commits(another)) == (True, not asserted)
-    assert total_of_sum(other) == (30 if asserted else -40)
+    assert (commits(one), commits(another)) == (True, not validated)
+    assert total_of_sum(other) == (30 if validated else -40)
 
 
 @pytest.mark.parametrize(
     "sql", ["SELECT id FROM t WHERE a > 40", "SELECT max(id) FROM t WHERE a > 40"]
 )
-def test_phantom(sql: str, one: Connection, other: Connection, asserted: bool) -> None:
+def test_phantom(sql: str, one: Connection, other: Connection, validated: bool) -> None:
     seen = query(one, sql)
     other.execute("INSERT INTO t VALUES (3, 60, 'z')")
     one.execute("INSERT INTO plain VALUES ('seen', ?)", (str(seen),))
-    assert commits(one) is not asserted
-    assert bool(query(other, "SELECT * FROM plain")) is not asserted
+    assert commits(one) is not validated
+    assert bool(query(other, "SELECT * FROM plain")) is not validated
 
 
 @pytest.mark.parametrize(
     "sql", ["SELECT a FROM t WHERE id = ?", "SELECT a + 0 FROM t WHERE id = ?"]
 )
 def test_read_only_anomaly(
-    sql: str, one: Connection, another: Connection, connect: Connect, asserted: bool
+    sql: str, one: Connection, another: Connection, connect: Connect, validated: bool
 ) -> None:
     """The anomaly described by Fekete, O'Neil and O'Neil (2004).
 
@@ -131,31 +131,31 @@ def test_read_only_anomaly(
     assert look(reader) == [50, 70]
     assert commits(reader)
     pay(withdrawal, 1, -61)
-    assert commits(withdrawal) is not asserted
+    assert commits(withdrawal) is not validated
 
 
 @pytest.mark.parametrize(
     "sql", ["SELECT a FROM t WHERE id = ?", "SELECT a + 0 FROM t WHERE id = ?"]
 )
 def test_read_skew_of_a_reader(
-    sql: str, one: Connection, other: Connection, asserted: bool
+    sql: str, one: Connection, other: Connection, validated: bool
 ) -> None:
     """A read-only transaction that has seen two different states fails at commit."""
     first = query(one, sql, 1)[0][0]
     other.execute("UPDATE t SET a = a + CASE id WHEN 1 THEN -10 ELSE 10 END")
     second = query(one, sql, 2)[0][0]
     assert first + second == 110
-    assert commits(one) is not asserted
+    assert commits(one) is not validated
 
 
 @pytest.mark.parametrize("condition", ["a >= 50", "a + 0 >= 50"], ids=["column", "expression"])
 def test_changed_row_count(
-    condition: str, one: Connection, other: Connection, asserted: bool
+    condition: str, one: Connection, other: Connection, validated: bool
 ) -> None:
     paid = one.execute(f"UPDATE t SET b = 'paid' WHERE {condition}").rowcount
     one.execute("INSERT INTO plain VALUES ('paid', ?)", (paid,))
     pay(other, 2, 0)
-    if asserted:
+    if validated:
         assert not commits(one)
     else:
         with pytest.warns(RowcountWarning):
@@ -178,29 +178,29 @@ def test_stolen_rowid(values: str, returning: str, one: Connection, other: Conne
 
 @pytest.mark.parametrize("item", ["n", "n + 0"], ids=["column", "expression"])
 def test_changed_returning_value(
-    item: str, one: Connection, another: Connection, other: Connection, asserted: bool
+    item: str, one: Connection, another: Connection, other: Connection, validated: bool
 ) -> None:
     sql = f"UPDATE u SET n = n + 1 WHERE id = 1 RETURNING {item}"
     tickets = [query(connection, sql)[0][0] for connection in (one, another)]
     for connection, ticket in zip((one, another), tickets, strict=True):
         connection.execute("INSERT INTO plain VALUES ('ticket', ?)", (ticket,))
-    assert (commits(one), commits(another)) == (True, not asserted)
+    assert (commits(one), commits(another)) == (True, not validated)
     drawn = [row[0] for row in query(other, "SELECT y FROM plain ORDER BY y")]
-    assert drawn == ([2] if asserted else [2, 2])
+    assert drawn == ([2] if validated else [2, 2])
 
 
 def interfering(one: Connection, other: Connection, change: str) -> None:
     """Make another client write just before the commit request."""
     from tests.transactions.clients import counting
 
-    carried = counting(one)
+    recorder = counting(one)
 
     def interfere(request: Any) -> None:
         if request.target.startswith("/db/execute"):
-            carried.before = lambda request: None
+            recorder.before = lambda request: None
             other.execute(change)
 
-    carried.before = interfere
+    recorder.before = interfere
 
 
 @pytest.mark.parametrize(

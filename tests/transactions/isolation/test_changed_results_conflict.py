@@ -13,7 +13,7 @@ import pytest
 from pyrqlite import Connection, SerializationError
 from tests.support.fake_clock import FakeClock
 from tests.support.io_modes import sync_only
-from tests.transactions.clients import counting, query, without_assertions
+from tests.transactions.clients import counting, query, without_validation
 
 io_mode = sync_only  # these tests do not depend on the I/O mode
 
@@ -326,7 +326,7 @@ class TestObservation:
         self.look(case, one)
         for sql in case.change:
             filled.execute(sql)
-        with without_assertions():
+        with without_validation():
             one.commit()
         assert query(filled, "SELECT 1 FROM plain WHERE x = 'done'") == [(1,)]
 
@@ -352,12 +352,12 @@ def test_unobserved_change_does_not_conflict(
 
 
 @pytest.fixture
-def by_names_alone(fake_clock: FakeClock) -> None:
+def only_versions(fake_clock: FakeClock) -> None:
     """Rely on versions only. Rechecking the reads would hide a missing conflict range."""
     fake_clock.be_fast()
 
 
-@pytest.mark.usefixtures("by_names_alone")
+@pytest.mark.usefixtures("only_versions")
 @pytest.mark.parametrize(
     ("sql", "value"),
     [
@@ -378,7 +378,7 @@ def test_values_that_json_cannot_carry(
         one.commit()
 
 
-@pytest.mark.usefixtures("by_names_alone")
+@pytest.mark.usefixtures("only_versions")
 @pytest.mark.parametrize("value", ["'c'", "lower('C')"], ids=["constant", "computed"])
 def test_an_update_that_was_rolled_back_had_succeeded(
     value: str, one: Connection, filled: Connection

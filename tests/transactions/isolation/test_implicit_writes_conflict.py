@@ -24,7 +24,7 @@ def commits_rely_on_version_bumps(fake_clock: FakeClock) -> None:
     fake_clock.be_fast()
 
 
-def plainly(url: str, *statements: str) -> None:
+def write_without_driver(url: str, *statements: str) -> None:
     """Write over plain HTTP, without updating the driver's system tables."""
     response = send_once(url, "POST", "/db/execute", json.dumps(statements).encode())
     assert "error" not in response.body.decode()
@@ -47,7 +47,7 @@ def test_queued_write_with_an_old_schema(one: Connection, other: Connection) -> 
 
 def test_first_write_to_a_database_is_queued(server: RunningServer, one: Connection) -> None:
     fresh(server.url)
-    plainly(server.url, "CREATE TABLE made (a)")
+    write_without_driver(server.url, "CREATE TABLE made (a)")
     one._session.database.expire_schema()
     one.autocommit = True
     write_by_queue(one, "INSERT INTO made VALUES (1)")
@@ -81,8 +81,8 @@ def test_another_program_replaces_the_database(
     [(found,)] = query(one, "SELECT a FROM t")
     one.execute("UPDATE t SET a = ?", (found + 1,))
     fresh(server.url)
-    plainly(server.url, "CREATE TABLE t (id INTEGER PRIMARY KEY, a INTEGER, b TEXT)")
-    plainly(server.url, "INSERT INTO t VALUES (1, 7, '')")
+    write_without_driver(server.url, "CREATE TABLE t (id INTEGER PRIMARY KEY, a INTEGER, b TEXT)")
+    write_without_driver(server.url, "INSERT INTO t VALUES (1, 7, '')")
     with pytest.raises(SerializationError):
         one.commit()
     assert query(other, "SELECT a FROM t") == [(7,)]

@@ -86,10 +86,10 @@ def test_a_change_of_such_a_row_is_still_a_conflict(
 def test_unusual_rows_need_no_dry_run(one: Connection, other: Connection, name: str) -> None:
     fill(other, ROWS[name])
     query(one, "SELECT 1 FROM guest")
-    carried = counting(one)
+    recorder = counting(one)
     returned = query(one, "UPDATE guest SET visits = 1 WHERE id = ? RETURNING c0", KEY)
     assert returned == [(ROWS[name][0],)]
-    assert "/db/request" not in carried.paths
+    assert "/db/request" not in recorder.paths
 
 
 def test_a_lone_client_writes_after_more_reads_than_are_kept(

@@ -15,7 +15,7 @@ from pyrqlite.connection import run_transaction
 from tests.support.io_modes import asyncio_is_slow
 from tests.support.rqlited import RqlitedCluster
 from tests.transactions import workload
-from tests.transactions.clients import Connect, connecting, query, without_assertions
+from tests.transactions.clients import Connect, connecting, query, without_validation
 from tests.transactions.histories import Anomaly, Transaction, check
 from tests.transactions.workload import OPERATIONS, clients, history_of, interleave
 
@@ -89,7 +89,7 @@ class TestInterleaved:
     ) -> None:
         workload.create(other)
         running = clients([connect() for _ in range(4)], seed, OPERATIONS, 15)
-        with without_assertions():
+        with without_validation():
             interleave(running, seed)
         assert sum(client.conflicts for client in running) == 0
         with pytest.raises(Anomaly):

@@ -65,9 +65,9 @@ class TestOwnWrites:
         assert query(other, "SELECT name FROM u ORDER BY id") == [("a",), ("c",)]
 
     def test_many_rows_are_one_entry(self, one: Connection, other: Connection) -> None:
-        carried = counting(one)
+        recorder = counting(one)
         one.executemany("INSERT INTO t(a) VALUES (?)", [(n,) for n in range(50)])
-        assert carried.paths.count("/db/request") <= 2  # reserves keys and creates the key table
+        assert recorder.paths.count("/db/request") <= 2  # reserves keys and creates the key table
         assert one.execute("SELECT count(*) FROM t").fetchone() == (50,)
         found = one.executemany("UPDATE t SET b = ? WHERE a < ?", [("x", 10), ("y", 5)])
         assert found.rowcount == 15
@@ -352,13 +352,13 @@ class TestFailingCommit:
             one.rollback()
         else:
             one.rollback()
-        carried = counting(one)
+        recorder = counting(one)
         query(one, "SELECT * FROM t")
-        assert [r.target for r in carried.requests if "level=strong" in r.target]
+        assert [r.target for r in recorder.requests if "level=strong" in r.target]
         one.commit()
-        del carried.requests[:]
+        del recorder.requests[:]
         query(one, "SELECT * FROM t")
-        assert [r.target for r in carried.requests if "level=none" in r.target]
+        assert [r.target for r in recorder.requests if "level=none" in r.target]
 
 
 class TestRunTransaction:
@@ -423,25 +423,25 @@ class TestPipeline:
     def test_costs_one_read_and_one_write(self, one: Connection, other: Connection) -> None:
         query(one, "SELECT 1 FROM u")  # caches the schema
         one.commit()
-        carried = counting(one)
+        recorder = counting(one)
         with one.pipeline():
             for number in range(20):
                 one.execute("INSERT INTO t(id, a) VALUES (?, ?)", (number, number))
             one.executemany("UPDATE t SET b = ? WHERE id = ?", [("x", 1), ("y", 2)])
-            assert carried.paths == ["/db/query"]  # checks whether the cached schema is stale
+            assert recorder.paths == ["/db/query"]  # checks whether the cached schema is stale
         one.commit()
-        assert carried.paths == ["/db/query", "/db/execute"]
+        assert recorder.paths == ["/db/query", "/db/execute"]
         assert query(other, "SELECT count(*), count(b) FROM t") == [(20, 2)]
 
     @pytest.mark.usefixtures("fake_clock")  # slow transactions recheck their reads at commit
     def test_without_pipeline_each_statement_costs_a_request(self, one: Connection) -> None:
         query(one, "SELECT 1 FROM u")
         one.commit()
-        carried = counting(one)
+        recorder = counting(one)
         for number in range(3):
             one.execute("INSERT INTO t(id) VALUES (?)", (number,))
         one.commit()
-        assert carried.paths == ["/db/query"] * 3 + ["/db/execute"]
+        assert recorder.paths == ["/db/query"] * 3 + ["/db/execute"]
 
     def test_has_no_results(self, one: Connection, other: Connection) -> None:
         with one.pipeline():
@@ -572,16 +572,16 @@ def test_exactly_once_returning_takes_lock_after_conflict(
     other.execute("INSERT INTO t VALUES (1, 10, 'x')")
     sure = connect(autocommit=True, exactly_once=True)
     assert query(sure, sql) == [(11,)]
-    carried = counting(sure)
+    recorder = counting(sure)
 
     def interfere(request: Request) -> None:
         if request.target.startswith("/db/execute"):
-            carried.before = lambda request: None
+            recorder.before = lambda request: None
             other.execute("UPDATE t SET a = a + 1")
 
-    carried.before = interfere
+    recorder.before = interfere
     assert query(sure, sql) == [(13,)]
-    assert any(b"IGNORE INTO _pyrqlite_tickets" in (each.body or b"") for each in carried.requests)
+    assert any(b"IGNORE INTO _pyrqlite_tickets" in (each.body or b"") for each in recorder.requests)
 
 
 def test_server_makes_snapshots_after_large_dry_runs(

@@ -52,9 +52,9 @@ ROLLBACKS = ["ROLLBACK", "rollback transaction;", "/**/ROLLBACK", 'ROLLBACK TRAN
 
 @pytest.mark.parametrize("begin", BEGINS)
 def test_begin_opens(begin: str, other: Connection, one: Connection) -> None:
-    carried = counting(other)
+    recorder = counting(other)
     other.execute(begin)
-    assert bool(carried.requests) is ("IMM" in begin or "EXCL" in begin)  # these take the lock
+    assert bool(recorder.requests) is ("IMM" in begin or "EXCL" in begin)  # these take the lock
     insert(other, 1)
     assert ids(one) == []
     one.rollback()

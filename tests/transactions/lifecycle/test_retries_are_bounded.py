@@ -33,12 +33,12 @@ INSERT = "INSERT OR IGNORE INTO t (a, b) VALUES (1, json_extract('{}', ?)), (2, 
 
 
 def limit_requests(connection: Connection) -> None:
-    carried = counting(connection)
+    recorder = counting(connection)
 
     def check(_: Request) -> None:
-        assert len(carried.requests) < 300
+        assert len(recorder.requests) < 300
 
-    carried.before = check
+    recorder.before = check
 
 
 @pytest.mark.parametrize("autocommit", [True, False])

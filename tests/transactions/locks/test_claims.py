@@ -49,7 +49,7 @@ def two(connect: Connect) -> Connection:
     return connect(max_redirects=8)
 
 
-def before_the_take(connection: Connection, action: Callable[[], object]) -> None:
+def before_ticket_request(connection: Connection, action: Callable[[], object]) -> None:
     """Call `action` once, after a claim has found its rows and before it requests its ticket."""
     due = [action]
 
@@ -209,13 +209,13 @@ def test_non_blocking_locks_evict_dead_holders(
 def test_clock_skew_does_not_evict_live_worker(
     one: Connection, two: Connection, clock: Clock
 ) -> None:
-    def answer() -> None:
+    def send_heartbeat() -> None:
         assert clock.now < 1, "it was asked again"
         keep(one)
 
     clock.now = 3600
     query(one, NEXT)
-    clock.now, clock.each_round = 0, answer
+    clock.now, clock.each_round = 0, send_heartbeat
     assert query(two, NEXT) == [(2,)]
     clock.now, clock.each_round = 6, lambda: None
     assert query(two, NEXT) == [(1,)]
@@ -225,17 +225,17 @@ def test_clock_skew_does_not_evict_live_worker(
 def test_a_job_that_was_just_finished_is_replaced(
     policy: str, two: Connection, other: Connection
 ) -> None:
-    before_the_take(two, lambda: other.execute(FINISH, (1,)))
+    before_ticket_request(two, lambda: other.execute(FINISH, (1,)))
     assert query(two, f"{NEW} LIMIT 1 FOR UPDATE {policy}") == [(2,)]
 
 
 def test_only_one_racing_worker_gets_the_job(one: Connection, two: Connection) -> None:
-    before_the_take(two, lambda: query(one, NEXT))
+    before_ticket_request(two, lambda: query(one, NEXT))
     assert query(two, NEXT) == [(2,)]
 
 
 def test_a_refused_nowait_keeps_no_row(one: Connection, two: Connection) -> None:
-    before_the_take(two, lambda: query(one, ROW, 2))
+    before_ticket_request(two, lambda: query(one, ROW, 2))
     with pytest.raises(OperationalError, match="database is locked"):
         query(two, f"{NEW} FOR UPDATE NOWAIT")
     assert query(one, NEXT) == [(1,)]

@@ -34,10 +34,10 @@ class Sleeps(list[float]):
 
 @pytest.fixture
 def sleeps(monkeypatch: pytest.MonkeyPatch) -> Sleeps:
-    noted = Sleeps()
-    monkeypatch.setattr(leases, "Sleep", noted)
+    recorded = Sleeps()
+    monkeypatch.setattr(leases, "Sleep", recorded)
     monkeypatch.setattr(leases, "HEARTBEAT_SECONDS", 60.0)
-    return noted
+    return recorded
 
 
 @pytest.mark.parametrize("end", ["commit", "rollback"])

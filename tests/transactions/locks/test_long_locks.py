@@ -255,7 +255,9 @@ def test_delayed_heartbeat_keeps_newer_tickets(one: Connection, other: Connectio
 
 
 @pytest.fixture
-def keepers(monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[[], list[threading.Thread]]]:
+def renewal_threads(
+    monkeypatch: pytest.MonkeyPatch,
+) -> Iterator[Callable[[], list[threading.Thread]]]:
     """Use real lease renewal threads. Yield a function that lists them, and stop them afterwards."""
     monkeypatch.setattr(_lease_renewal, "HEARTBEAT_SECONDS", 0.05)
     before = set(threading.enumerate())
@@ -269,13 +271,13 @@ def keepers(monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[[], list[threa
 
 
 def test_one_thread_renews_all_leases(
-    connect: Connect, other: Connection, keepers: Callable[[], list[threading.Thread]]
+    connect: Connect, other: Connection, renewal_threads: Callable[[], list[threading.Thread]]
 ) -> None:
     holder = connect(max_redirects=11)
     for _ in range(3):
         holder.commit()
         holder.lock("report")
-    assert len(keepers()) == 1
+    assert len(renewal_threads()) == 1
     counters: set[object] = set()
 
     def has_beaten_twice() -> bool:
@@ -300,7 +302,7 @@ def test_a_connection_in_a_reference_cycle_loses_its_lock_when_python_collects_i
     assert clock.now < 1
 
 
-@pytest.mark.usefixtures("keepers")
+@pytest.mark.usefixtures("renewal_threads")
 def test_the_thread_outlives_any_error(connect: Connect, monkeypatch: pytest.MonkeyPatch) -> None:
     rounds: list[object] = []
 

@@ -64,16 +64,16 @@ def test_no_heartbeat_is_requested_while_queue_moves(
     assert sum(path != "/db/query" for path in sent.paths) == 1
 
 
-@pytest.mark.parametrize(("ahead", "questions"), [(1, 1), (8, 0)])
+@pytest.mark.parametrize(("ahead", "heartbeat_requests"), [(1, 1), (8, 0)])
 def test_only_the_next_in_line_asks_a_slow_holder(
-    ahead: int, questions: int, one: Connection, connect: Connect, clock: Clock
+    ahead: int, heartbeat_requests: int, one: Connection, connect: Connect, clock: Clock
 ) -> None:
     line_up(one, ahead)
     waiter, release = connect(max_redirects=8), lock_tickets.release(range(ahead))
     clock.each_round = lambda: send(one, release) if clock.now == 1.5 else None
     sent = counting(waiter)
     waiter.lock("report")
-    assert sum(path != "/db/query" for path in sent.paths) == 1 + questions
+    assert sum(path != "/db/query" for path in sent.paths) == 1 + heartbeat_requests
 
 
 def test_waiter_answers_heartbeat_request(
@@ -104,21 +104,21 @@ def test_only_unresponsive_tickets_are_evicted(
     clock: Clock,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    def answer() -> None:
+    def send_heartbeat() -> None:
         if lock_tickets.is_heartbeat_requested(dict(query(other, COUNTERS))[1]):
             send(other, lock_tickets.heartbeat([1]))
 
     monkeypatch.setattr(lock_tickets, "stamp", lambda: stamp)
     line_up(one, 3)
-    clock.each_round = answer
+    clock.each_round = send_heartbeat
     with pytest.raises(OperationalError, match="database is locked"):
         connect(max_redirects=8, lock_timeout=8).lock("report")
     assert query(other, f"SELECT ticket FROM {QUEUE}") == [(1,)]
 
 
-@pytest.mark.parametrize(("turn", "max_polls"), [(0.005, 10), (0.05, 25), (0.2, 45)])
+@pytest.mark.parametrize(("hold_seconds", "max_polls"), [(0.005, 10), (0.05, 25), (0.2, 45)])
 def test_a_long_queue_costs_few_polls_and_no_delay(
-    turn: float,
+    hold_seconds: float,
     max_polls: int,
     one: Connection,
     connect: Connect,
@@ -127,7 +127,7 @@ def test_a_long_queue_costs_few_polls_and_no_delay(
 ) -> None:
     def sleep(seconds: float) -> Sleep:
         clock.now += seconds
-        send(one, lock_tickets.forget(range(int(clock.now / turn))))
+        send(one, lock_tickets.forget(range(int(clock.now / hold_seconds))))
         return Sleep(0)
 
     line_up(one, 31)
@@ -136,4 +136,4 @@ def test_a_long_queue_costs_few_polls_and_no_delay(
     sent = counting(waiter)
     waiter.lock("report")
     assert len(sent.requests) <= max_polls
-    assert 31 <= clock.now / turn < 32
+    assert 31 <= clock.now / hold_seconds < 32

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from pyrqlite import sqlite3
-from tests.determinism.nodes import contents, replay, rows, settle
+from tests.determinism.nodes import contents, replay, rows, wait_for_replication
 from tests.support.rqlited import NodeOptions
 from tests.support.servers import ClusterFactory
 
@@ -82,7 +82,7 @@ def test_nodes_agree_after_a_restart(cluster_factory: ClusterFactory, foreign_ke
     cluster = cluster_factory(options=NodeOptions(foreign_keys=foreign_keys))
     after_error = [ON, FAILING, OFF, "ALTER TABLE animal RENAME TO pet"]
     compare(cluster.leader().url, [*PROGRAMS["transaction"], *after_error])
-    settle(cluster)
+    wait_for_replication(cluster)
     before = contents(cluster.leader()), rows(cluster.leader(), STATE[0])
     replay(cluster)
     assert [(contents(node), rows(node, STATE[0])) for node in cluster.nodes] == [before] * 3

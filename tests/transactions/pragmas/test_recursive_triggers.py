@@ -11,7 +11,7 @@ import pytest
 
 import pyrqlite
 from pyrqlite import sqlite3
-from tests.determinism.nodes import contents, replay, settle
+from tests.determinism.nodes import contents, replay, wait_for_replication
 from tests.support.rqlited import NodeOptions
 from tests.support.servers import ClusterFactory
 from tests.transactions.clients import counting
@@ -181,7 +181,7 @@ def test_all_nodes_have_the_same_also_after_a_replay(
         off = executing("PRAGMA recursive_triggers = OFF")
         again = [executing("BEGIN"), CALLS[5], lambda each: each.commit(), CALLS[2], off, CALLS[5]]
         compare(connection, oracle, [*CALLS, *again])
-    settle(cluster)
+    wait_for_replication(cluster)
     before = contents(cluster.leader())
     replay(cluster)
     assert [contents(node) for node in cluster.nodes] == [before] * 3

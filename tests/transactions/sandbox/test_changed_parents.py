@@ -36,6 +36,6 @@ def test_transaction_matches_autocommit(fk_server: str, sql: str) -> None:
     with closing(pyrqlite.connect(fk_server, autocommit=True)) as connection:
         connection.executescript(SCHEMA)
         connection.execute("BEGIN")
-        told = result(connection, sql)
+        observed = result(connection, sql)
         connection.execute("ROLLBACK")
-        assert told == result(connection, sql)
+        assert observed == result(connection, sql)

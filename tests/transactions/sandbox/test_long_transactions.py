@@ -89,9 +89,9 @@ def compare(one: Connection, oracle: sqlite3.Connection, statements: Sequence[st
         assert result_of(one, sql) == result_of(oracle, sql), "\n".join(statements[: place + 1])
 
 
-def dry_runs(carried: Counting) -> int:
+def dry_runs(recorder: Counting) -> int:
     return sum(
-        b"pyrqlite:abort" in each.body for each in carried.requests if isinstance(each.body, bytes)
+        b"pyrqlite:abort" in each.body for each in recorder.requests if isinstance(each.body, bytes)
     )
 
 
@@ -137,7 +137,7 @@ def test_random_migrations(one: Connection, oracle: sqlite3.Connection, seed: in
 
 
 def test_setup_is_sent_once(one: Connection, oracle: sqlite3.Connection) -> None:
-    carried = counting(one)
+    recorder = counting(one)
     compare(
         one,
         oracle,
@@ -158,10 +158,10 @@ def test_setup_is_sent_once(one: Connection, oracle: sqlite3.Connection) -> None
         ],
     )
     assert one.executemany("INSERT INTO ticket(title) VALUES (?)", [("c",), ("d",)]).rowcount == 2
-    told = query(one, "SELECT * FROM ticket")
+    observed = query(one, "SELECT * FROM ticket")
     one.commit()
-    assert dry_runs(carried) == 0
-    assert query(one, "SELECT * FROM ticket") == told == [*enumerate("abcd", 1)]
+    assert dry_runs(recorder) == 0
+    assert query(one, "SELECT * FROM ticket") == observed == [*enumerate("abcd", 1)]
 
 
 @pytest.mark.parametrize("count", [2, 1500])
@@ -173,25 +173,31 @@ def test_dry_run_after_local_keys(one: Connection, count: int) -> None:
 
 
 def test_schema_is_read_only_after_related_ddl(one: Connection, oracle: sqlite3.Connection) -> None:
-    note = "INSERT INTO version VALUES (1)"
+    insert_version = "INSERT INTO version VALUES (1)"
     with mock.patch.object(
         TransactionSandbox, "describe", autospec=True, side_effect=TransactionSandbox.describe
     ) as describe:
-        compare(one, oracle, ["CREATE TABLE version (n)", note, "CREATE TABLE made (a)", note])
+        compare(
+            one,
+            oracle,
+            ["CREATE TABLE version (n)", insert_version, "CREATE TABLE made (a)", insert_version],
+        )
     assert describe.call_count == 1
     trigger = "CREATE TRIGGER clear AFTER INSERT ON version BEGIN DELETE FROM counted; END"
-    compare(one, oracle, [trigger, "CREATE TABLE later (a)", note, "SELECT * FROM counted"])
+    compare(
+        one, oracle, [trigger, "CREATE TABLE later (a)", insert_version, "SELECT * FROM counted"]
+    )
 
 
 def test_filling_a_new_column(one: Connection, oracle: sqlite3.Connection) -> None:
     compare(one, oracle, ["ALTER TABLE old ADD COLUMN b DEFAULT 3", "CREATE INDEX old_b ON old(b)"])
-    carried = counting(one)
+    recorder = counting(one)
     compare(
         one,
         oracle,
         ["UPDATE old SET b = b + a WHERE id = 5 RETURNING *", "SELECT * FROM old WHERE b = 3"],
     )
-    assert dry_runs(carried) == 0
+    assert dry_runs(recorder) == 0
 
 
 def test_rows_that_drop_table_deletes(one: Connection, oracle: sqlite3.Connection) -> None:
@@ -223,7 +229,7 @@ def test_upserts_get_the_keys_of_sqlite(
 ) -> None:
     monkeypatch.setattr(Workspace, "has_old_server", has_old_server)
     one = connect(autocommit=None, isolation_level="DEFERRED")
-    carried = counting(one)
+    recorder = counting(one)
     for n in range(6):
         statements = [
             f"INSERT OR IGNORE INTO {table}(a) VALUES ({n}), ({n + 1}) RETURNING id",
@@ -233,7 +239,7 @@ def test_upserts_get_the_keys_of_sqlite(
         ]
         compare(one, oracle, statements)
     one.commit()
-    assert dry_runs(carried) == 0
+    assert dry_runs(recorder) == 0
     compare(one, oracle, [f"SELECT * FROM {table} ORDER BY id"])
 
 
@@ -243,7 +249,7 @@ def test_dry_runs_end_when_a_fetch_is_cheaper(one: Connection, is_committed: boo
     one.executemany("INSERT INTO made(a, b) VALUES (?, ?)", [(0, "],\n[" * 20)] * 5000)
     if is_committed:
         one.commit()
-    carried = counting(one)
+    recorder = counting(one)
     one.execute("UPDATE made SET a = 1")
     one.execute("SAVEPOINT s")
     for n in range(1, 30):
@@ -252,7 +258,7 @@ def test_dry_runs_end_when_a_fetch_is_cheaper(one: Connection, is_committed: boo
     one.execute("ROLLBACK TO s")
     assert query(one, "SELECT sum(a) FROM made") == [(5000,)]
     one.commit()
-    assert 0 < dry_runs(carried) < 10
+    assert 0 < dry_runs(recorder) < 10
 
 
 def test_a_large_fetch_lets_other_tasks_run() -> None:
@@ -289,9 +295,9 @@ def test_old_rows_have_a_default_as_on_the_server(
 ) -> None:
     update = "UPDATE old SET a = 7 WHERE id = 5"
     compare(one, oracle, [f"ALTER TABLE old ADD b {column}", update])
-    told = query(one, "SELECT * FROM old")  # the result depends on the SQLite version
+    observed = query(one, "SELECT * FROM old")  # the result depends on the SQLite version
     one.commit()
-    assert query(one, "SELECT * FROM old") == told
+    assert query(one, "SELECT * FROM old") == observed
 
 
 @pytest.mark.filterwarnings("ignore::pyrqlite.errors.DeterminismWarning")

@@ -72,9 +72,9 @@ def part(other: Connection) -> None:
 def test_transaction_results_match_server(one: Connection, other: Connection) -> None:
     wrong = []
     for sql in DIFFERENT + ALWAYS_ON_SERVER + ORDINARY:
-        told = result(one, sql)
+        observed = result(one, sql)
         one.rollback()
-        if told != result(other, sql):
+        if observed != result(other, sql):
             wrong.append(sql)
         other.executescript(f"DELETE FROM part; {ROW}")
     assert not wrong, "\n".join(wrong)
@@ -84,9 +84,9 @@ def test_transaction_results_match_server(one: Connection, other: Connection) ->
 def test_dry_runs_only_where_needed(one: Connection, is_old: bool) -> None:
     def is_dry(sql: str) -> bool:
         with mock.patch.object(Transaction, "run_after_writes", side_effect=DatabaseError("dry")):
-            told = result(one, sql)
+            observed = result(one, sql)
         one.rollback()
-        return told == "dry"
+        return observed == "dry"
 
     one.execute("SELECT * FROM part")
     capabilities = one._session.database.capabilities
@@ -124,8 +124,8 @@ def test_commit_reports_another_count(one: Connection, other: Connection) -> Non
 def test_reals_in_new_tables(one: Connection, other: Connection) -> None:
     one.execute("CREATE TABLE third AS SELECT 1 / 3.0 AS x")
     one.execute("CREATE TABLE label AS SELECT x || '' AS x FROM third")
-    told = one.execute("SELECT x FROM label").fetchall()
-    assert told == other.execute("SELECT (1 / 3.0) || ''").fetchall()
+    observed = one.execute("SELECT x FROM label").fetchall()
+    assert observed == other.execute("SELECT (1 / 3.0) || ''").fetchall()
 
 
 def test_an_index_that_reads_the_clock_fails_at_once(one: Connection) -> None:

@@ -111,7 +111,7 @@ WRITES: Sequence[tuple[str, Any]] = [
 ]  # fmt: skip
 
 
-def told_by_sqlite(oracle: apsw.Connection, sql: str, values: Any) -> object:
+def sqlite_result(oracle: apsw.Connection, sql: str, values: Any) -> object:
     names: list[str] = []
     cursor = oracle.cursor()
     cursor.exec_trace = lambda own, *_: not names.extend(e[0] for e in own.get_description())  # type: ignore[func-returns-value]
@@ -128,13 +128,17 @@ def test_each_form_does_what_sqlite_does(connect: Connect, level: str | None) ->
     for sql, values in WRITES:
         oracle = apsw.Connection(":memory:")
         oracle.execute(SCHEMA)
-        told: object
+        observed: object
         try:
             outcome = split(connection, sql, values)
-            told = [name for name, _ in outcome.columns or ()], [*outcome.rows], outcome.rowcount
+            observed = (
+                [name for name, _ in outcome.columns or ()],
+                [*outcome.rows],
+                outcome.rowcount,
+            )
         except pyrqlite.DatabaseError as error:
-            told = str(error)
-        assert told == told_by_sqlite(oracle, sql, values), sql
+            observed = str(error)
+        assert observed == sqlite_result(oracle, sql, values), sql
         assert contents(connection) == contents(oracle), sql
         connection.rollback()
         if level is None:

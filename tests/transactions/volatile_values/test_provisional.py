@@ -112,9 +112,9 @@ def test_other_columns_and_tables_are_final(one: Connection) -> None:
 
 def test_a_value_of_the_statement_is_final(one: Connection) -> None:
     one.execute("UPDATE post SET updated_at = datetime('now', 'subsec') WHERE id = 1")
-    told = query(one, READ)
+    observed = query(one, READ)
     one.commit()
-    assert query(one, READ) == told
+    assert query(one, READ) == observed
 
 
 def test_only_writes_that_are_kept_count(one: Connection) -> None:

@@ -35,10 +35,10 @@ def test_each_row_has_its_own_value(
     connection = connect(isolation_level=level)
     sent = counting(connection)
     assert connection.execute(sql).rowcount == count
-    told = {*query(connection, values)} - {(None,)}
+    observed = {*query(connection, values)} - {(None,)}
     connection.commit()
-    assert len(told) == count
-    assert told == {*query(other, values)} - {(None,)}
+    assert len(observed) == count
+    assert observed == {*query(other, values)} - {(None,)}
     logged = [
         each.body or b"" for each in sent.requests if each.path in ("/db/execute", "/db/request")
     ]

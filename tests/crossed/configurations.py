@@ -11,7 +11,7 @@ Pair = frozenset[tuple[str, Any]]
 
 AT_LEADER = ("weak", "linearizable", "strong")
 # The first value of each option is the baseline.
-WAYS: dict[str, tuple[Any, ...]] = {
+OPTIONS: dict[str, tuple[Any, ...]] = {
     "interface": ("blocking", "asyncio", "sqlite3"),
     "mode": ("AUTOCOMMIT", "SERIALIZABLE", "READ COMMITTED", "DEFERRED", "IMMEDIATE"),
     "level": (None, "none", "auto", *AT_LEADER),
@@ -25,36 +25,36 @@ WAYS: dict[str, tuple[Any, ...]] = {
     "balancer": (False, True),
     "fork": (False, True),
 }
-PLAIN = {name: values[0] for name, values in WAYS.items()}
+PLAIN = {name: values[0] for name, values in OPTIONS.items()}
 
 
-def is_refused(ways: Configuration) -> bool:
+def is_refused(config: Configuration) -> bool:
     """Return whether `connect` has to raise."""
-    is_local = ways["level"] in ("none", "auto") or (ways["replica"] and not ways["level"])
-    return bool(ways["freshness"] and not is_local)
+    is_local = config["level"] in ("none", "auto") or (config["replica"] and not config["level"])
+    return bool(config["freshness"] and not is_local)
 
 
-def pairs_of(ways: Configuration) -> set[Pair]:
+def pairs_of(config: Configuration) -> set[Pair]:
     """Return all pairs of (option, value) settings in a configuration."""
-    return set(map(frozenset, combinations(ways.items(), 2)))
+    return set(map(frozenset, combinations(config.items(), 2)))
 
 
 def covering_set() -> list[Configuration]:
     """Greedily choose valid configurations until no candidate covers a new pair."""
     random = Random(0)
-    drawn = [{name: random.choice(values) for name, values in WAYS.items()} for _ in range(600)]
+    drawn = [{name: random.choice(values) for name, values in OPTIONS.items()} for _ in range(600)]
     left = [(w, pairs_of(w)) for w in drawn if not is_refused(w)]
     chosen = []
     while left:
         best, covered = max(left, key=lambda candidate: len(candidate[1]))
         chosen.append(best)
-        left = [(ways, rest) for ways, pairs in left if (rest := pairs - covered)]
+        left = [(config, rest) for config, pairs in left if (rest := pairs - covered)]
     return chosen
 
 
-def name_of(ways: Configuration) -> str:
+def name_of(config: Configuration) -> str:
     """Return the id of a configuration's test."""
-    return "-".join(name if value is True else value for name, value in ways.items() if value)
+    return "-".join(name if value is True else value for name, value in config.items() if value)
 
 
 WORKING = covering_set()
