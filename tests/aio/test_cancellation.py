@@ -146,7 +146,9 @@ async def judge(
 @both
 @pytest.mark.parametrize("behind", [False, True], ids=["before", "behind"])
 @works
-def test_each_exchange(work: Work, behind: bool, exactly_once: bool, url: str) -> None:
+def test_cancellation_at_each_request(
+    work: Work, behind: bool, exactly_once: bool, url: str
+) -> None:
     """Cancel each request in turn, either before it is sent or after its response arrives."""
 
     async def attempt(number: int, warm: bool) -> bool:
@@ -213,7 +215,7 @@ def test_cancellation_at_each_loop_iteration(work: Work, exactly_once: bool, url
     assert asyncio.run(main()) > 5
 
 
-def test_statements_of_a_transaction_have_no_effect(url: str) -> None:
+def test_cancelled_statement_in_transaction_has_no_effect(url: str) -> None:
     async def main() -> None:
         async with aio.connect(url) as connection:
             await connection.execute("INSERT INTO t VALUES (2, 2)")

@@ -73,7 +73,7 @@ class TestOpening:
         with pytest.raises(AttributeError, match="await connect"):
             aio.connect(url).execute("SELECT 1")  # type: ignore[attr-defined]
 
-    def test_one_at_a_time(self, url: str) -> None:
+    def test_connect_context_is_reusable_but_not_reentrant(self, url: str) -> None:
         async def main() -> None:
             connecting = aio.connect(url)
             async with connecting as connection:
@@ -84,11 +84,11 @@ class TestOpening:
 
         asyncio.run(main())
 
-    def test_needs_a_loop(self) -> None:
+    def test_connection_requires_running_loop(self) -> None:
         with pytest.raises(RuntimeError):
             AsyncConnection(pyrqlite.options.Options())
 
-    def test_sessions_of_threads_are_refused(self) -> None:
+    def test_requests_session_is_rejected(self) -> None:
         async def main() -> None:
             with pytest.raises(InterfaceError, match=r"requests\.Session"):
                 await aio.connect("http://h", session=requests.Session())
@@ -191,7 +191,7 @@ class TestUse:
             assert method.__doc__ == getattr(pyrqlite.Cursor, name).__doc__
             assert (method.__name__, inspect.iscoroutinefunction(method)) == (name, True)
 
-    def test_own_class_of_cursors(self, url: str) -> None:
+    def test_custom_cursor_class(self, url: str) -> None:
         class Own(AsyncCursor):
             """An application-defined cursor class."""
 
@@ -216,7 +216,7 @@ class TestUse:
 
         asyncio.run(main())
 
-    def test_autocommit_is_set_where_nothing_has_to_be_awaited(self, url: str) -> None:
+    def test_autocommit_setter_raises_if_it_would_have_to_commit(self, url: str) -> None:
         async def main() -> None:
             async with aio.connect(url) as connection:
                 connection.autocommit = True
@@ -254,14 +254,14 @@ class TestUse:
 
 
 class TestLoops:
-    def test_one_after_the_other(self, url: str) -> None:
+    def test_sequential_loops(self, url: str) -> None:
         async def main() -> int:
             async with aio.connect(url, autocommit=True) as connection:
                 return await count(connection)
 
         assert [asyncio.run(main()) for _ in range(3)] == [1, 1, 1]
 
-    def test_side_by_side(self, url: str) -> None:
+    def test_concurrent_loops_in_threads(self, url: str) -> None:
         found: list[int] = []
 
         async def main() -> None:
@@ -312,7 +312,7 @@ class TestLoops:
 
         run_by_uvloop(main())
 
-    def test_closed_with_connections_open(self, url: str) -> None:
+    def test_loop_closes_with_connections_open(self, url: str) -> None:
         async def forget() -> AsyncConnection:
             connection = await aio.connect(url, autocommit=True)
             await count(connection)
@@ -456,7 +456,7 @@ async def _drop(target: str) -> None:
         await connection.execute("DROP TABLE t")
 
 
-class TestEnds:
+class TestClosing:
     def test_closed_while_a_task_waits(self) -> None:
         async def main(url: str) -> None:
             connection = await aio.connect(url, autocommit=True)
@@ -478,7 +478,7 @@ class TestEnds:
         with SocketServer([no_response], [no_response]) as server:
             asyncio.run(main(f"http://127.0.0.1:{server.port}?{ONE_REQUEST}"))
 
-    def test_node_that_closed_while_the_loop_slept(self) -> None:
+    def test_socket_closed_while_loop_was_blocked_is_not_reused(self) -> None:
         """A pooled socket that the server has closed is not reused, even if the loop has not noticed."""
 
         async def main(url: str) -> None:

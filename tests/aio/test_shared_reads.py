@@ -101,7 +101,7 @@ async def at_once(connection: aio.AsyncConnection, *reads: Awaitable[Any]) -> li
     return (await asyncio.gather(*first, *reads, return_exceptions=True))[MAX_UNMERGED_READS:]
 
 
-def test_each_gets_the_rows_of_sqlite(run: Callable[[Test], None], wire: Wire) -> None:
+def test_merged_reads_match_sqlite(run: Callable[[Test], None], wire: Wire) -> None:
     queries: list[tuple[str, Callable[[Any], Any]]] = [
         ("SELECT id, name, v, size FROM item WHERE id = ?", lambda key: [key]),
         ("SELECT id AS n FROM item WHERE ? = name", lambda key: [key]),
@@ -151,7 +151,7 @@ def test_potentially_slow_queries_are_not_merged(run: Callable[[Test], None], wi
     run(test)
 
 
-def test_only_equal_options_and_users_share(
+def test_only_reads_with_same_options_and_user_are_merged(
     run: Callable[[Test], None], wire: Wire, server: RunningServer
 ) -> None:
     async def test(connection: aio.AsyncConnection) -> None:
@@ -195,7 +195,7 @@ def test_a_read_neither_joins_nor_waits_for_a_sent_request(
     run(test)
 
 
-def test_reads_that_ask_for_the_clock_share_too(
+def test_reads_that_fetch_the_clock_are_merged(
     run: Callable[[Test], None], wire: Wire, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def test(connection: aio.AsyncConnection) -> None:
@@ -208,7 +208,7 @@ def test_reads_that_ask_for_the_clock_share_too(
     run(test)
 
 
-def test_an_error_stays_with_its_read(run: Callable[[Test], None], wire: Wire) -> None:
+def test_error_affects_only_its_own_read(run: Callable[[Test], None], wire: Wire) -> None:
     async def test(connection: aio.AsyncConnection) -> None:
         await connection.execute("UPDATE item SET name = CAST(x'ff' AS TEXT) WHERE id = 2")
         sql = f"{BY_ID} AND 1"  # unique SQL, because the driver remembers its fallback
@@ -220,7 +220,7 @@ def test_an_error_stays_with_its_read(run: Callable[[Test], None], wire: Wire) -
     run(test)
 
 
-def test_a_change_of_the_schema_reaches_each(
+def test_schema_change_reaches_every_merged_read(
     run: Callable[[Test], None], wire: Wire, server: RunningServer
 ) -> None:
     def outside(sql: str) -> Callable[[], Awaitable[None]]:
@@ -250,7 +250,9 @@ def test_a_change_of_the_schema_reaches_each(
     run(test)
 
 
-def test_a_lost_response_is_asked_for_again(run: Callable[[Test], None], wire: Wire) -> None:
+def test_merged_read_is_retried_after_lost_response(
+    run: Callable[[Test], None], wire: Wire
+) -> None:
     async def lose() -> None:
         raise ResponseLost("reset")
 
@@ -264,7 +266,7 @@ def test_a_lost_response_is_asked_for_again(run: Callable[[Test], None], wire: W
 
 
 @pytest.mark.parametrize("victim", ["member", "waiting member", "flusher", "new flusher"])
-def test_a_cancellation_ends_no_other_read(
+def test_cancellation_does_not_affect_other_reads(
     run: Callable[[Test], None], wire: Wire, victim: str
 ) -> None:
     async def test(connection: aio.AsyncConnection) -> None:
@@ -286,7 +288,7 @@ def test_a_cancellation_ends_no_other_read(
     run(test)
 
 
-def test_a_deadline_ends_no_other_read(
+def test_deadline_does_not_affect_other_reads(
     run: Callable[[Test], None], wire: Wire, server: RunningServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def test(connection: aio.AsyncConnection) -> None:
@@ -305,7 +307,7 @@ def test_a_deadline_ends_no_other_read(
     run(test)
 
 
-def test_only_equal_timeouts_share_a_load_of_the_schema(
+def test_schema_load_is_shared_only_between_equal_timeouts(
     run: Callable[[Test], None], wire: Wire, server: RunningServer
 ) -> None:
     async def test(connection: aio.AsyncConnection) -> None:

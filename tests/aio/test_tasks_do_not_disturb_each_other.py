@@ -165,7 +165,7 @@ def test_both_io_modes_at_once(url: str) -> None:
     asyncio.run(main())
 
 
-def test_errors_of_every_kind_inside_of_blocks(url: str) -> None:
+def test_any_exception_rolls_back_nested_blocks(url: str) -> None:
     class Own(BaseException):
         """Not an Exception subclass, like SystemExit."""
 
@@ -191,7 +191,7 @@ def test_errors_of_every_kind_inside_of_blocks(url: str) -> None:
     asyncio.run(main())
 
 
-def test_loop_that_ends_in_the_middle(url: str) -> None:
+def test_loop_shutdown_leaves_no_partial_transaction(url: str) -> None:
     """`asyncio.run()` cancels the remaining tasks, and no transaction is partially applied."""
     has_committed = asyncio.Event()
 
@@ -246,7 +246,7 @@ def test_same_connection_in_many_tasks(url: str) -> None:
     asyncio.run(main())
 
 
-def test_block_that_ends_while_another_task_works_in_it(url: str) -> None:
+def test_block_exit_fails_while_another_task_uses_it(url: str) -> None:
     """The commit fails, the block is rolled back, and later statements run outside it."""
 
     async def main() -> None:
@@ -271,7 +271,7 @@ def test_block_that_ends_while_another_task_works_in_it(url: str) -> None:
     asyncio.run(main())
 
 
-def test_generators_that_a_loop_closes_at_its_end(url: str) -> None:
+def test_async_generator_shutdown_rolls_back_its_block(url: str) -> None:
     async def counted(connection: AsyncConnection) -> AsyncIterator[int]:
         async with connection.transaction(), connection.transaction(), connection.pipeline():
             for number in range(5):
@@ -293,7 +293,7 @@ def test_generators_that_a_loop_closes_at_its_end(url: str) -> None:
     assert errors == []
 
 
-def test_transaction_that_is_dropped_under_a_statement(url: str) -> None:
+def test_statement_fails_if_its_transaction_ends_meanwhile(url: str) -> None:
     """The statement raises an error instead of reporting success."""
 
     async def main() -> None:

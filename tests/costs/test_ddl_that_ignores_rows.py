@@ -117,7 +117,9 @@ def test_results_and_errors_match_sqlite(one: Connection, name: str) -> None:
         ),
     ],
 )
-def test_conflicts(url: str, one: Connection, program: list[str], write: str) -> None:
+def test_concurrent_write_conflicts_with_ddl(
+    url: str, one: Connection, program: list[str], write: str
+) -> None:
     for statement in ["PRAGMA foreign_keys = OFF", "BEGIN", *program]:
         one.execute(statement)
     with closing(pyrqlite.connect(url, autocommit=True)) as other:

@@ -50,7 +50,9 @@ def bulk_create(objects: Any, n: int) -> None:
         (bulk_create, 5, 2),
     ],
 )
-def test_call(url: str, call: Callable[[Any, int], None], requests: int, entries: int) -> None:
+def test_orm_call_stays_within_request_budget(
+    url: str, call: Callable[[Any, int], None], requests: int, entries: int
+) -> None:
     catalog.create(url, "article", ROWS)
     with catalog.django_at(url):
         call(catalog.Article.objects, 1)  # loads the schema

@@ -78,7 +78,9 @@ def skip_duplicate(objects: Any, n: int) -> None:
 )
 @keys_off_is_slow
 @pytest.mark.slow
-def test_loop(url: str, model: Any, step: Callable[[Any, int], None], size: int, rows: int) -> None:
+def test_loop_cost_is_linear(
+    url: str, model: Any, step: Callable[[Any, int], None], size: int, rows: int
+) -> None:
     table, done = model._meta.db_table, []
     catalog.create(url, table, rows)
 

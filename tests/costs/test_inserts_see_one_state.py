@@ -78,7 +78,7 @@ def test_concurrent_use_of_generated_key_conflicts(
         one.rollback()
 
 
-def test_a_new_row_may_have_the_key_of_one_that_it_has_deleted(url: str, other: Connection) -> None:
+def test_insert_may_reuse_key_deleted_in_same_transaction(url: str, other: Connection) -> None:
     with closing(pyrqlite.connect(url, isolation_level="DEFERRED")) as one:
         one.execute("BEGIN")
         one.execute("DELETE FROM team")
@@ -91,7 +91,7 @@ def test_a_new_row_may_have_the_key_of_one_that_it_has_deleted(url: str, other: 
 
 
 @pytest.mark.usefixtures("each_way")
-def test_a_new_row_keeps_its_parent(one: Connection, other: Connection) -> None:
+def test_concurrent_delete_of_new_rows_parent_conflicts(one: Connection, other: Connection) -> None:
     one.execute("INSERT INTO person VALUES ('ada', 1)")
     other.execute("DELETE FROM team WHERE id = 1")
     if query(other, "PRAGMA foreign_keys") == [(0,)]:

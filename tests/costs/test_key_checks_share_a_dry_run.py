@@ -66,7 +66,7 @@ def load(*statements: str) -> None:
 
 
 @pytest.mark.usefixtures("other")
-def test_a_fixture_of_django(url: str) -> None:
+def test_django_loaddata(url: str) -> None:
     with catalog.django_at(url):
         with pytest.raises(db.IntegrityError, match="'Kind 7' with primary key '2' has an invalid"):
             load(ORPHAN)
@@ -105,7 +105,7 @@ def test_an_error_belongs_to_its_own_table(one: Connection, other: Connection) -
 
 
 @pytest.mark.usefixtures("short_transactions")
-def test_a_change_since_the_dry_run_is_a_conflict(one: Connection, other: Connection) -> None:
+def test_change_after_dry_run_conflicts(one: Connection, other: Connection) -> None:
     fill(one)
     one.execute(ORPHAN)
     check(one, TABLES[:2])
@@ -115,7 +115,7 @@ def test_a_change_since_the_dry_run_is_a_conflict(one: Connection, other: Connec
         one.commit()
 
 
-def test_an_unused_result_is_no_conflict(one: Connection, other: Connection) -> None:
+def test_unused_result_does_not_conflict(one: Connection, other: Connection) -> None:
     fill(one)
     one.execute(ORPHAN)
     check(one, TABLES[:2])

@@ -89,7 +89,7 @@ def test_integer_keys_may_be_strings(connection: Connection) -> None:
     assert connection.execute("SELECT sum(stock = 6) FROM article").fetchall() == [(200,)]
 
 
-def test_other_rows_do_not_even_refuse_the_commit(connection: Connection, other: Writer) -> None:
+def test_changes_to_other_rows_need_no_commit_retry(connection: Connection, other: Writer) -> None:
     begin_with_copy(connection)
     other("UPDATE article SET stock = 0 WHERE id = 298")
     assert connection.execute(f"{RAISE} AND stock = 5", (99,)).rowcount == 1
@@ -100,7 +100,9 @@ def test_other_rows_do_not_even_refuse_the_commit(connection: Connection, other:
     assert connection.execute("SELECT sum(stock = 6) FROM article").fetchall() == [(31,)]
 
 
-def test_query_shows_a_change_after_the_copy(connection: Connection, other: Writer) -> None:
+def test_query_sees_change_made_after_table_was_cached(
+    connection: Connection, other: Writer
+) -> None:
     begin_with_copy(connection)
     other("UPDATE article SET stock = 70 WHERE id = 99")
     connection.execute(RAISE, (99,))
@@ -117,7 +119,9 @@ def test_query_shows_a_change_after_the_copy(connection: Connection, other: Writ
         ("INSERT INTO article (id, name, maker_id) VALUES (400, 'old 99', 1)", []),
     ],
 )
-def test_copy_causes_no_failure(connection: Connection, other: Writer, sql: str, rows: Any) -> None:
+def test_stale_table_cache_does_not_fail_a_write(
+    connection: Connection, other: Writer, sql: str, rows: Any
+) -> None:
     begin_with_copy(connection)
     other("UPDATE article SET stock = 70, name = 'moved' WHERE id = 99")
     cursor = connection.execute(sql)
@@ -126,7 +130,7 @@ def test_copy_causes_no_failure(connection: Connection, other: Writer, sql: str,
 
 
 @pytest.mark.usefixtures("short_transactions")
-def test_success_is_validated(connection: Connection, other: Writer) -> None:
+def test_write_served_by_table_cache_is_validated(connection: Connection, other: Writer) -> None:
     begin_with_copy(connection)
     other("DELETE FROM article WHERE id = 99")
     assert connection.execute(RAISE, (99,)).rowcount == 1

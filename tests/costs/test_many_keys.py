@@ -65,7 +65,7 @@ def assert_small(cost: Cost, requests: int) -> None:
 @pytest.mark.parametrize(
     "kind", [pytest.param(kind, marks=[pytest.mark.slow] * (kind == "BLOB")) for kind in KINDS]
 )
-def test_a_list_of_keys(one: Connection, other: Connection, kind: str) -> None:
+def test_delete_by_key_list(one: Connection, other: Connection, kind: str) -> None:
     keys = add_customers(other, kind)
     assert_small(committed(one, lambda: one.execute(f"DELETE FROM customer {BY_KEYS}", keys)), 3)
     assert other.execute("SELECT count(*) FROM customer").fetchall() == [(0,)]
@@ -83,7 +83,7 @@ def test_executemany_by_a_composite_key(one: Connection, other: Connection, writ
 
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", KINDS)
-def test_a_cascade(one: Connection, other: Connection, kind: str) -> None:
+def test_cascading_delete_by_key_list(one: Connection, other: Connection, kind: str) -> None:
     keys = add_customers(other, kind)
     children = "customer_delivery_address", "customer_payment_method"
     for name in children:
@@ -101,7 +101,7 @@ def test_a_cascade(one: Connection, other: Connection, kind: str) -> None:
 
 
 @pytest.mark.slow
-def test_a_queryset_of_django(url: str) -> None:
+def test_django_queryset(url: str) -> None:
     catalog.create(url, "article", 2 * KEYS)
     with catalog.django_at(url):
         articles = catalog.Article.objects.filter(pk__in=range(1, KEYS + 1))
@@ -112,7 +112,7 @@ def test_a_queryset_of_django(url: str) -> None:
 
 @pytest.mark.usefixtures("short_transactions")
 @pytest.mark.parametrize(("gone", "conflicts"), [(599, True), (600, False)])
-def test_the_commit_finds_a_change_of_one_of_many_rows(
+def test_commit_detects_change_to_one_of_many_rows(
     one: Connection, other: Connection, gone: int, conflicts: bool
 ) -> None:
     keys = add_customers(other, "INTEGER")[:600]

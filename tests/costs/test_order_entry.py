@@ -83,7 +83,7 @@ def delivery(run: Run) -> None:
 
 
 @pytest.mark.parametrize("work", [new_order, payment, delivery])
-def test_one_entry(url: str, work: Callable[[Run], None]) -> None:
+def test_transaction_takes_one_raft_entry(url: str, work: Callable[[Run], None]) -> None:
     def transact(connection: Any) -> None:
         def run(sql: str, *values: object) -> list[Any]:
             cursor = connection.execute(sql, values)

@@ -132,7 +132,7 @@ def test_random_transactions(own: pyrqlite.Connection, script: str) -> None:
         ),
     ],
 )
-def test_a_change_of_the_chosen_rows_is_a_conflict(
+def test_change_to_selected_rows_conflicts(
     own: pyrqlite.Connection, other: pyrqlite.Connection, sql: str, change: str
 ) -> None:
     own.execute("UPDATE t SET at = 1 WHERE u = 1")
@@ -144,7 +144,7 @@ def test_a_change_of_the_chosen_rows_is_a_conflict(
 
 @pytest.mark.parametrize("script", ["text"], indirect=True)
 @pytest.mark.usefixtures("short_transactions")
-def test_the_first_rows_of_a_small_set_keep_its_conflict_ranges(
+def test_small_row_set_is_fetched_whole_with_narrow_conflict_ranges(
     own: pyrqlite.Connection, other: pyrqlite.Connection
 ) -> None:
     other.execute("UPDATE t SET name = 'x' WHERE id = 200 AND u = 200")

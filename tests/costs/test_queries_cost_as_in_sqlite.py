@@ -104,7 +104,7 @@ def test_aggregates_keep_their_shortcuts(counted: CountedServer) -> None:
     check(counted, [RecordedQuery(SCHEMA, sql) for sql in AGGREGATES])
 
 
-def test_a_scan_is_noticed_in_each_way(
+def test_added_scan_is_detected_in_each_execution_mode(
     counted: CountedServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("pyrqlite._plan.packing.packed_query._OUTER_TRUE", "1")
@@ -134,14 +134,14 @@ def generated_queries(seed: int) -> Iterator[RecordedQuery]:
 @pytest.mark.parametrize(
     "seed", [0, 1, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(2, 20))]
 )
-def test_queries_of_the_model_checker(counted: CountedServer, seed: int) -> None:
+def test_model_checker_queries(counted: CountedServer, seed: int) -> None:
     check(counted, [*generated_queries(seed)], share=0.8)
 
 
 @pytest.mark.parametrize(
     "suite", [*QUICK_SUITES, *(pytest.param(name, marks=pytest.mark.slow) for name in WIDE_SUITES)]
 )
-def test_queries_of_the_orms(
+def test_orm_queries(
     counted: CountedServer, suite: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     for name, value in {**PROXY_VARIABLES, VARIABLE: str(tmp_path)}.items():

@@ -15,7 +15,9 @@ ADD = "INSERT INTO t VALUES (?, ?)"
 @pytest.mark.parametrize("isolation", ["SERIALIZABLE", "READ COMMITTED"])
 @pytest.mark.parametrize("follows_ddl", [False, True])
 @pytest.mark.slow
-def test_a_block_that_fails_after_a_write(url: str, isolation: str, follows_ddl: bool) -> None:
+def test_rollback_cost_is_independent_of_transaction_length(
+    url: str, isolation: str, follows_ddl: bool
+) -> None:
     with closing(pyrqlite.connect(url, isolation_level=isolation)) as connection:
         connection.executescript("CREATE TABLE t (id TEXT PRIMARY KEY, n INT CHECK (n >= 0))")
         connection.commit()

@@ -57,7 +57,9 @@ def upsert(session: Session, model: Any, n: int) -> None:
 @pytest.mark.parametrize("model", [Article, Document])
 @pytest.mark.parametrize("step", [add, change, delete, upsert])
 @keys_off_is_slow
-def test_loop(url: str, model: Any, step: Callable[[Session, Any, int], None]) -> None:
+def test_loop_cost_is_linear(
+    url: str, model: Any, step: Callable[[Session, Any, int], None]
+) -> None:
     catalog.create(url, model.__tablename__, catalog.ROWS, is_deferred=False)
     engine, done = sa.create_engine(url.replace("http", "rqlite", 1)), []
 

@@ -113,7 +113,7 @@ def test_a_savepoint_without_writes_is_undone_at_no_cost(connection: Connection)
     assert_linear(loop, 400, reserves_keys=True)
 
 
-def test_the_schema_after_own_ddl_needs_no_entry(connection: Connection) -> None:
+def test_schema_reload_after_own_ddl_needs_no_raft_entry(connection: Connection) -> None:
     def migrate(name: str) -> None:
         connection.execute(f"CREATE TABLE {name} (a)")
         connection.commit()

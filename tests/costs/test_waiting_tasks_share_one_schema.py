@@ -14,7 +14,7 @@ from tests.support.servers import RunningServer
 TASKS = 50
 
 
-def test_at_the_start_of_a_process(server: RunningServer) -> None:
+def test_tasks_share_schema_load_at_startup(server: RunningServer) -> None:
     async def work(number: int) -> Any:
         async with aio.connect(server.url, autocommit=True) as connection:
             cursor = await connection.execute("INSERT INTO visit VALUES (?)", (number,))

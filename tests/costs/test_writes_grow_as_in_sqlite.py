@@ -160,7 +160,7 @@ def model_script(schema: Schema, size: int) -> str:
 
 
 @pytest.mark.parametrize("seed", [2, 3, 4, 7])
-def test_writes_of_the_model_checker(seed: int) -> None:
+def test_model_checker_writes(seed: int) -> None:
     random = Random(seed)
     schema = random_schema(random)
     statements, found = Statements(random, schema), {}

@@ -38,7 +38,7 @@ def test_each_pair_is_covered() -> None:
 
 @pytest.mark.parametrize("interface", OPTIONS["interface"])
 @pytest.mark.parametrize("pair", REFUSED, ids=name_of)
-def test_connect_refuses(pair: Configuration, interface: str, tmp_path: Path) -> None:
+def test_connect_rejects_invalid_pair(pair: Configuration, interface: str, tmp_path: Path) -> None:
     with pytest.raises(pyrqlite.InterfaceError, match="freshness has no effect"):
         application.connect(PLAIN | pair | {"interface": interface}, "http://127.0.0.1:1", tmp_path)
 

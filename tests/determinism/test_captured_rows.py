@@ -9,7 +9,7 @@ from pyrqlite._plan.packing.captured_returning import MAX_BYTES
 from pyrqlite.admin import verify
 from tests.determinism.nodes import differing_tables, execute, replay, rows, wait_for_replication
 from tests.determinism.workload import connected
-from tests.exactly_once.test_captured_rows_are_sqlites import CAPTURED, SCHEMA, result_of
+from tests.exactly_once.test_captured_rows_match_sqlite import CAPTURED, SCHEMA, result_of
 from tests.support.rqlited import RqlitedCluster
 
 pytestmark = [

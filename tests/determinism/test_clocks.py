@@ -33,7 +33,7 @@ def clocked(uneven: RqlitedCluster) -> RqlitedCluster:
 class TestOwnWrites:
     """Time functions in the driver's own writes."""
 
-    def test_frozen(self, clocked: RqlitedCluster) -> None:
+    def test_frozen_clocks_match_on_all_nodes(self, clocked: RqlitedCluster) -> None:
         def body(connection: Connection) -> None:
             connection.execute("INSERT INTO clocked(v) VALUES (1), (2)")
             connection.execute("INSERT INTO clocked DEFAULT VALUES")
@@ -70,7 +70,7 @@ class TestOwnWrites:
         wait_for_replication(clocked)
         assert differing_tables(clocked) == set()
 
-    def test_not_frozen_the_nodes_differ(self, clocked: RqlitedCluster) -> None:
+    def test_nodes_diverge_without_freezing(self, clocked: RqlitedCluster) -> None:
         execute(clocked, "INSERT INTO clocked(v) VALUES (1), (2)")
         wait_for_replication(clocked)
         assert differing_tables(clocked) == {"clocked"}
@@ -85,7 +85,7 @@ def read_then_write(query: str) -> Body:
     return body
 
 
-class TestClocksOfOthers:
+class TestExternalTimestamps:
     """Timestamps that each node generated separately, for writes by other drivers."""
 
     READS = (
@@ -139,7 +139,7 @@ class TestTriggersAndChecks:
         return uneven
 
     @pytest.mark.filterwarnings("ignore::pyrqlite.DeterminismWarning")
-    def test_transactions_are_kept(self, watched: RqlitedCluster) -> None:
+    def test_transactions_survive_replay(self, watched: RqlitedCluster) -> None:
         def body(connection: Connection) -> None:
             connection.execute("SELECT * FROM trail").fetchall()
             connection.execute(self.WRITE, (1,))

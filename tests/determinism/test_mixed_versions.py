@@ -82,7 +82,7 @@ def cluster(embedded_server: Server, monkeypatch: pytest.MonkeyPatch) -> Iterato
         ("UPDATE t SET doc = iif(x, 'json_array_insert(', 2)", None),
     ],
 )
-def test_features(sql: str, since: tuple[int, ...] | None) -> None:
+def test_minimum_version_of_sql_feature(sql: str, since: tuple[int, ...] | None) -> None:
     feature = parse(sql).feature
     assert (feature and feature.since.rqlite) == since
 
@@ -106,14 +106,14 @@ def test_new_sql_is_refused(cluster: Cluster) -> None:
     connection.execute(alter)
 
 
-def test_new_ddl_needs_a_recent_list(cluster: Cluster, fake_clock: FakeClock) -> None:
+def test_new_ddl_refreshes_node_versions(cluster: Cluster, fake_clock: FakeClock) -> None:
     fake_clock.advance(2)
     cluster.version = OLD
     with pytest.raises(NotSupportedError):
         cluster.connection.execute(NEW_DDL)
 
 
-def test_forms_follow_the_oldest_node(cluster: Cluster) -> None:
+def test_row_packing_depends_on_oldest_node(cluster: Cluster) -> None:
     steps = [(NEW, True), (DOWN, True), (OLD, False), (DOWN, False), (NEW, True)]
     for version, is_fast in steps:
         cluster.becomes(version)
@@ -121,7 +121,7 @@ def test_forms_follow_the_oldest_node(cluster: Cluster) -> None:
         assert cluster.is_fast() == is_fast, version
 
 
-def test_a_reader_gets_the_fast_forms_again(cluster: Cluster) -> None:
+def test_read_only_client_notices_finished_upgrade(cluster: Cluster) -> None:
     cluster.becomes(OLD)
     cluster.connection.execute("DELETE FROM t")
     cluster.becomes(NEW)
@@ -138,7 +138,7 @@ def test_a_node_that_was_never_seen_may_be_old(cluster: Cluster) -> None:
     assert not cluster.is_fast()
 
 
-def test_a_node_that_is_down_stops_no_application(cluster: Cluster) -> None:
+def test_down_node_does_not_block_application(cluster: Cluster) -> None:
     connection = cluster.connection
     connection._session.database.capabilities.record_nodes({"1": NEW})
     cluster.becomes(DOWN)
@@ -158,7 +158,7 @@ def test_float_to_text_conversion_warns_once(cluster: Cluster) -> None:
     connection.execute("UPDATE t SET doc = x")
 
 
-def test_one_version_needs_no_further_list(cluster: Cluster) -> None:
+def test_uniform_cluster_is_not_listed_again(cluster: Cluster) -> None:
     capabilities = cluster.connection._session.database.capabilities
     listed_at = capabilities.listed_at
     cluster.connection.execute("CREATE INDEX i ON t (x)")
@@ -168,7 +168,7 @@ def test_one_version_needs_no_further_list(cluster: Cluster) -> None:
 
 
 @pytest.mark.parametrize("way", ["alone", "transaction", "script"])
-def test_statistics_are_made_before_a_write_names_them(cluster: Cluster, way: str) -> None:
+def test_statistics_table_is_created_before_a_write_uses_it(cluster: Cluster, way: str) -> None:
     connection = cluster.connection
     connection.execute("DROP TABLE IF EXISTS sqlite_stat1")
     connection.autocommit = way != "transaction"
@@ -179,7 +179,7 @@ def test_statistics_are_made_before_a_write_names_them(cluster: Cluster, way: st
     assert connection.execute("SELECT count(*) FROM sqlite_stat1").fetchall() == [(0,)]
 
 
-def test_a_copy_of_statistics_warns(cluster: Cluster) -> None:
+def test_copying_statistics_warns(cluster: Cluster) -> None:
     cluster.connection.execute("UPDATE t SET doc = 'sqlite_stat1'")
     with pytest.warns(DeterminismWarning, match="sqlite_stat1 can differ"):
         cluster.connection.execute("UPDATE t SET doc = (SELECT max(stat) FROM sqlite_stat1)")

@@ -64,7 +64,7 @@ def querying(query: str) -> Body:
     return body
 
 
-def test_answers_of_the_nodes_differ(planned: RqlitedCluster) -> None:
+def test_query_results_differ_between_nodes(planned: RqlitedCluster) -> None:
     for query in READS:
         assert len({str(rows(node, query)) for node in planned.nodes}) == 2, query
 
@@ -72,7 +72,7 @@ def test_answers_of_the_nodes_differ(planned: RqlitedCluster) -> None:
 class TestReads:
     """Queries whose rows or row order depend on the plan."""
 
-    def test_transactions_are_kept(self, planned: RqlitedCluster) -> None:
+    def test_transactions_survive_replay(self, planned: RqlitedCluster) -> None:
         def body(connection: Connection) -> None:
             for query in READS:
                 querying(query)(connection)
@@ -94,7 +94,7 @@ class TestErrors:
         lead_without_statistics(planned)
         return planned
 
-    def test_transactions_are_kept(self, malformed: RqlitedCluster) -> None:
+    def test_transactions_survive_replay(self, malformed: RqlitedCluster) -> None:
         outcomes = run(malformed, querying(self.QUERY))
         assert len(outcomes.acknowledged) == 5
         assert outcomes.kept
@@ -115,7 +115,7 @@ class TestFailingColumns:
         lead_without_statistics(planned)
         return planned
 
-    def test_transactions_are_kept(self, failing: RqlitedCluster) -> None:
+    def test_transactions_survive_replay(self, failing: RqlitedCluster) -> None:
         outcomes = run(failing, querying(self.QUERY))
         assert len(outcomes.acknowledged) == 5
         assert outcomes.kept
@@ -138,7 +138,7 @@ class TestWrites:
     )
 
     @CASES
-    def test_transactions_are_kept(
+    def test_transactions_survive_replay(
         self, planned: RqlitedCluster, write: str, look: str, table: str
     ) -> None:
         def body(connection: Connection) -> None:
@@ -169,12 +169,12 @@ class TestTies:
     FIRST = f"SELECT id FROM t WHERE {FILTER} ORDER BY doc"
     CLAIM = f"UPDATE t SET a = 7 WHERE id = ({FIRST} LIMIT 1)"
 
-    def test_without_the_driver_nodes_take_other_rows(self, planned: RqlitedCluster) -> None:
+    def test_nodes_pick_different_rows_without_driver(self, planned: RqlitedCluster) -> None:
         execute(planned, self.CLAIM)
         wait_for_replication(planned)
         assert differing_tables(planned) == {"t"}
 
-    def test_all_nodes_take_the_same_rows(self, planned: RqlitedCluster) -> None:
+    def test_all_nodes_pick_the_same_rows(self, planned: RqlitedCluster) -> None:
         with connected(planned) as connection:
             for autocommit in True, False:
                 connection.autocommit = autocommit
@@ -191,7 +191,7 @@ class TestTies:
         assert differing_tables(planned) == set()
 
 
-class TestSteps:
+class TestUniqueKeyShifts:
     """An UPDATE of a unique column that succeeds or fails depending on the row order.
 
     Unless the write is split, the node with the other plan loses the transaction, as it would
@@ -226,11 +226,11 @@ class TestSteps:
         assert outcomes.acknowledged == {0}
         assert sorted(outcomes.after, key=len) == [set(), {0}, {0}]
 
-    def test_a_split_step_is_kept(self, stepwise: RqlitedCluster) -> None:
+    def test_split_update_is_applied_on_all_nodes(self, stepwise: RqlitedCluster) -> None:
         outcomes = run(stepwise, lambda connection: connection.execute(self.MOVE), count=1)
         assert outcomes.after == [{0}] * 3
 
-    def test_values_of_their_own_are_kept(self, stepwise: RqlitedCluster) -> None:
+    def test_per_row_updates_are_applied_on_all_nodes(self, stepwise: RqlitedCluster) -> None:
         def body(connection: Connection) -> None:
             found = connection.execute("SELECT id, k FROM u WHERE a = 1 ORDER BY id").fetchall()
             moves = [(key + 3, row) for row, key in found]

@@ -44,7 +44,7 @@ def count_tokens(connection: Connection) -> object:
 
 @pytest.mark.parametrize("sql", WRITES)
 @pytest.mark.parametrize("mode", ["autocommit", "transaction", "script"])
-def test_none_one_and_two_rows(
+def test_write_matching_zero_one_or_two_rows(
     server: RunningServer, other: Connection, mode: str, sql: str
 ) -> None:
     with closing(pyrqlite.connect(server.url, autocommit=mode != "transaction")) as connection:
@@ -66,7 +66,9 @@ def test_none_one_and_two_rows(
 
 
 @pytest.mark.parametrize("autocommit", [True, False])
-def test_rows_by_their_keys(server: RunningServer, other: Connection, autocommit: bool) -> None:
+def test_updates_by_key_get_distinct_values(
+    server: RunningServer, other: Connection, autocommit: bool
+) -> None:
     add_accounts(other, "abc")
     sql = "UPDATE account SET token = random() WHERE tenant = {} AND name = {}"
     with closing(pyrqlite.connect(server.url, autocommit=autocommit)) as connection:
@@ -79,7 +81,7 @@ def test_rows_by_their_keys(server: RunningServer, other: Connection, autocommit
 
 @pytest.mark.parametrize("sql", WRITES)
 @pytest.mark.parametrize("level", ["SERIALIZABLE", "READ COMMITTED"])
-def test_rows_that_another_client_adds(
+def test_concurrently_added_rows_fail_the_commit(
     server: RunningServer, other: Connection, level: str, sql: str
 ) -> None:
     with closing(
@@ -92,7 +94,7 @@ def test_rows_that_another_client_adds(
     assert count_tokens(other) == 0
 
 
-def test_a_table_that_the_transaction_has_made(server: RunningServer) -> None:
+def test_table_created_in_same_transaction(server: RunningServer) -> None:
     with closing(pyrqlite.connect(server.url, autocommit=False)) as connection:
         connection.execute("CREATE TABLE account (tenant, name, token)")
         assert connection.execute(WRITES[0]).rowcount == 0

@@ -75,7 +75,7 @@ class TestCounts:
         assert differing_tables(with_tables) == set()
         assert rows(with_tables.nodes[0], "SELECT * FROM audit LIMIT 1") == [(1, 90, 1, 1)]
 
-    def test_not_frozen_the_nodes_differ(self, with_tables: RqlitedCluster) -> None:
+    def test_nodes_diverge_without_freezing(self, with_tables: RqlitedCluster) -> None:
         with connected(with_tables, autocommit=True) as connection:
             connection.execute("INSERT INTO t VALUES (90, 'Bert', 1)")
         snapshot_all(with_tables)
@@ -92,7 +92,9 @@ class TestCounts:
     def ignored(self, connection: Connection) -> None:
         assert connection.execute(self.IGNORED).rowcount == 0
 
-    def test_a_rowid_that_was_not_made_does_not_matter(self, with_tables: RqlitedCluster) -> None:
+    def test_ignored_insert_does_not_depend_on_last_rowid(
+        self, with_tables: RqlitedCluster
+    ) -> None:
         snapshot_all(with_tables)
         outcomes = run(with_tables, self.ignored)
         assert len(outcomes.acknowledged) == 5
@@ -113,7 +115,7 @@ class TestPragmas:
         snapshot_all(with_tables)
         return with_tables
 
-    def test_transactions_are_kept(self, sticking: RqlitedCluster) -> None:
+    def test_transactions_survive_replay(self, sticking: RqlitedCluster) -> None:
         outcomes = run(sticking, reading(self.QUERY))
         assert len(outcomes.acknowledged) == 5
         assert outcomes.kept
@@ -145,7 +147,7 @@ class TestTemporaryTables:
         snapshot_all(with_tables)
         return with_tables
 
-    def test_transactions_are_kept(self, scratched: RqlitedCluster) -> None:
+    def test_transactions_survive_replay(self, scratched: RqlitedCluster) -> None:
         outcomes = run(scratched, reading(self.QUERY))
         assert len(outcomes.acknowledged) == 5
         assert outcomes.kept
@@ -160,7 +162,7 @@ class TestTemporaryTables:
         execute(with_tables, "CREATE TEMP TABLE mine(v)", "DROP TABLE mine")
 
 
-class TestNumberedAnew:
+class TestRenumberedRowids:
     """Rowids in a table without an INTEGER PRIMARY KEY, after one node runs VACUUM."""
 
     READS = (
@@ -184,7 +186,7 @@ class TestNumberedAnew:
         assert sorted(bounds) == [[(1, 30)], [(21, 50)], [(21, 50)]]
         return with_tables
 
-    def test_transactions_are_kept(self, numbered: RqlitedCluster) -> None:
+    def test_transactions_survive_replay(self, numbered: RqlitedCluster) -> None:
         def body(connection: Connection) -> None:
             for query in self.READS:
                 connection.execute(query).fetchall()
@@ -206,7 +208,7 @@ class TestStatistics:
         trigger_maintenance(with_tables)
         return with_tables
 
-    def test_transactions_are_kept(self, analyzed: RqlitedCluster) -> None:
+    def test_transactions_survive_replay(self, analyzed: RqlitedCluster) -> None:
         def body(connection: Connection) -> None:
             for query in self.READS:
                 assert connection.execute(query).fetchall()

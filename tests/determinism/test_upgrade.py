@@ -180,7 +180,7 @@ def test_the_driver_knows_all_new_functions(rqlited_binary: Path, cluster: Rqlit
 
 
 @pytest.mark.parametrize("asker", ["check", "nodes", "write"])
-def test_a_restarted_node_is_not_taken_for_down(
+def test_restarted_node_is_not_reported_as_down(
     rqlited_binary: Path, cluster: RqlitedCluster, asker: str
 ) -> None:
     leader = cluster.leader()

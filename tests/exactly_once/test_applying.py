@@ -112,7 +112,7 @@ class TestSending:
         )
         assert nodes.sent[0].statements == [WRITE]
 
-    def test_the_id_goes_first_and_the_counts_last(self) -> None:
+    def test_key_is_written_first_and_counts_last(self) -> None:
         nodes = Nodes(applied(CHANGED))
         assert counts_of(play(nodes)) == [(1, 9)]
         (sent,) = nodes.sent
@@ -131,19 +131,19 @@ class TestSending:
         assert nodes.sent[0].statements[1:] == [WRITE, WRITE]
 
     @pytest.mark.parametrize("makes_rowid", [False, True])
-    def test_rowid_is_stored_only_where_the_statement_makes_it(self, makes_rowid: bool) -> None:
+    def test_rowid_is_stored_only_if_statement_generates_it(self, makes_rowid: bool) -> None:
         nodes = Nodes(applied(CHANGED))
         play(nodes, makes_rowid=makes_rowid)
         assert ("last_insert_rowid" in nodes.sent[0].statements[2]) is makes_rowid
 
-    def test_each_write_has_an_id_of_its_own(self) -> None:
+    def test_each_write_has_a_distinct_key(self) -> None:
         nodes = Nodes(applied(CHANGED), applied(CHANGED))
         made = prepared()
         for _ in range(2):
             nodes.run(send_write(made, [WRITE], EXECUTE, None, (), WriteForm(None)))
         assert len(sent_keys(nodes)) == 2
 
-    def test_own_failure_is_the_response(self) -> None:
+    def test_statement_error_is_returned(self) -> None:
         batch_result = play(Nodes(REFUSED))
         assert [result.error for result in batch_result.results] == [
             "CHECK constraint failed: n < 5"
@@ -165,19 +165,19 @@ class TestSending:
             play(nodes)
         assert not isinstance(caught.value, OutcomeUnknownError)
 
-    def test_no_leader_is_waited_for_and_then_definite(self) -> None:
+    def test_missing_leader_is_retried_then_fails_definitely(self) -> None:
         with pytest.raises(OperationalError) as caught:
             play(Nodes(no_leader(), no_leader()))
         assert not isinstance(caught.value, OutcomeUnknownError)
 
 
-class TestTable:
+class TestKeyTable:
     def fresh(self) -> EngineSession:
         made = prepared()
         made.database.idempotency_keys.expire()
         return made
 
-    def test_is_made_once_for_each_cluster(self) -> None:
+    def test_is_created_once_per_cluster(self) -> None:
         nodes = Nodes(CREATED, applied(CHANGED), applied(CHANGED))
         made = self.fresh()
         for _ in range(2):
@@ -185,7 +185,7 @@ class TestTable:
         assert [sent.statements[0][:12] for sent in nodes.sent[:1]] == ["CREATE TABLE"]
         assert "redirect" in nodes.sent[0].request.target
 
-    def test_lost_response_is_asked_for_again(self) -> None:
+    def test_creation_is_retried_after_lost_response(self) -> None:
         nodes = Nodes(LOST, CREATED, applied(CHANGED))
         assert counts_of(play(nodes, made=self.fresh())) == [(1, 9)]
         assert nodes.sent[0].statements == nodes.sent[1].statements
@@ -195,18 +195,18 @@ class TestTable:
             play(Nodes(LOST, LOST, LOST), made=self.fresh())
         assert not isinstance(caught.value, OutcomeUnknownError)
 
-    def test_error_of_the_statement(self) -> None:
+    def test_creation_error_is_raised(self) -> None:
         with pytest.raises(OperationalError, match="disk"):
             play(Nodes(results({"error": "database or disk is full"})), made=self.fresh())
 
-    def test_dropped_table_is_made_again(self) -> None:
+    def test_dropped_table_is_recreated(self) -> None:
         made = prepared()
         gone = results({"error": f"no such table: {IDEMPOTENCY_KEYS}"})
         assert counts_of(play(Nodes(gone, CREATED, applied(CHANGED)), made=made)) == [(1, 9)]
         with pytest.raises(ProgrammingError, match=IDEMPOTENCY_KEYS):
             play(Nodes(gone, CREATED, gone), made=made)
 
-    def test_failed_count_is_no_success(self) -> None:
+    def test_failure_to_store_counts_leaves_outcome_unknown(self) -> None:
         reply = results({}, CHANGED, {"error": "database or disk is full"})
         with pytest.raises(OutcomeUnknownError, match="disk"):
             play(Nodes(reply))
@@ -233,13 +233,15 @@ class TestLostResponses:
             *((nonsense, (-1, None)) for nonsense in ("", "x", "3", "[1]", "{}", '["a","b"]')),
         ],
     )
-    def test_applied_by_the_first(self, stored: str, counts: tuple[int, int | None]) -> None:
+    def test_retry_returns_counts_of_applied_first_attempt(
+        self, stored: str, counts: tuple[int, int | None]
+    ) -> None:
         nodes = Nodes(LOST, TAKEN, invalidated(stored))
         assert counts_of(play(nodes, makes_rowid=True)) == [counts]
         assert len(sent_keys(nodes)) == 1
         assert paths(nodes) == ["/db/execute", "/db/execute", "/db/request"]
 
-    def test_several_statements_applied_by_the_first_are_not_counted(self) -> None:
+    def test_retry_of_applied_batch_has_no_counts(self) -> None:
         batch_result = play(Nodes(LOST, TAKEN, invalidated("[-1,null]")), [WRITE, WRITE, WRITE])
         assert sum(result.rows_affected for result in batch_result.results) == -1
         assert [result.error for result in batch_result.results] == [None] * 3
@@ -253,14 +255,14 @@ class TestLostResponses:
         with pytest.raises(OutcomeUnknownError, match="no such table"):
             play(Nodes(LOST, gone, batch_result))
 
-    def test_duplicated_on_the_way(self) -> None:
+    def test_request_duplicated_in_transit(self) -> None:
         assert counts_of(play(Nodes(TAKEN, invalidated("[1,4]")))) == [(1, 4)]
 
     def test_restore_during_retry_leaves_outcome_unknown(self) -> None:
         with pytest.raises(OutcomeUnknownError, match="replaced"):
             play(Nodes(LOST, TAKEN, invalidated(None)))
 
-    def test_same_text_of_a_later_statement_is_its_own_error(self) -> None:
+    def test_later_error_naming_key_table_is_not_a_duplicate(self) -> None:
         reply = results({}, {"error": f"NOT NULL constraint failed: {IDEMPOTENCY_KEYS}.sequence"})
         assert play(Nodes(reply)).results[0].error is not None
 
@@ -273,7 +275,7 @@ class TestLostResponses:
             failed_request("leadership lost while committing log"),
         ],
     )
-    def test_every_ambiguous_answer_is_retried(self, reply: Reply) -> None:
+    def test_every_ambiguous_response_is_retried(self, reply: Reply) -> None:
         assert counts_of(play(Nodes(reply, applied(CHANGED)))) == [(1, 9)]
 
     @pytest.mark.parametrize(
@@ -306,7 +308,7 @@ class TestInvalidation:
         assert len(sent_keys(nodes)) == 1
         assert "&transaction&redirect" in nodes.sent[-1].request.target
 
-    def test_failure_of_the_whole_call(self) -> None:
+    def test_request_level_error_is_raised_after_invalidation(self) -> None:
         nodes = Nodes(LOST, failed_request("FOREIGN KEY constraint failed"), invalidated(None))
         with pytest.raises(IntegrityError):
             play(nodes)
@@ -322,7 +324,7 @@ class TestInvalidation:
 
     @pytest.mark.parametrize("fault", [LOST, NotSent("refused"), Reply(502, b""), Reply(200, b"")])
     @pytest.mark.parametrize("stored", [None, "[2,null]"])
-    def test_invalidation_is_repeated_until_it_is_answered(
+    def test_invalidation_is_retried_until_it_gets_a_response(
         self, fault: Answering, stored: str | None
     ) -> None:
         nodes = Nodes(LOST, REFUSED, fault, fault, invalidated(stored))
@@ -331,7 +333,7 @@ class TestInvalidation:
         assert len({(sent.request.target, sent.request.body) for sent in nodes.sent[2:]}) == 1
 
     @pytest.mark.parametrize("before", [REFUSED, TAKEN])
-    def test_invalidation_that_is_never_answered(self, before: Reply) -> None:
+    def test_lost_invalidation_responses_leave_outcome_unknown(self, before: Reply) -> None:
         with pytest.raises(OutcomeUnknownError):
             play(Nodes(LOST, before, LOST, LOST, LOST))
 
@@ -371,7 +373,7 @@ class TestCommits:
     def test_commit_is_confirmed_after_lost_response(self) -> None:
         self.written(LOST, TAKEN, invalidated("[-1,null]"))
 
-    def test_failure_of_the_drivers_own_statement_is_no_conflict(self) -> None:
+    def test_internal_statement_failure_is_not_a_conflict(self) -> None:
         with pytest.raises(OutcomeUnknownError, match="disk") as caught:
             self.written(results({"error": "database or disk is full"}))
         assert not isinstance(caught.value, SerializationError)

@@ -18,7 +18,7 @@ pytestmark = pytest.mark.slow
 
 
 @pytest.mark.slow
-def test_every_write_is_there_once(cluster_factory: ClusterFactory) -> None:
+def test_every_write_is_stored_once(cluster_factory: ClusterFactory) -> None:
     cluster = cluster_factory(3)
     hosts = ",".join(node.http_address for node in cluster.nodes)
     done = [0] * CLIENTS

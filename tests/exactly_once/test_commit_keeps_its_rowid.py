@@ -38,7 +38,7 @@ ROWS = "SELECT * FROM entry ORDER BY name"
     ],
     ids=["insert", "upsert inserts", "upsert updates", "replace"],
 )
-def test_rowid_that_sqlite_chooses_at_the_commit(bank: Bank, sql: str, name: str) -> None:
+def test_lastrowid_generated_at_commit(bank: Bank, sql: str, name: str) -> None:
     with closing(sqlite3.connect(":memory:")) as oracle:
         oracle.executescript(SCHEMA)
         before = oracle.execute("SELECT last_insert_rowid()").fetchone()[0]

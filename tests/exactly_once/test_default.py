@@ -41,7 +41,7 @@ LOST = ResponseLost("the connection was reset")
         (dbapi2.connect, "http://a?exactly_once=true", {}, True),
     ],
 )
-def test_interfaces(
+def test_default_for_each_interface(
     connect: Callable[..., Any], url: str, options: dict[str, Any], is_on: bool
 ) -> None:
     with closing(connect(url, **options)) as connection:
@@ -88,7 +88,7 @@ def test_gives_up_in_time(outage: Outage, first: float, later: tuple[float, Answ
     assert 10 <= outage.now < 12
 
 
-def test_invalidation_counts_too(outage: Outage) -> None:
+def test_invalidation_counts_against_time_limit(outage: Outage) -> None:
     refused = applied({"error": "CHECK constraint failed: n < 5"})
 
     def script(request: Request) -> tuple[float, Answering]:
@@ -100,7 +100,7 @@ def test_invalidation_counts_too(outage: Outage) -> None:
     assert 10 <= outage.now < 12
 
 
-def test_time_of_a_slow_write_does_not_count(outage: Outage) -> None:
+def test_slow_first_attempt_does_not_count_against_time_limit(outage: Outage) -> None:
     def script(_: Request) -> tuple[float, Answering]:
         if not outage.now:
             return 40.0, LOST

@@ -162,7 +162,7 @@ class TestExactlyOnce:
         self.succeed(bank, work, {APPLY: [drop_response], INVALIDATE: twice(fault)}, 30.0)
 
     @faults(*QUICK, duplicate)
-    def test_making_the_table(self, bank: Bank, fault: Act) -> None:
+    def test_fault_while_creating_key_table(self, bank: Bank, fault: Act) -> None:
         self.succeed(bank, WORKS[0], {TABLE: twice(fault)}, 30.0)
 
     @pytest.mark.parametrize("step", [TABLE, APPLY, INVALIDATE])
@@ -176,7 +176,9 @@ class TestExactlyOnce:
     )
     @faults(*QUICK)
     @pytest.mark.usefixtures("without_sandbox")
-    def test_dry_run_is_no_write(self, bank: Bank, work: Work, fault: Act) -> None:
+    def test_fault_in_dry_run_never_leaves_outcome_unknown(
+        self, bank: Bank, work: Work, fault: Act
+    ) -> None:
         proxy = bank.proxy({DRY_RUN: [fault]})
         connection = bank.connect(proxy, autocommit=work.autocommit)
         try:  # a dry run is resent after a lost response
@@ -207,7 +209,7 @@ class TestExactlyOnce:
         assert proxy.unused() == []
 
 
-class TestWithoutIt:
+class TestWithoutExactlyOnce:
     def unknown(self, bank: Bank, work: Work, fault: Act, timeout: float) -> None:
         proxy = bank.proxy({APPLY: [fault]})
         connection = bank.connect(
@@ -234,7 +236,7 @@ class TestWithoutIt:
         self.unknown(bank, WORKS[0], fault, QUICKLY)
 
     @works
-    def test_undisturbed(self, bank: Bank, work: Work) -> None:
+    def test_write_succeeds_without_faults(self, bank: Bank, work: Work) -> None:
         proxy = bank.proxy({APPLY: [forward]})
         connection = bank.connect(proxy, autocommit=work.autocommit, exactly_once=False)
         assert work.run(connection) in work.returned

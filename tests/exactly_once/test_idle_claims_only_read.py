@@ -60,7 +60,7 @@ def test_a_claim_that_needs_a_transaction(bank: Bank, column: str, has_trigger: 
     ("level", "value", "is_confirmed"),
     [("none", 5, False), ("none", 6, True), ("linearizable", 5, True)],
 )
-def test_the_read_asks_the_leader_and_sees_new_columns(
+def test_poll_reads_from_leader_and_sees_new_columns(
     bank: Bank, level: str, value: int, is_confirmed: bool
 ) -> None:
     connection = bank.connect(bank.proxy({}), level=level)

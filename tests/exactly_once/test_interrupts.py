@@ -106,7 +106,7 @@ def previous_outcome(connection: Connection) -> OutcomeUnknownError | None:
 @pytest.mark.parametrize("exactly_once", [False, True], ids=["plain", "exactly_once"])
 @pytest.mark.parametrize("work", WORKS)
 @pytest.mark.slow
-def test_every_point(work: str, exactly_once: bool) -> None:
+def test_interrupt_at_every_line(work: str, exactly_once: bool) -> None:
     with closing(connect(exactly_once=exactly_once)) as connection:
         for _ in range(2):  # warm up the caches
             WORKS[work](connection)

@@ -53,7 +53,7 @@ OTHERS: list[Write] = [
     "writes",
     [pytest.param(KEPT, id="kept"), pytest.param(OTHERS, id="others", marks=pytest.mark.slow)],
 )
-def test_rows_of_a_lost_response(bank: Bank, writes: list[Write]) -> None:
+def test_returned_rows_survive_lost_response(bank: Bank, writes: list[Write]) -> None:
     oracle = apsw.Connection(":memory:")
     oracle.execute(f"{SCHEMA} CREATE TABLE t (id INTEGER PRIMARY KEY); INSERT INTO t VALUES (1)")
     bank.connect(bank.proxy({})).executescript(SCHEMA)

@@ -18,7 +18,7 @@ COUNT = "UPDATE t SET n = n + 1 WHERE id = 1"
 RETURNING = f"{COUNT} RETURNING n + 0"
 
 
-def test_a_row_that_always_changes(bank: Bank) -> None:
+def test_returning_succeeds_on_constantly_changing_row(bank: Bank) -> None:
     """Another client increments before each request until the database is locked.
 
     The response to the commit is then lost.

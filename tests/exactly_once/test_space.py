@@ -112,7 +112,7 @@ def test_a_forked_process_has_its_own_row(counter: Counter) -> None:
     assert (counter.value(), counter.keys()) == (2, 2)
 
 
-def test_the_rows_of_ended_processes_go(counter: Counter) -> None:
+def test_keys_of_exited_processes_expire(counter: Counter) -> None:
     counter.add_in_new_processes(3 * KEPT_GENERATIONS, GENERATION_SECONDS + 60)
     assert counter.keys() == KEPT_GENERATIONS
 
@@ -126,7 +126,7 @@ def test_keys_with_future_timestamps_still_expire(counter: Counter) -> None:
 
 
 @pytest.mark.parametrize("skew", [-MONTH, 0, MONTH])
-def test_requests_that_come_again_at_any_later_time(counter: Counter, skew: int) -> None:
+def test_duplicate_request_is_rejected_at_any_later_time(counter: Counter, skew: int) -> None:
     with Proxy(counter.url) as proxy:
         counter.now += skew
         counter.add(proxy.url)

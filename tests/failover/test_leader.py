@@ -96,14 +96,14 @@ CASES = [
         for case in CASES
     ],
 )
-def test_nothing_is_lost_or_doubled(
+def test_no_write_is_lost_or_duplicated(
     cluster: RqlitedCluster, fault: Fault, work: Work, exactly_once: bool
 ) -> None:
     print(run_with_fault(cluster, fault, work, exactly_once=exactly_once))
 
 
 @pytest.mark.parametrize("fault", [kill, stop])
-def test_in_event_loops(cluster: RqlitedCluster, fault: Fault) -> None:
+def test_no_write_is_lost_or_duplicated_with_asyncio(cluster: RqlitedCluster, fault: Fault) -> None:
     print("asyncio", run_with_fault(cluster, fault, WRITES, exactly_once=True, io_mode=ASYNCIO))
 
 

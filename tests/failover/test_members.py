@@ -131,7 +131,7 @@ def test_address_reused_by_another_cluster(cluster_factory: ClusterFactory) -> N
         assert rows == [(1,), (2,), (3,)]
 
 
-def test_the_only_named_node_dies(cluster_factory: ClusterFactory) -> None:
+def test_only_seed_node_dies(cluster_factory: ClusterFactory) -> None:
     cluster = cluster_factory(3)
     leader = cluster.leader()
     with closing(connecting([leader.http_address])()) as connection:
@@ -144,7 +144,9 @@ def test_the_only_named_node_dies(cluster_factory: ClusterFactory) -> None:
         assert connection.execute("SELECT 1", level="none").fetchone() == (1,)
 
 
-def test_read_replicas_answer_auto(cluster_factory: ClusterFactory, spare: RqlitedNode) -> None:
+def test_read_replicas_serve_level_auto(
+    cluster_factory: ClusterFactory, spare: RqlitedNode
+) -> None:
     cluster = cluster_factory(3)
     spare.options = cluster.nodes[0].options
     spare.options = type(spare.options)(

@@ -21,7 +21,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 
 @pytest.mark.parametrize("exactly_once", [False, True], ids=["plain", "once"])
-def test_clients_without_a_way_to_the_leader(wired: Wired, exactly_once: bool) -> None:
+def test_clients_without_route_to_leader(wired: Wired, exactly_once: bool) -> None:
     """Followers forward the requests until the leader is reachable again."""
     clients = Clients(wired.connecting(exactly_once=exactly_once), write)
     leader = wired.cluster.leader()
@@ -58,7 +58,7 @@ class TestLateAttempt:
         return thread, outcomes
 
     @pytest.mark.parametrize("exactly_once", [True, False], ids=["once", "plain"])
-    def test_its_retry_fails(self, wired: Wired, exactly_once: bool) -> None:
+    def test_late_attempt_after_failed_retry(self, wired: Wired, exactly_once: bool) -> None:
         """Another client's row makes the retry fail, and is deleted before the first attempt arrives."""
         with closing(connecting(hosts_of(wired.cluster), timeout=30.0)()) as other:
             for _ in range(3):
@@ -89,7 +89,7 @@ class TestLateAttempt:
         # A write reported as failed must not be applied. Here, a write with an unknown outcome is.
         assert rows == ([] if exactly_once else [(1,)])
 
-    def test_its_retry_succeeds(self, wired: Wired) -> None:
+    def test_late_attempt_after_successful_retry(self, wired: Wired) -> None:
         leader = wired.cluster.leader()
         wire = wired.wire(leader)
         with (
@@ -120,11 +120,13 @@ def hidden(
         yield cluster
 
 
-class TestAddressesOfNoUse:
+class TestUnreachableAdvertisedAddresses:
     """The nodes advertise addresses that the client cannot reach, as behind NAT or in Kubernetes."""
 
     @pytest.mark.parametrize("exactly_once", [False, True], ids=["plain", "once"])
-    def test_by_a_follower(self, hidden: RqlitedCluster, exactly_once: bool) -> None:
+    def test_requests_go_through_a_follower(
+        self, hidden: RqlitedCluster, exactly_once: bool
+    ) -> None:
         follower = hidden.followers()[0]
         connect = connecting([follower.http_address], exactly_once=exactly_once)
         with closing(connect()) as connection:

@@ -86,7 +86,7 @@ def test_leader_that_replays_its_log(rqlited_factory: NodeFactory, connect: Conn
 @pytest.mark.skipif(not CAN_TELL_NODES_APART, reason="there is no /proc")
 @pytest.mark.since(10, reason="the flag for the heartbeat has another name")
 @pytest.mark.parametrize("is_balanced", [False, pytest.param(True, marks=needs_haproxy)])
-def test_old_leader_beyond_a_partition(
+def test_deposed_leader_behind_partition(
     rqlited_binary: Path, connect: Connect, tmp_path: Path, is_balanced: bool
 ) -> None:
     """The old leader takes eight seconds to notice that it has lost its quorum."""

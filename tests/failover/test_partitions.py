@@ -142,13 +142,13 @@ CASES = [
         for case in CASES
     ],
 )
-def test_nothing_is_lost_or_doubled(
+def test_no_write_is_lost_or_duplicated(
     cluster: RqlitedCluster, net: Network, fault: Fault, work: Work, exactly_once: bool
 ) -> None:
     print(run_with_fault(cluster, net, fault, work, exactly_once=exactly_once))
 
 
-def test_in_event_loops(cluster: RqlitedCluster, net: Network) -> None:
+def test_no_write_is_lost_or_duplicated_with_asyncio(cluster: RqlitedCluster, net: Network) -> None:
     print(run_with_fault(cluster, net, isolated_leader, WRITES, exactly_once=True, io_mode=ASYNCIO))
 
 
@@ -209,7 +209,7 @@ def all_working(everybody: Sequence[Clients]) -> Iterator[None]:
 
 
 @pytest.mark.parametrize("fault", [*QUORUM_LOSSES, bridge])
-def test_levels(cluster: RqlitedCluster, net: Network, fault: Fault) -> None:
+def test_reads_continue_at_each_level(cluster: RqlitedCluster, net: Network, fault: Fault) -> None:
     """Clients that can reach all nodes keep reading."""
     connect = connecting(hosts_of(cluster), timeout=None)
     watch = Watch()

@@ -46,7 +46,7 @@ class Watch:
 
 
 @pytest.mark.parametrize("fault", [kill, stop, step_down])
-def test_levels(
+def test_reads_at_each_level_during_leader_fault(
     cluster: RqlitedCluster, fault: Callable[[RqlitedCluster, RqlitedNode], object]
 ) -> None:
     connect = connecting(hosts_of(cluster), timeout=None)
@@ -115,7 +115,7 @@ def test_view_with_case_sensitive_like_needs_no_leader(cluster: RqlitedCluster) 
         assert connection.execute("SELECT * FROM answer", level="none").fetchone() == (42,)
 
 
-def test_stale_reads_are_asked_of_the_next_node(cluster: RqlitedCluster) -> None:
+def test_stale_read_is_retried_on_next_node(cluster: RqlitedCluster) -> None:
     """With `freshness`, a stale follower rejects the read. The leader never does."""
     follower = cluster.followers()[0]
     hosts = [follower.http_address, cluster.leader().http_address]

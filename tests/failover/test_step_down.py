@@ -15,7 +15,7 @@ ROUNDS = 2
 
 
 @pytest.mark.parametrize("end", ["kill", "suspend"])
-def test_successor_is_gone(cluster: RqlitedCluster, end: str) -> None:
+def test_successor_fails_after_step_down(cluster: RqlitedCluster, end: str) -> None:
     connect = connecting(hosts_of(cluster), timeout=0.9)
     clients = Clients(connect, write, count=2)
     for _ in range(ROUNDS):

@@ -24,7 +24,9 @@ WRITE = "REPLACE INTO item VALUES (2, 'x')"
         [TRIGGER, WRITE, "DROP TRIGGER g"],
     ],
 )
-def test_undone_ddl(url: str, consumer: Consumer, statements: list[str], is_script: bool) -> None:
+def test_reverted_ddl_resets_table(
+    url: str, consumer: Consumer, statements: list[str], is_script: bool
+) -> None:
     begin(url, consumer, *SETUP)
     if is_script:
         consumer.connection.executescript(";".join(statements))
@@ -50,7 +52,7 @@ def test_harmless_ddl_resets_nothing(url: str, consumer: Consumer) -> None:
     assert catch_up(url, consumer) == []
 
 
-def test_a_script_never_gets_the_count_of_the_reset(connection: Connection) -> None:
+def test_changes_function_after_ddl_in_script_is_rejected(connection: Connection) -> None:
     connection.execute(TABLE)
     with pytest.raises(NotSupportedError, match="changes"):
         connection.executescript(f"{WRITE}; {INDEX}; INSERT INTO item VALUES (3, changes())")
@@ -58,7 +60,7 @@ def test_a_script_never_gets_the_count_of_the_reset(connection: Connection) -> N
 
 
 @pytest.mark.parametrize("way", ["autocommit", "transaction", "script"])
-def test_the_first_write_of_any_driver(url: str, connection: Connection, way: str) -> None:
+def test_ddl_works_before_version_table_exists(url: str, connection: Connection, way: str) -> None:
     outside(url, *SETUP, "DROP TABLE IF EXISTS _pyrqlite_versions")
     alter = "ALTER TABLE item ADD COLUMN b"
     if way == "script":

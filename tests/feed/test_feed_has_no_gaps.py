@@ -88,7 +88,7 @@ def test_a_vacuum_during_a_copy(url: str, consumer: Consumer) -> None:
     catch_up(url, consumer)
 
 
-def test_no_row_of_a_new_shape_comes_before_its_reset(url: str, consumer: Consumer) -> None:
+def test_reset_precedes_rows_with_new_columns(url: str, consumer: Consumer) -> None:
     begin(url, consumer, TABLE)
     outside(url, ROWS, "ALTER TABLE t ADD COLUMN b")
     consumer.connection.execute("ALTER TABLE t ADD COLUMN c")
@@ -96,7 +96,7 @@ def test_no_row_of_a_new_shape_comes_before_its_reset(url: str, consumer: Consum
     assert [change.is_reset for change in catch_up(url, consumer)] == [True, False, False, False]
 
 
-def test_a_restore_that_uses_a_number_again(url: str, consumer: Consumer) -> None:
+def test_restore_that_reuses_sequence_number_is_detected(url: str, consumer: Consumer) -> None:
     begin(url, consumer, TABLE, ROWS)
     backup, write = download(url), "UPDATE t SET a = ? WHERE id = 1"
     consumer.connection.execute(write, ["before"])
@@ -108,7 +108,7 @@ def test_a_restore_that_uses_a_number_again(url: str, consumer: Consumer) -> Non
 
 
 @pytest.mark.parametrize("write", ["INSERT INTO t VALUES (2, 0)", "INSERT INTO u VALUES (1)"])
-def test_a_restore_that_only_other_programs_follow(
+def test_restore_followed_only_by_external_writes_is_detected(
     url: str, consumer: Consumer, write: str
 ) -> None:
     begin(url, consumer, TABLE, "CREATE TABLE u (id INTEGER PRIMARY KEY)")
@@ -121,7 +121,7 @@ def test_a_restore_that_only_other_programs_follow(
         consumer.read()
 
 
-def test_a_restore_of_what_was_after_the_position(url: str, consumer: Consumer) -> None:
+def test_restore_that_undoes_a_delivered_row_is_detected(url: str, consumer: Consumer) -> None:
     """The consumer has a row that is newer than the backup, although its position is older."""
     begin(url, consumer, TABLE)
     outside(url, ROWS)
@@ -222,7 +222,7 @@ def test_a_page_is_limited_by_bytes(
     assert 40_000 < max(sizes) < 45_000  # two blobs, in hexadecimal
 
 
-def test_a_position_is_only_for_its_tables(url: str, connection: Connection) -> None:
+def test_position_is_valid_only_for_its_tables(url: str, connection: Connection) -> None:
     outside(url, TABLE, ROWS, "CREATE TABLE u (a)")
     consumer = Consumer(connection, ["T"])
     assert resets_in(consumer.read()) == ["t"]
@@ -235,7 +235,7 @@ def test_a_position_is_only_for_its_tables(url: str, connection: Connection) -> 
             connection.changes(after=consumer.position, tables=tables)
 
 
-def test_the_position_of_a_quiet_table_moves_on(url: str, connection: Connection) -> None:
+def test_position_of_idle_table_advances(url: str, connection: Connection) -> None:
     outside(url, TABLE, "CREATE TABLE quiet (a PRIMARY KEY)")
     connection.admin.track()
     consumer = Consumer(connection, ["quiet"])

@@ -27,7 +27,7 @@ TABLE = "CREATE TABLE Article (id INTEGER PRIMARY KEY, title, body, size AS (len
 ROW = "INSERT INTO article VALUES (1, 'a', 'bc')"
 
 
-def test_a_change(url: str) -> None:
+def test_change_attributes(url: str) -> None:
     outside(url, TABLE, ROW)
     with closing(pyrqlite.connect(url, autocommit=False)) as connection:
         feed = connection.changes(tables=["article"])
@@ -113,7 +113,7 @@ def test_start_at_now_and_poll_with_asyncio(url: str) -> None:
     assert asyncio.run(follow()) == [(2,), None]
 
 
-def test_the_command_gives_its_position(url: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_cli_prints_position(url: str, capsys: pytest.CaptureFixture[str]) -> None:
     outside(url, TABLE, ROW)
     assert main(["changes", url, "article", "--after", "now"]) == 0
     position = json.loads(capsys.readouterr().out)["position"]
@@ -124,7 +124,7 @@ def test_the_command_gives_its_position(url: str, capsys: pytest.CaptureFixture[
 
 
 @pytest.mark.slow
-def test_the_command_has_a_heartbeat(url: str) -> None:
+def test_cli_heartbeat(url: str) -> None:
     outside(url, TABLE, ROW)
     command = [sys.executable, "-m", "pyrqlite", "changes", url, "article", "-f", "--after=now"]
     with subprocess.Popen([*command, "--heartbeat=0.01"], stdout=subprocess.PIPE) as process:
@@ -137,7 +137,7 @@ def test_the_command_has_a_heartbeat(url: str) -> None:
             process.kill()
 
 
-def test_wrong_tables(connection: Connection) -> None:
+def test_invalid_tables_raise(connection: Connection) -> None:
     with pytest.raises(ProgrammingError, match="no table is tracked"):
         next(connection.changes())
     with pytest.raises(ProgrammingError, match="no such table: nope"):
@@ -165,7 +165,7 @@ def test_permissions(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         assert read("all") == read("query") == 2
 
 
-def test_the_command(url: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_cli_prints_changes_as_json(url: str, capsys: pytest.CaptureFixture[str]) -> None:
     outside(url, TABLE, "INSERT INTO article VALUES (1, 9e999, x'ff')")
     assert main(["track", url]) == main(["changes", url]) == 0
     lines = capsys.readouterr().out.splitlines()
@@ -180,7 +180,7 @@ def test_the_command(url: str, capsys: pytest.CaptureFixture[str]) -> None:
 
 
 @pytest.mark.slow
-def test_the_command_follows(url: str) -> None:
+def test_cli_follow(url: str) -> None:
     outside(url, TABLE)
     command = [sys.executable, "-m", "pyrqlite", "changes", url, "article", "--follow"]
     with subprocess.Popen(command, stdout=subprocess.PIPE) as process:
@@ -194,7 +194,9 @@ def test_the_command_follows(url: str) -> None:
 
 
 @pytest.mark.slow
-def test_the_example_survives_its_kill(url: str, connection: Connection, tmp_path: Path) -> None:
+def test_example_resumes_after_being_killed(
+    url: str, connection: Connection, tmp_path: Path
+) -> None:
     outside(url, TABLE, *(f"INSERT INTO article VALUES ({n}, 'a', 'b')" for n in range(3000)))
     example = Path(__file__).parents[2] / "examples" / "search_index.py"
     command = [sys.executable, str(example), url, str(tmp_path / "index")]

@@ -59,7 +59,7 @@ WRITES = {
 
 
 @pytest.mark.parametrize("case", WRITES.values(), ids=WRITES)
-def test_a_write_of_another_program(url: str, consumer: Consumer, case: str) -> None:
+def test_external_write_is_logged(url: str, consumer: Consumer, case: str) -> None:
     setup, write = case.split(" | ")
     begin(url, consumer, setup)
     outside(url, write)
@@ -75,7 +75,7 @@ def test_an_update_whose_cascade_deletes_its_own_row(fk_server: str) -> None:
         assert catch_up(fk_server, consumer)
 
 
-def test_a_later_trigger_that_ignores(url: str, consumer: Consumer) -> None:
+def test_later_trigger_with_raise_ignore_hides_no_change(url: str, consumer: Consumer) -> None:
     begin(url, consumer, TABLE)
     outside(url, "CREATE TRIGGER quiet AFTER INSERT ON t BEGIN SELECT RAISE(IGNORE); END")
     consumer.read()
@@ -109,7 +109,7 @@ def test_the_log_has_keys_and_not_rows(url: str, consumer: Consumer) -> None:
     assert "secret" not in str(query(consumer.connection, "SELECT * FROM _pyrqlite_changes"))
 
 
-def test_no_trigger_is_made_for_an_old_definition(url: str, connection: Connection) -> None:
+def test_no_trigger_is_created_for_stale_schema(url: str, connection: Connection) -> None:
     outside(url, "CREATE TABLE t (id INTEGER PRIMARY KEY, a)", "CREATE UNIQUE INDEX i ON t (a)")
     migrations = ["DROP INDEX i; ALTER TABLE t DROP COLUMN a"]
     applied: list[int] = []
@@ -193,7 +193,7 @@ def test_the_log_trims_itself(
         consumer.read()
 
 
-def test_a_dropped_log_is_made_again(url: str, consumer: Consumer) -> None:
+def test_dropped_log_is_recreated(url: str, consumer: Consumer) -> None:
     begin(url, consumer, TABLE)
     outside(url, "DROP TABLE _pyrqlite_changes")
     with pytest.raises(pyrqlite.PositionLostError):

@@ -40,7 +40,7 @@ def instructions(url: str, request: Request) -> int:
     return len(steps)
 
 
-def test_requests_of_polls(url: str, consumer: Consumer) -> None:
+def test_statements_per_poll(url: str, consumer: Consumer) -> None:
     begin(url, consumer, *TABLES)
     connection, position = consumer.connection, FeedPosition.parse(consumer.position or "").log
     reader = log_reader.LogReader(
@@ -73,7 +73,7 @@ def test_requests_of_polls(url: str, consumer: Consumer) -> None:
 
 
 @pytest.mark.parametrize("names", [None, ["t0"]])
-def test_a_page_far_behind(
+def test_page_cost_for_lagging_reader(
     url: str, consumer: Consumer, names: list[str] | None, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(log_reader, "PAGE_ROWS", 5)

@@ -24,20 +24,20 @@ def test_with_a_crash_after_each_change(
     assert resets_in(change for _ in range(11) for change in consumer.read(1)) == [*order]
 
 
-def test_another_order_skips_no_table(url: str, consumer: Consumer) -> None:
+def test_changed_order_skips_no_table(url: str, consumer: Consumer) -> None:
     consumer.names = [*"abcde"]
     consumer.read(5)
     consumer.names = [*"edcba"]
     catch_up(url, consumer)
 
 
-def test_a_dropped_table_skips_no_other(url: str, consumer: Consumer) -> None:
+def test_dropping_a_table_skips_no_other_table(url: str, consumer: Consumer) -> None:
     consumer.read(7)
     outside(url, "DROP TABLE a")
     catch_up(url, consumer)
 
 
-def test_a_new_table_repeats_no_other(url: str, consumer: Consumer) -> None:
+def test_adding_a_table_repeats_no_other_table(url: str, consumer: Consumer) -> None:
     consumer.read(7)
     outside(url, "CREATE TABLE aa (id INTEGER PRIMARY KEY)")
     assert resets_in(catch_up(url, consumer)) == ["d", "aa"]

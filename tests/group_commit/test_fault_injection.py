@@ -85,7 +85,7 @@ def check_nodes(
         assert "no transaction is active" in result["error"]
 
 
-def test_each_write_ends_as_in_sqlite(
+def test_each_outcome_matches_sqlite(
     cluster: RqlitedCluster, io_mode: IOMode, has_keys: bool, sizes: list[int]
 ) -> None:
     def work(number: int, connection: Connection) -> list[tuple[str, str, Any]]:
@@ -147,7 +147,7 @@ class Lossy:
 
 
 @pytest.mark.parametrize("exactly_once", [True, False], ids=["exactly once", "at most once"])
-def test_each_acknowledged_write_is_there_once(
+def test_each_acknowledged_write_is_stored_once(
     cluster: RqlitedCluster, io_mode: IOMode, exactly_once: bool, sizes: list[int]
 ) -> None:
     acknowledged, unknown, is_over = list[str](), list[str](), False

@@ -159,14 +159,14 @@ def test_late_arrivals_join_next_request(callers: Callers) -> None:
     assert results(waiting) == [b"a", b"b", b"c", b"d", b"e"]
 
 
-def test_a_member_that_was_not_run_goes_alone(callers: Callers) -> None:
+def test_skipped_member_is_resent_separately(callers: Callers) -> None:
     first, waiting = callers.behind_one(b"a", b"-")
     first.respond()
     assert [respond_to(callers.next()), respond_to(callers.next())] == [b"a -", b"-"]
     assert results(waiting) == [b"a", b"-"]
 
 
-def test_a_full_group_does_not_wait_for_the_one_before(
+def test_full_group_does_not_wait_for_previous_request(
     callers: Callers, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(group_commit, "MAX_MEMBERS", 2)
@@ -181,7 +181,7 @@ def test_a_full_group_does_not_wait_for_the_one_before(
     [{"body": b"x" * 100_000}, {"timeout": 0.5}, {"path": "/other"}],
     ids=["large", "little time", "other target"],
 )
-def test_some_requests_wait_for_nobody(callers: Callers, fields: dict[str, Any]) -> None:
+def test_unmergeable_requests_bypass_queue(callers: Callers, fields: dict[str, Any]) -> None:
     first, _ = callers.behind_one()
     own = callers.begin(b"a", **fields)
     assert respond_to(callers.next()) == own.result(SECONDS)
@@ -211,7 +211,9 @@ def test_each_member_gets_its_own_copy_of_a_failure(callers: Callers, error: Exc
     ] * 2
 
 
-def test_a_deadline_ends_only_its_member(callers: Callers, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_deadline_affects_only_its_member(
+    callers: Callers, monkeypatch: pytest.MonkeyPatch
+) -> None:
     now = time.monotonic()
     monkeypatch.setattr(group_commit, "monotonic", lambda: now)
     first, _ = callers.behind_one()
@@ -250,7 +252,7 @@ def cancel(future: Future[bytes]) -> None:
 
 
 @only_tasks
-def test_a_cancellation_ends_only_its_member(callers: Callers) -> None:
+def test_cancellation_affects_only_its_member(callers: Callers) -> None:
     sender = callers.join(b"first")
     callers.next()
     unsent, sent, other = (callers.join(word) for word in (b"a", b"b", b"c"))
@@ -263,7 +265,7 @@ def test_a_cancellation_ends_only_its_member(callers: Callers) -> None:
 
 
 @only_tasks
-def test_a_blocking_call_does_not_wait_for_the_loop_that_it_stops(callers: Callers) -> None:
+def test_blocking_call_in_event_loop_does_not_deadlock(callers: Callers) -> None:
     async def block() -> bytes:
         return _runner.run(callers.flow(b"a"), callers.send)
 
@@ -311,7 +313,7 @@ def test_interrupted_sender_hands_over_queue(callers: Callers) -> None:
 
 
 @only_threads
-def test_without_a_new_thread_each_member_goes_alone(
+def test_members_are_sent_separately_if_thread_cannot_start(
     callers: Callers, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def refuse(_: threading.Thread) -> None:
@@ -341,7 +343,7 @@ def test_a_child_neither_waits_for_its_parent_nor_sends_its_requests(callers: Ca
 
 
 @only_threads
-def test_a_finalizer_in_a_flusher_that_starts_may_send_a_request(
+def test_finalizer_may_send_request_while_flusher_starts(
     callers: Callers, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     # `start` waits for the new thread, which may run the garbage collector first.

@@ -74,12 +74,12 @@ def program(team: str, boss: str, others: str, *writes: str) -> Program:
     return Program(setup, tuple(steps()), ("serializable",))
 
 
-def test_another_key_of_a_tree(checker: Checker) -> None:
+def test_update_of_other_key_in_self_referencing_table(checker: Checker) -> None:
     """If an UPDATE changes any key, SQLite also looks up the parent in the same table."""
     assert checker.difference(program("", "", "", *WRITES)) is None
 
 
-def test_actions(checker: Checker) -> None:
+def test_foreign_key_action_combinations(checker: Checker) -> None:
     for actions in islice(product(ACTIONS, repeat=3), 0, None, max(1, round(31 / SCALE))):
         assert checker.difference(program(*actions, *WRITES)) is None, actions
 

@@ -216,7 +216,7 @@ MUTATIONS = {
 
 
 @pytest.mark.parametrize("rule", MUTATIONS)
-def test_model_notices(checker: Checker, rule: str) -> None:
+def test_checker_detects_mutation(checker: Checker, rule: str) -> None:
     mutation = MUTATIONS[rule]
     assert checker.difference(mutation.witness) is None
     with mutation.applied():
@@ -225,7 +225,7 @@ def test_model_notices(checker: Checker, rule: str) -> None:
     assert not difference.kind.startswith(("TypeError", "AttributeError")), "the sabotage is broken"
 
 
-def test_model_notices_a_missing_replay(checker: Checker) -> None:
+def test_checker_detects_missing_replay(checker: Checker) -> None:
     """The replay guards against incomplete conflict ranges, so disable the version checks entirely."""
     unusual = "SELECT a.n FROM t a JOIN t b USING (id)"
     program = history("serializable", f"0 {unusual}", f"0 {WORD}", f"1 {RAISE}", "0 commit")
@@ -239,7 +239,7 @@ def test_model_notices_a_missing_replay(checker: Checker) -> None:
 
 @pytest.mark.skipif(SCALE == 1, reason="takes minutes: set PYRQLITE_EXAMPLES")
 @pytest.mark.parametrize("rule", MUTATIONS)
-def test_random_programs_notice(checker: Checker, rule: str) -> None:
+def test_random_programs_detect_mutation(checker: Checker, rule: str) -> None:
     for program in map(random_program, range(round(300 * SCALE))):
         with MUTATIONS[rule].applied():
             difference = checker.difference(program)

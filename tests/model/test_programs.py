@@ -72,7 +72,7 @@ def test_small_histories(checker: Checker) -> None:
     expect_no_difference(checker, islice(small_programs(), 0, None, max(1, round(499 / SCALE))))
 
 
-def test_pipeline_after_a_restore_that_has_no_table_of_keys(checker: Checker) -> None:
+def test_pipeline_after_restore_without_key_table(checker: Checker) -> None:
     def insert(tag: int) -> Step:
         keys = NewKeys("t", (tag,), f"INSERT INTO t VALUES (new_key(0), {tag})")
         return Step(0, "execute", f"INSERT INTO t (tag) VALUES ({tag})", (), keys)
@@ -278,7 +278,7 @@ def test_the_next_key_of_an_earlier_state_must_not_be_committed(checker: Checker
     assert difference.kind == "order of keys"
 
 
-def test_a_new_row_has_the_column_that_another_program_has_added(checker: Checker) -> None:
+def test_new_row_has_externally_added_column(checker: Checker) -> None:
     steps = (
         *(_insert(0, 1), Step(0, "commit"), _insert(0, 2), Step(0, "commit")),
         Step(1, "shell", "ALTER TABLE t ADD COLUMN extra DEFAULT 4"),
@@ -293,7 +293,7 @@ def test_a_new_row_has_the_column_that_another_program_has_added(checker: Checke
 @pytest.mark.parametrize(
     "last", ["INSERT INTO u VALUES (1)", "SELECT name FROM pragma_table_info('t') ORDER BY cid"]
 )
-def test_the_names_of_columns_are_a_part_of_a_result(
+def test_column_names_are_part_of_the_result(
     checker: Checker, source: str, call: Call, last: str
 ) -> None:
     steps = (
@@ -310,7 +310,7 @@ def test_the_names_of_columns_are_a_part_of_a_result(
 
 
 @pytest.mark.parametrize("recurs", [False, True])
-def test_another_version_excuses_only_a_difference_that_recurs(recurs: bool) -> None:
+def test_other_sqlite_version_excuses_only_reproducible_differences(recurs: bool) -> None:
     found = Difference("rows", "")
     runs = iter([found, None, found if recurs else None])
     checker = Checker("embedded")

@@ -331,7 +331,7 @@ def test_attack(checker: Checker, name: str) -> None:
 
 
 @pytest.mark.parametrize("name", MUTATIONS)
-def test_model_notices(checker: Checker, name: str) -> None:
+def test_checker_detects_mutation(checker: Checker, name: str) -> None:
     target, replacement = MUTATIONS[name]
     with mock.patch(f"pyrqlite.{target}", replacement):
         difference = checker.difference(ATTACKS[name])
@@ -339,7 +339,7 @@ def test_model_notices(checker: Checker, name: str) -> None:
     assert not difference.kind.startswith(("TypeError", "AttributeError")), "the sabotage is broken"
 
 
-def test_clock_in_a_key_ends(checker: Checker) -> None:
+def test_validation_terminates_with_clock_in_key(checker: Checker) -> None:
     """The clock stands still at first, then advances during validation, so each run needs a new row."""
     setup = KEYED + trigger("AFTER UPDATE ON t", "INSERT INTO u (id) VALUES (date(new.id))")
     clock = chain([0, 0], count(1))

@@ -32,7 +32,7 @@ def test_reads_send_nothing(connect: Connect, path: str) -> None:
     assert without_polls(sent) == ["/db/execute"]
 
 
-def test_a_known_query_does_all_that_a_new_one_does(connect: Connect, path: str) -> None:
+def test_cached_query_behaves_like_uncached_query(connect: Connect, path: str) -> None:
     connection, by_name = connect(replica=path), "SELECT name FROM t WHERE name LIKE :name"
     connection.execute("INSERT INTO t (id, name) VALUES (1, 'a')")
     cursor = connection.cursor()
@@ -59,7 +59,7 @@ def test_a_schema_that_an_old_sqlite_cannot_read(connect: Connect, path: str) ->
     assert sent.paths == []
 
 
-def test_a_text_that_is_not_utf_8_is_left_to_the_node(connect: Connect, path: str) -> None:
+def test_invalid_utf8_falls_back_to_server(connect: Connect, path: str) -> None:
     connection = connect(replica=path)
     connection.execute("INSERT INTO t (id, name) VALUES (1, 'a'), (2, CAST(x'ff' AS TEXT))")
     query(connection, BY_KEY, 1)
@@ -69,9 +69,7 @@ def test_a_text_that_is_not_utf_8_is_left_to_the_node(connect: Connect, path: st
     assert "/db/query" in sent.paths
 
 
-def test_a_known_query_with_a_value_that_is_sent_in_another_form(
-    connect: Connect, path: str
-) -> None:
+def test_cached_query_with_specially_encoded_parameter(connect: Connect, path: str) -> None:
     connection = connect(replica=path)
     connection.execute("INSERT INTO t (id, size) VALUES (1, 2.5)")
     sql = "SELECT id FROM t WHERE id = 1 AND size < ?"
@@ -128,7 +126,9 @@ def test_like_treats_blobs_as_strings(connect: Connect, path: str) -> None:
 @pytest.mark.parametrize(
     "options", [{"level": "weak"}, {"level": "strong"}, {"level": "linearizable"}]
 )
-def test_other_levels_ask_the_node(connect: Connect, path: str, options: dict[str, Any]) -> None:
+def test_other_levels_read_from_server(
+    connect: Connect, path: str, options: dict[str, Any]
+) -> None:
     connection = connect(replica=path, **options)
     connection.execute("INSERT INTO t (id) VALUES (1)")
     query(connection, BY_KEY, 1)
@@ -137,7 +137,7 @@ def test_other_levels_ask_the_node(connect: Connect, path: str, options: dict[st
     assert sent.paths == ["/db/query"]
 
 
-def test_no_read_is_older_than_the_last(connect: Connect, path: str) -> None:
+def test_reads_are_monotonic(connect: Connect, path: str) -> None:
     """After this process sees another client's write over HTTP, the replica must show it too."""
     connection, other = connect(replica=path), connect()
     other.execute("INSERT INTO t (id, name) VALUES (1, 'a')")
@@ -149,7 +149,7 @@ def test_no_read_is_older_than_the_last(connect: Connect, path: str) -> None:
     assert clock.latest > before
 
 
-def test_a_write_whose_time_is_not_known(connect: Connect, path: str) -> None:
+def test_own_write_is_visible_when_cluster_clock_is_ahead(connect: Connect, path: str) -> None:
     """Another client's clock is ahead, so the write gets a later time than this process sent."""
     connection, other = connect(replica=path), connect()
     connection.execute("INSERT INTO t (id, name) VALUES (1, 'a')")
@@ -162,7 +162,7 @@ def test_a_write_whose_time_is_not_known(connect: Connect, path: str) -> None:
     assert without_polls(sent) == []
 
 
-def test_a_leader_that_is_late_is_asked_again(connect: Connect, path: str) -> None:
+def test_read_from_lagging_leader_is_retried_as_linearizable(connect: Connect, path: str) -> None:
     """At level `weak`, a new leader may respond before it has applied what the replica has shown."""
     connection = connect(replica=path)
     connection.execute("INSERT INTO t (id) VALUES (1)")

@@ -74,7 +74,7 @@ def test_new_scope_does_not_stall_existing_scope(any_site: Site) -> None:
 
 
 @pytest.mark.parametrize("level", [None, "auto"])
-def test_a_node_that_answers_first_has_all_commits(site: Site, level: str | None) -> None:
+def test_first_read_from_server_is_linearizable(site: Site, level: str | None) -> None:
     _, sent = site.warm()
     query(site.connect(level=level), "SELECT n, random() FROM t")
     assert "level=linearizable" in sent.requests[-1].target
@@ -100,7 +100,7 @@ def test_stale_reads_wait_only_for_own_writes(
     assert query(connection, ROWS) == [(1, 2)]
 
 
-def test_a_new_connection_of_sqlite3(any_site: Site) -> None:
+def test_new_sqlite3_connection_starts_a_scope(any_site: Site) -> None:
     any_site.warm()
     any_site.without_driver("UPDATE t SET n = 1")
     assert query(any_site.connect(pyrqlite.sqlite3.connect), ROWS) == [(1, 1)]
@@ -108,7 +108,7 @@ def test_a_new_connection_of_sqlite3(any_site: Site) -> None:
 
 @pytest.mark.parametrize("scheme", ["rqlite", "sqlite+rqlite"])
 @pytest.mark.parametrize("options", POOLS, ids=str)
-def test_a_checkout(site: Site, scheme: str, options: dict[str, Any]) -> None:
+def test_pool_checkout_starts_a_scope(site: Site, scheme: str, options: dict[str, Any]) -> None:
     site.warm()
     engine = create_engine(f"{site.url.replace('http', scheme)}/?replica={site.path}", **options)
     for _ in range(2):  # `dispose` creates a new pool
@@ -120,7 +120,7 @@ def test_a_checkout(site: Site, scheme: str, options: dict[str, Any]) -> None:
 
 
 @pytest.mark.parametrize("options", POOLS, ids=str)
-def test_a_checkout_in_an_event_loop(site: Site, options: dict[str, Any]) -> None:
+def test_async_pool_checkout_starts_a_scope(site: Site, options: dict[str, Any]) -> None:
     async def read() -> None:
         url = site.url.replace("http", "rqlite+aiopyrqlite")
         engine = create_async_engine(f"{url}/?replica={site.path}", **options)

@@ -26,7 +26,7 @@ def some_rounds(connection: Connection) -> None:
         replica_of(connection).ask(0).result(60)
 
 
-def test_the_first_key_lock_and_upsert(site: Site) -> None:
+def test_creating_system_tables_needs_no_download(site: Site) -> None:
     connection, sent = site.warm()
     for statement in (
         *["BEGIN", "INSERT INTO t (n) VALUES (1)", "COMMIT"] * 3,
@@ -38,7 +38,7 @@ def test_the_first_key_lock_and_upsert(site: Site) -> None:
     assert not downloads(sent)
 
 
-def test_some_thousand_changes(any_site: Site) -> None:
+def test_thousands_of_changes_need_no_download(any_site: Site) -> None:
     connection, sent = any_site.warm()
     any_site.without_driver(
         "WITH n(i) AS (SELECT 2 UNION ALL SELECT i + 1 FROM n LIMIT 9000) INSERT INTO t SELECT i, i FROM n"
@@ -48,7 +48,9 @@ def test_some_thousand_changes(any_site: Site) -> None:
 
 
 @pytest.mark.parametrize("is_new", [True, False], ids=["a new database", "a replica in use"])
-def test_a_run_of_migrations(site: Site, monkeypatch: pytest.MonkeyPatch, is_new: bool) -> None:
+def test_series_of_migrations_needs_one_download(
+    site: Site, monkeypatch: pytest.MonkeyPatch, is_new: bool
+) -> None:
     skipped = [0.0]
     monkeypatch.setattr(log_applier, "STABLE_SCHEMA_SECONDS", 1000.0)
     monkeypatch.setattr(log_applier, "monotonic", lambda: monotonic() + sum(skipped))
@@ -75,7 +77,7 @@ def test_connection_timeout_does_not_limit_download(any_site: Site) -> None:
     assert [each.timeout for each in sent.requests if each.path == "/db/backup"] == [600]
 
 
-def test_a_node_that_may_still_copy_is_not_asked_again(
+def test_lost_download_is_not_retried_while_node_may_be_copying(
     any_site: Site, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def lose_after_a_minute(request: Request) -> None:
@@ -94,7 +96,7 @@ def test_a_node_that_may_still_copy_is_not_asked_again(
     any_site.assert_same(connection)
 
 
-def test_after_the_last_close_only_a_read_causes_one(site: Site) -> None:
+def test_after_last_close_only_a_read_starts_a_download(site: Site) -> None:
     connection, sent = site.warm()
     replica = replica_of(connection)
     connection.close()
@@ -116,7 +118,7 @@ def test_after_the_last_close_only_a_read_causes_one(site: Site) -> None:
     assert downloads(sent) == 1
 
 
-def test_triggers_of_a_newer_release(any_site: Site) -> None:
+def test_newer_trigger_format_causes_no_download(any_site: Site) -> None:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(capture_triggers, "FORMAT", capture_triggers.FORMAT + 1)
         any_site.writer.admin.track()

@@ -60,7 +60,7 @@ def make_database(path: Path) -> None:
 
 
 @pytest.mark.parametrize("make", [make_database, lambda path: path.write_text("a letter")])
-def test_another_file_is_refused(any_site: Site, make: Callable[[Path], object]) -> None:
+def test_non_replica_file_is_rejected(any_site: Site, make: Callable[[Path], object]) -> None:
     make(any_site.path)
     content = any_site.path.read_bytes()
     with pytest.raises(pyrqlite.InterfaceError, match="is not a replica"):
@@ -70,7 +70,7 @@ def test_another_file_is_refused(any_site: Site, make: Callable[[Path], object])
 
 
 @pytest.mark.slow
-def test_a_file_that_takes_its_place_is_left_alone(
+def test_file_that_replaces_replica_is_not_modified(
     any_site: Site, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     connection, _ = any_site.warm()
@@ -150,7 +150,7 @@ def test_files_that_are_deleted_while_in_use(
         assert len(warnings_in(caplog)) == n
 
 
-def test_a_file_that_another_process_is_making_is_not_damaged(tmp_path: Path) -> None:
+def test_half_created_file_is_not_treated_as_corrupt(tmp_path: Path) -> None:
     file = ReplicaFile(str(tmp_path / "app.db"), lambda: None)
     with closing(file), closing(apsw.Connection(file.path)) as maker:
         maker.pragma("application_id", APPLICATION_ID)
@@ -230,7 +230,7 @@ def test_the_error_names_the_permissions(tmp_path: Path, lacking: str) -> None:
 
 
 @pytest.mark.parametrize("options", [{}, {"autocommit": False}, {"name": "app"}], ids=str)
-def test_the_level_none_needs_no_node(tmp_path: Path, options: dict[str, Any]) -> None:
+def test_level_none_works_offline(tmp_path: Path, options: dict[str, Any]) -> None:
     server = EmbeddedServer(None).start()
     with Site(server.url, tmp_path) as site:
         running, _ = site.warm(level="none", retry=NO_RETRY)

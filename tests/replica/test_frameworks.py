@@ -70,7 +70,7 @@ print(*connection.execute("SELECT count(*) FROM shop_line").fetchone())
 
 
 @pytest.mark.slow
-def test_a_page_needs_no_node(tmp_path: Path) -> None:
+def test_page_is_served_without_cluster(tmp_path: Path) -> None:
     path, script = tmp_path / "app.db", tmp_path / "old.py"
     script.write_text(OLD_PROGRAM)
 

@@ -60,7 +60,7 @@ def test_own_writes(late: Connection, connect: Connect, kind: str) -> None:
     assert query(late, READ) == [("new",)]
 
 
-def test_the_clock_of_the_leader_goes_back(late: Connection, site: Site) -> None:
+def test_leader_clock_goes_backwards(late: Connection, site: Site) -> None:
     """The clock goes back when another client restores a backup."""
     send_once(site.url, "POST", "/db/load", b"UPDATE _pyrqlite_versions SET n = 1 WHERE name = '';")
     poll_next(late)
@@ -69,14 +69,14 @@ def test_the_clock_of_the_leader_goes_back(late: Connection, site: Site) -> None
     assert from_replica(late, READ) == [("new",)]
 
 
-def test_a_vacuum(late: Connection) -> None:
+def test_vacuum_invalidates_replica(late: Connection) -> None:
     late.execute("VACUUM")
     assert query(late, READ) == [("node",)]
 
 
 @pytest.mark.parametrize("exactly_once", [False, True])
 @pytest.mark.parametrize("is_interrupted", [False, True])
-def test_a_lost_response(
+def test_own_write_is_visible_after_lost_response(
     late: Connection,
     connect: Connect,
     monkeypatch: pytest.MonkeyPatch,
@@ -103,7 +103,7 @@ def test_a_lost_response(
 
 
 @pytest.mark.parametrize("cause", ["an answer", "a second"])
-def test_writes_of_others(
+def test_other_clients_writes_become_visible(
     late: Connection, connect: Connect, monkeypatch: pytest.MonkeyPatch, cause: str
 ) -> None:
     connect().execute(WRITE)
@@ -122,7 +122,7 @@ def test_at_least(late: Connection, connect: Connect) -> None:
 
 
 @pytest.mark.parametrize("is_own", [True, False])
-def test_only_the_clock_of_the_own_cluster_counts(
+def test_clock_of_another_cluster_is_ignored(
     late: Connection, copy: apsw.Connection, is_own: bool
 ) -> None:
     copy.execute("UPDATE _pyrqlite_versions SET n = 1 << 60 WHERE name = '' OR NOT ?", (is_own,))
@@ -164,7 +164,7 @@ def test_the_leader_confirms_an_error_and_a_missing_row(
 
 
 @pytest.mark.parametrize("begin", ["BEGIN IMMEDIATE", "SELECT id FROM t WHERE id = 1 FOR UPDATE"])
-def test_the_leader_answers_under_a_lock(late: Connection, begin: str) -> None:
+def test_leader_serves_reads_under_a_lock(late: Connection, begin: str) -> None:
     late.autocommit = False
     late.execute(begin)
     assert query(late, "UPDATE t SET size = 1 WHERE name = 'node' RETURNING id") == [(1,)]

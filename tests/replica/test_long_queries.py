@@ -34,7 +34,7 @@ def is_running() -> bool:
     return any(thread.name == "pyrqlite query" for thread in threading.enumerate())
 
 
-def test_in_a_report(site: Site, io_mode: IOMode) -> None:
+def test_slow_query_in_snapshot_stays_on_replica(site: Site, io_mode: IOMode) -> None:
     other, _ = site.warm()
     connection = site.connect(io_mode.connect)
     assert query(connection, LONG, 9000) == [(9000,)]  # from a node
@@ -49,7 +49,7 @@ def test_in_a_report(site: Site, io_mode: IOMode) -> None:
 
 
 @pytest.mark.parametrize("autocommit", [True, False])
-def test_without_a_node(tmp_path: Path, io_mode: IOMode, autocommit: bool) -> None:
+def test_slow_query_works_offline(tmp_path: Path, io_mode: IOMode, autocommit: bool) -> None:
     with EmbeddedServer(None, Options()) as server:
         site = Site(server.url, tmp_path)
         site.warm()
@@ -61,7 +61,7 @@ def test_without_a_node(tmp_path: Path, io_mode: IOMode, autocommit: bool) -> No
         connection.commit()
 
 
-def test_at_the_level_none_it_waits_for_a_poll_each_time(site: Site) -> None:
+def test_slow_query_at_level_none_waits_for_poll(site: Site) -> None:
     """The poll may reveal that there is no node to fall back to."""
     connection, sent = site.warm(level="none")
     for _ in range(2):

@@ -49,7 +49,7 @@ def test_a_commit_notices_a_restore(site: Site) -> None:
         ("BEGIN IMMEDIATE", "SELECT id FROM t"),
     ],
 )
-def test_the_leader_confirms_errors_and_answers_under_a_lock(
+def test_leader_confirms_errors_and_serves_reads_under_a_lock(
     site: Site, begin: str, sql: str
 ) -> None:
     connection, _ = site.warm()

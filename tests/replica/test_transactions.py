@@ -107,7 +107,7 @@ def test_reads_after_a_write_send_nothing(local: Connection) -> None:
     local.commit()
 
 
-def test_read_committed_asks_the_leader(connect: Connect, path: str) -> None:
+def test_read_committed_reads_from_leader(connect: Connect, path: str) -> None:
     connection = connect(replica=path, autocommit=False, isolation_level="READ COMMITTED")
     connection.execute("INSERT INTO t (id, name) VALUES (1, 'a')")
     connection.commit()
@@ -116,7 +116,7 @@ def test_read_committed_asks_the_leader(connect: Connect, path: str) -> None:
     assert sent.paths == ["/db/query"]
 
 
-def test_after_a_conflict_the_leader_is_asked(local: Connection, connect: Connect) -> None:
+def test_reads_go_to_leader_after_conflict(local: Connection, connect: Connect) -> None:
     query(local, BY_KEY, 1)
     connect().execute("UPDATE t SET name = 'b' WHERE id = 1")
     local.execute("UPDATE t SET name = 'c' WHERE id = 2")
@@ -128,7 +128,7 @@ def test_after_a_conflict_the_leader_is_asked(local: Connection, connect: Connec
     local.rollback()
 
 
-def test_a_lock_asks_the_leader(local: Connection) -> None:
+def test_reads_go_to_leader_under_a_lock(local: Connection) -> None:
     """All reads under a lock must see the previous holder's writes."""
     assert query(local, f"{BY_KEY} FOR UPDATE", 1) == [("a",)]
     sent = counting(local)
@@ -167,7 +167,7 @@ def test_reads_from_different_snapshots_are_validated(
 
 
 @pytest.mark.parametrize("limit", ["_MAX_WAITING", "_MAX_WAITING_BYTES"])
-def test_very_many_reads_are_not_kept(
+def test_pending_reads_are_bounded_and_still_validated(
     local: Connection, connect: Connect, monkeypatch: pytest.MonkeyPatch, limit: str
 ) -> None:
     monkeypatch.setattr(optimistic_reads, limit, 3)

@@ -26,7 +26,7 @@ def connect(server: RunningServer) -> Iterator[Connect]:
 
 
 @pytest.mark.parametrize("level", ["SERIALIZABLE", "DEFERRED"])
-def test_tables_of_the_driver_are_no_conflict(connect: Connect, level: str) -> None:
+def test_system_tables_do_not_conflict(connect: Connect, level: str) -> None:
     connection = connect(isolation_level=level)
     with connection.transaction():
         assert query(connection, COUNT) == [(0,)]
@@ -46,7 +46,7 @@ def test_table_created_by_another_client_conflicts(connect: Connect, server: Run
 
 @pytest.mark.parametrize("has_versions", [False, True])
 @pytest.mark.parametrize("is_after_write", [False, True])
-def test_an_old_cached_schema_is_no_conflict(
+def test_stale_schema_cache_does_not_conflict(
     connect: Connect, server: RunningServer, has_versions: bool, is_after_write: bool
 ) -> None:
     connection = connect()

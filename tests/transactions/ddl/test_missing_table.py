@@ -16,9 +16,7 @@ io_mode = sync_only  # these tests do not depend on the I/O mode
 @pytest.mark.parametrize(
     ("level", "last"), [("weak", "strong"), ("auto", "strong"), ("none", "none")]
 )
-def test_the_level_that_decides_that_a_table_is_missing(
-    other: Connection, level: Any, last: str
-) -> None:
+def test_read_level_that_confirms_missing_table(other: Connection, level: Any, last: str) -> None:
     sent = counting(other)
     with pytest.raises(ProgrammingError, match="no such table"):
         other.execute("SELECT count(*) FROM missing", level=level)

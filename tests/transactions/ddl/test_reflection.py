@@ -77,7 +77,7 @@ def test_reflection_matches_server(one: Connection, other: Connection) -> None:
     assert found == results_of(other, FROM_COPY + FROM_SERVER)
 
 
-def test_the_responses_follow_ddl_and_savepoints(one: Connection) -> None:
+def test_results_follow_ddl_and_savepoints(one: Connection) -> None:
     migrate(one)
     before = results_of(one, FROM_COPY)
     one.execute("SAVEPOINT s")
@@ -98,13 +98,13 @@ def test_commit_validates_reflection_results(one: Connection, other: Connection)
 
 
 @pytest.mark.usefixtures("each_age")
-def test_rows_of_others_are_no_conflict(one: Connection, other: Connection) -> None:
+def test_concurrent_inserts_do_not_conflict(one: Connection, other: Connection) -> None:
     migrate(one)
     other.execute("INSERT INTO t (b) VALUES (?)", ["x" * 20_000])
     one.commit()
 
 
-def test_read_committed_sees_the_ddl_of_others(connect: Connect, other: Connection) -> None:
+def test_read_committed_sees_concurrent_ddl(connect: Connect, other: Connection) -> None:
     one = connect(isolation_level="READ COMMITTED")
     migrate(one)
     other.execute("CREATE INDEX late ON t (a)")

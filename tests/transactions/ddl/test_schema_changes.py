@@ -12,7 +12,7 @@ from tests.transactions.clients import counting, query
 io_mode = sync_only  # these tests do not depend on the I/O mode
 
 
-def test_pragmas_see_what_was_defined_just_now(other: Connection) -> None:
+def test_pragmas_see_recent_ddl(other: Connection) -> None:
     for number in range(3):
         other.execute(f"CREATE TABLE made{number} (a UNIQUE REFERENCES u(id))")
         for pragma in ("index_list", "foreign_key_list", "table_info"):
@@ -22,13 +22,13 @@ def test_pragmas_see_what_was_defined_just_now(other: Connection) -> None:
 
 
 @pytest.mark.parametrize("sql", ["PRAGMA user_version = 3", "REINDEX", "ANALYZE"])
-def test_maintenance_after_a_definition(other: Connection, sql: str) -> None:
+def test_maintenance_after_ddl(other: Connection, sql: str) -> None:
     query(other, "SELECT * FROM plain")
     other.execute("CREATE TABLE made (a)")
     other.execute(sql)
 
 
-def test_older_database_that_another_program_loads(
+def test_external_restore_without_system_tables(
     server: RunningServer, one: Connection, other: Connection
 ) -> None:
     """The restored database has none of the driver's system tables."""
@@ -77,7 +77,9 @@ def test_write_to_table_recreated_by_another_process(
     assert query(other, "SELECT a FROM made") == [(2,)]
 
 
-def test_locks_are_gone_with_the_database(server: RunningServer, one: Connection) -> None:
+def test_lock_can_be_retaken_after_database_is_replaced(
+    server: RunningServer, one: Connection
+) -> None:
     one.lock("mine")
     fresh(server.url)
     one.rollback()
@@ -95,7 +97,7 @@ class TestOwnDDL:
         one.commit()
         assert query(other, "SELECT * FROM made") == [(1, "d")]
 
-    def test_are_rolled_back(self, one: Connection, other: Connection) -> None:
+    def test_rollback_undoes_ddl(self, one: Connection, other: Connection) -> None:
         one.execute("CREATE TABLE made (id INTEGER PRIMARY KEY)")
         one.execute("DROP TABLE plain")
         one.rollback()
@@ -132,7 +134,7 @@ class TestOwnDDL:
         assert query(other, "SELECT version, a FROM migrations, made9") == [(10, 9)]
 
     @pytest.mark.usefixtures("fake_clock")
-    def test_only_cost_a_request_when_they_are_read(self, one: Connection) -> None:
+    def test_ddl_costs_a_request_only_when_read(self, one: Connection) -> None:
         query(one, "SELECT * FROM plain")
         recorder = counting(one)
         for number in range(5):
@@ -200,7 +202,7 @@ class TestOwnDDL:
         assert "t_a" not in str(query(other, "PRAGMA index_list(t)"))
 
 
-class TestOthersDDL:
+class TestConcurrentDDL:
     @pytest.mark.parametrize("sql", ["SELECT a FROM t", "SELECT * FROM t"])
     def test_new_column_of_a_table_that_was_read_is_a_conflict(
         self, one: Connection, other: Connection, sql: str
@@ -232,7 +234,7 @@ class TestOthersDDL:
         with pytest.raises(SerializationError):
             one.commit()
 
-    def test_table_that_is_gone(self, one: Connection, other: Connection) -> None:
+    def test_dropped_table_conflicts(self, one: Connection, other: Connection) -> None:
         one.execute("INSERT INTO plain VALUES (1, 1)")
         query(one, "SELECT count(*) FROM t")
         other.execute("DROP TABLE t")
@@ -264,7 +266,7 @@ class TestTriggers:
         for event, row in (("INSERT", "new"), ("UPDATE", "new"), ("DELETE", "old")):
             other.execute(TRIGGER.format(event=event, row=row))
 
-    def test_fire_in_every_view_of_the_transaction(
+    def test_trigger_effects_are_visible_in_transaction(
         self, one: Connection, other: Connection
     ) -> None:
         assert query(one, "INSERT INTO t(a) VALUES (30) RETURNING id, a") == [(3, 30)]
@@ -327,7 +329,7 @@ def test_concurrently_created_trigger_conflicts(one: Connection, other: Connecti
     assert query(other, "SELECT * FROM plain") == [(1, 1)]
 
 
-def test_names_of_columns_follow_own_definitions(one: Connection) -> None:
+def test_column_names_follow_own_ddl(one: Connection) -> None:
     def names_after_a_write() -> tuple[str, ...]:
         one.execute("REPLACE INTO t (id, a) VALUES (1, 1)")
         return one.execute("SELECT * FROM t WHERE id = 1").column_names

@@ -76,7 +76,7 @@ def test_conflict_outlasts_its_version(
     assert query(other, "SELECT * FROM k") == []
 
 
-def test_pruning_is_no_conflict(one: Connection, other: Connection) -> None:
+def test_pruning_does_not_conflict(one: Connection, other: Connection) -> None:
     read_and_write(one)
     other.execute("DROP TABLE plain")
     one.commit()
@@ -85,7 +85,7 @@ def test_pruning_is_no_conflict(one: Connection, other: Connection) -> None:
 
 @pytest.mark.parametrize("tracked", ["stock", None])
 @pytest.mark.parametrize("ddl", [["DROP TABLE plain"], [AWAY, BACK], ["DROP TABLE stock", CREATE]])
-def test_other_programs_still_conflict(
+def test_external_writes_still_conflict(
     server: RunningServer, one: Connection, other: Connection, tracked: str | None, ddl: list[str]
 ) -> None:
     other.admin.track(tracked)
@@ -98,7 +98,7 @@ def test_other_programs_still_conflict(
         one.commit()
 
 
-def test_dropped_tracked_table_goes_with_the_next_ddl(other: Connection) -> None:
+def test_dropped_tracked_table_is_pruned_by_next_ddl(other: Connection) -> None:
     other.admin.track()
     other.execute("DROP TABLE stock")
     other.execute("DROP TABLE plain")

@@ -137,7 +137,7 @@ def test_read_only_anomaly(
 @pytest.mark.parametrize(
     "sql", ["SELECT a FROM t WHERE id = ?", "SELECT a + 0 FROM t WHERE id = ?"]
 )
-def test_read_skew_of_a_reader(
+def test_read_skew_in_read_only_transaction(
     sql: str, one: Connection, other: Connection, validated: bool
 ) -> None:
     """A read-only transaction that has seen two different states fails at commit."""

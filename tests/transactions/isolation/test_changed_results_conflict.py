@@ -320,7 +320,7 @@ class TestObservation:
 
     @pytest.mark.filterwarnings("ignore::pyrqlite.RowcountWarning")  # emitted after the commit
     @pytest.mark.slow
-    def test_without_assertions_the_change_goes_unseen(
+    def test_change_is_missed_without_validation(
         self, case: Case, one: Connection, filled: Connection
     ) -> None:
         self.look(case, one)
@@ -380,7 +380,7 @@ def test_values_that_json_cannot_carry(
 
 @pytest.mark.usefixtures("only_versions")
 @pytest.mark.parametrize("value", ["'c'", "lower('C')"], ids=["constant", "computed"])
-def test_an_update_that_was_rolled_back_had_succeeded(
+def test_success_of_rolled_back_update_is_validated(
     value: str, one: Connection, filled: Connection
 ) -> None:
     one.execute("SAVEPOINT s")
@@ -412,7 +412,7 @@ def test_trigger_reads_are_validated_once_observed(one: Connection, other: Conne
 @pytest.mark.parametrize(
     "insert", ["INSERT INTO k VALUES (1, 1)", "INSERT INTO t VALUES (1, 1, '')"]
 )
-def test_an_insert_that_was_rolled_back_had_succeeded(
+def test_success_of_rolled_back_insert_is_validated(
     one: Connection, other: Connection, insert: str
 ) -> None:
     one.execute("SAVEPOINT s")

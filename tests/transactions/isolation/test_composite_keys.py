@@ -28,7 +28,7 @@ def order(connection: Connection, till: Value) -> None:
 
 
 @pytest.mark.parametrize("tills", [(1, 2), ("12e4-a", "12e4-b"), (b"\xff\0", b"\xff\1")], ids=repr)
-def test_orders(
+def test_only_overlapping_orders_conflict(
     one: Connection,
     other: Connection,
     connect: Connect,

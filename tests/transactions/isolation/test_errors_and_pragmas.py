@@ -45,7 +45,7 @@ def filled(other: Connection) -> None:
 
 @pytest.mark.parametrize("before", ["", "CREATE TABLE own (x)"], ids=["first", "after DDL"])
 @pytest.mark.parametrize("sql", CASES)
-def test_only_another_result_is_a_conflict(
+def test_only_a_changed_result_conflicts(
     sql: str, before: str, one: Connection, other: Connection, fake_clock: FakeClock
 ) -> None:
     def run_beside(change: str) -> None:
@@ -65,7 +65,7 @@ def test_only_another_result_is_a_conflict(
 
 
 @pytest.mark.parametrize("has_written", [False, True])
-def test_a_check_of_foreign_keys_is_validated(
+def test_foreign_key_check_is_validated(
     one: Connection, other: Connection, has_written: bool
 ) -> None:
     other.executescript("PRAGMA foreign_keys = OFF; CREATE TABLE child (t REFERENCES t)")
@@ -84,7 +84,7 @@ def test_a_check_of_foreign_keys_is_validated(
 
 
 @pytest.mark.usefixtures("fake_clock")
-def test_a_check_of_one_table_ignores_the_others(one: Connection, other: Connection) -> None:
+def test_foreign_key_check_of_one_table_ignores_others(one: Connection, other: Connection) -> None:
     other.executescript("CREATE TABLE child (t REFERENCES t); CREATE TABLE cousin (t REFERENCES t)")
     one.execute("PRAGMA foreign_key_check(child)")
     one.execute("INSERT INTO plain VALUES ('no orphans', 1)")
@@ -95,7 +95,7 @@ def test_a_check_of_one_table_ignores_the_others(one: Connection, other: Connect
 
 
 @pytest.mark.parametrize("table", ["", "(child)"])
-def test_a_check_of_a_key_that_another_program_has_just_added(
+def test_foreign_key_check_covers_externally_added_key(
     one: Connection, other: Connection, server: RunningServer, table: str
 ) -> None:
     other.executescript("PRAGMA foreign_keys = OFF; CREATE TABLE child (n)")
@@ -118,7 +118,7 @@ def test_a_check_of_a_key_that_another_program_has_just_added(
         ("ALTER TABLE child RENAME TO renamed", "INSERT INTO child VALUES (99)"),
     ],
 )
-def test_a_check_of_foreign_keys_after_ddl_is_validated(
+def test_foreign_key_check_after_ddl_is_validated(
     one: Connection, other: Connection, ddl: str, change: str
 ) -> None:
     other.executescript(
@@ -139,7 +139,7 @@ def test_a_check_of_foreign_keys_after_ddl_is_validated(
 
 
 @pytest.mark.parametrize("change", ["INSERT INTO plain VALUES (1, 1)", "CREATE TABLE theirs (x)"])
-def test_a_check_after_ddl_commits_if_its_result_still_holds(
+def test_unchanged_foreign_key_check_after_ddl_commits(
     one: Connection, other: Connection, change: str
 ) -> None:
     one.execute("CREATE TABLE own (t REFERENCES t)")
@@ -156,9 +156,7 @@ def test_a_query_does_not_fail_for_a_value_that_the_transaction_has_replaced(
     assert query(one, "SELECT json(b) FROM t WHERE a = 5") == [("{}",)]
 
 
-def test_an_error_in_the_first_of_many_rows_is_the_same_later(
-    one: Connection, other: Connection
-) -> None:
+def test_error_in_first_of_many_rows_is_reproduced(one: Connection, other: Connection) -> None:
     with pytest.raises(DatabaseError, match="malformed JSON"):
         one.executemany("UPDATE t SET b = json(b) WHERE id = ?", [(1,), (2,)])
     one.execute("INSERT INTO plain VALUES (1, 1)")
@@ -166,7 +164,7 @@ def test_an_error_in_the_first_of_many_rows_is_the_same_later(
     one.commit()
 
 
-def test_a_check_depends_on_a_parent_that_another_program_has_just_named(
+def test_foreign_key_check_depends_on_newly_referenced_parent(
     one: Connection, other: Connection, server: RunningServer
 ) -> None:
     other.executescript(
@@ -187,9 +185,7 @@ def test_a_check_depends_on_a_parent_that_another_program_has_just_named(
 
 
 @pytest.mark.usefixtures("each_age")
-def test_a_name_that_sqlite_numbers_at_random_is_no_conflict(
-    one: Connection, other: Connection
-) -> None:
+def test_random_column_name_suffix_does_not_conflict(one: Connection, other: Connection) -> None:
     names = ", ".join(["n"] * 6)
     before = one.execute(f"SELECT * FROM (SELECT {names} FROM u WHERE n < 0)").description
     assert before
@@ -199,7 +195,7 @@ def test_a_name_that_sqlite_numbers_at_random_is_no_conflict(
     one.commit()
 
 
-def test_a_number_at_the_end_of_a_name_counts(one: Connection, other: Connection) -> None:
+def test_renamed_column_with_numeric_suffix_conflicts(one: Connection, other: Connection) -> None:
     other.execute('CREATE TABLE shift ("08:00")')
     one.execute("SELECT * FROM shift")
     one.execute("INSERT INTO plain VALUES ('early', 1)")

@@ -176,7 +176,9 @@ def test_table_has_each_anomaly_and_level() -> None:
 
 @pytest.mark.parametrize("level", LEVELS)
 @pytest.mark.parametrize("anomaly", SCHEDULES)
-def test_table_is_true(anomaly: str, level: str, connect: Connect, other: Connection) -> None:
+def test_documented_table_matches_behavior(
+    anomaly: str, level: str, connect: Connect, other: Connection
+) -> None:
     for begins in (False,) if level == "AUTOCOMMIT" else (False, True):
         other.executescript("DELETE FROM t; INSERT INTO t (id, a) VALUES (1, 100), (2, 200)")
         connections = [connect(isolation_level=level) for _ in range(3)]

@@ -96,7 +96,7 @@ def test_a_change_is_a_conflict(one: Connection, other: Connection, case: str) -
 
 @pytest.mark.parametrize("more", [0, 200])
 @pytest.mark.parametrize("key", ["NULL", ":key"])
-def test_keys_that_sqlite_makes_for_many_rows(
+def test_keys_generated_by_sqlite_for_many_rows(
     one: Connection, other: Connection, key: str, more: int
 ) -> None:
     with one.pipeline():
@@ -128,7 +128,7 @@ def test_rows_that_a_new_trigger_copies(one: Connection, other: Connection) -> N
     assert one.execute("DELETE FROM new").rowcount == 1
 
 
-def test_an_undone_insert_among_too_many_steps_to_keep(
+def test_undone_insert_is_validated_after_log_overflows(
     one: Connection, other: Connection, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("pyrqlite._transaction.log.statement_log._MAX_READ_ONLY_ENTRIES", 1)
@@ -141,7 +141,7 @@ def test_an_undone_insert_among_too_many_steps_to_keep(
         one.commit()
 
 
-def test_a_write_whose_schema_another_thread_replaces(
+def test_write_conflicts_if_another_thread_changes_its_schema(
     one: Connection, other: Connection, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """With the old schema, the write would not bump the version for the new index value."""
@@ -161,7 +161,7 @@ def test_a_write_whose_schema_another_thread_replaces(
 
 
 @pytest.mark.parametrize("call", ["last_insert_rowid()", "changes()"])
-def test_the_counts_of_a_pipeline_are_not_known(one: Connection, call: str) -> None:
+def test_counts_are_unknown_after_pipeline(one: Connection, call: str) -> None:
     with one.pipeline():
         one.execute("INSERT INTO t (a) VALUES (1)")
         with pytest.raises(NotSupportedError, match="not known"):

@@ -30,7 +30,7 @@ def write_without_driver(url: str, *statements: str) -> None:
     assert "error" not in response.body.decode()
 
 
-def test_queued_write_with_an_old_schema(one: Connection, other: Connection) -> None:
+def test_queued_write_with_stale_schema(one: Connection, other: Connection) -> None:
     other.execute("INSERT INTO t VALUES (1, 10, '')")
     query(other, "SELECT * FROM t")
     schema = one._session.database.schema_cache
@@ -55,7 +55,7 @@ def test_first_write_to_a_database_is_queued(server: RunningServer, one: Connect
 
 
 @pytest.mark.filterwarnings("ignore::pyrqlite.DeterminismWarning")
-def test_vacuum_gives_rows_another_rowid(one: Connection, other: Connection) -> None:
+def test_vacuum_renumbers_rowids(one: Connection, other: Connection) -> None:
     other.execute("INSERT INTO plain VALUES ('gone', 0), ('ann', 0), ('bob', 0)")
     other.execute("DELETE FROM plain WHERE x = 'gone'")
     [(rowid,)] = query(one, "SELECT rowid FROM plain WHERE x = 'ann'")
@@ -73,7 +73,7 @@ def test_database_is_loaded_from_a_file(other: Connection) -> None:
     assert other.last_write() > token
 
 
-def test_another_program_replaces_the_database(
+def test_database_is_replaced_externally(
     server: RunningServer, one: Connection, other: Connection
 ) -> None:
     """The replacement discards all versions."""

@@ -63,7 +63,7 @@ class TestValues:
         assert query(other, "SELECT id FROM t") == [(1,)]
 
     @pytest.mark.parametrize("collation", ["BINARY", "NOCASE", "RTRIM"])
-    def test_in_an_order_and_at_its_ends(
+    def test_in_order_by_min_and_max(
         self, collation: str, one: Connection, other: Connection
     ) -> None:
         other.execute(f"CREATE TABLE c (x INTEGER PRIMARY KEY, y COLLATE {collation})")
@@ -197,7 +197,7 @@ class TestShapes:
         with pytest.raises(SerializationError):
             one.commit()
 
-    def test_json_each_of_the_users(self, one: Connection, other: Connection) -> None:
+    def test_user_table_named_json_each(self, one: Connection, other: Connection) -> None:
         other.execute("CREATE TABLE json_each (id INTEGER PRIMARY KEY, value)")
         other.execute("INSERT INTO json_each VALUES (1, 'a'), (2, 'b')")
         assert len(query(one, "SELECT * FROM json_each")) == 2
@@ -252,7 +252,7 @@ class TestShapes:
         one.commit()
         assert query(other, "SELECT * FROM k") == [("a", 2), ("b", 3)]
 
-    def test_rowid_whose_names_are_columns(self, one: Connection, other: Connection) -> None:
+    def test_columns_that_shadow_rowid(self, one: Connection, other: Connection) -> None:
         other.execute("CREATE TABLE hidden (rowid TEXT UNIQUE, _rowid_, oid)")
         for connection, name in ((one, "a"), (other, "b")):
             sql = "INSERT INTO hidden VALUES (?, 1, 2) RETURNING rowid, oid"
@@ -276,7 +276,7 @@ class TestShapes:
 
     @pytest.mark.parametrize("limit", [1, 2, 3])
     @pytest.mark.parametrize("place", [1, 2, 3])
-    def test_limits_of_rows_that_are_read_again(
+    def test_limit_with_replacement_characters(
         self, limit: int, place: int, one: Connection, other: Connection
     ) -> None:
         rows = [(n, "\ufffd" if n == place else "good") for n in (1, 2, 3)]

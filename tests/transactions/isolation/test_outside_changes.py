@@ -45,7 +45,7 @@ def run(shell: PlainClient, sql: str) -> None:
     ],
     ids=["trigger", "cascade"],
 )
-def test_a_block_does_not_miss_what_its_write_does_by_a_new_schema(
+def test_block_sees_side_effects_added_by_external_ddl(
     fk_server: str, definition: str, read: str
 ) -> None:
     with closing(pyrqlite.connect(fk_server)) as one, PlainClient(fk_server) as shell:
@@ -65,7 +65,7 @@ def test_a_block_does_not_miss_what_its_write_does_by_a_new_schema(
 
 
 @pytest.mark.parametrize("is_dry_run", [False, True])
-def test_a_block_does_not_see_its_own_row_with_two_widths(
+def test_block_never_sees_two_sets_of_columns(
     one: Connection, shell: PlainClient, request: pytest.FixtureRequest, is_dry_run: bool
 ) -> None:
     if is_dry_run:
@@ -81,7 +81,7 @@ def test_a_block_does_not_see_its_own_row_with_two_widths(
     one.rollback()
 
 
-def test_a_dropped_index_refuses_nothing_before_the_first_commit(fk_server: str) -> None:
+def test_dropped_index_is_not_enforced_before_first_commit(fk_server: str) -> None:
     """Before the first commit there is no version table, so the clock cannot reveal a schema change."""
     with PlainClient(fk_server) as shell, closing(pyrqlite.connect(fk_server)) as client:
         run(shell, "CREATE TABLE tag (id INT PRIMARY KEY, name); INSERT INTO tag VALUES (1, 'a')")
@@ -95,7 +95,7 @@ def test_a_dropped_index_refuses_nothing_before_the_first_commit(fk_server: str)
 
 @pytest.mark.parametrize("table", ["new", "plain"])
 @pytest.mark.parametrize("way", ["returning", "many", "queue", "script", "transaction"])
-def test_a_new_default_is_not_left_to_the_nodes(
+def test_new_default_is_evaluated_on_client(
     way: str, table: str, connect: Connect, shell: PlainClient
 ) -> None:
     client = connect(autocommit=True, clock=lambda: 0)
@@ -123,9 +123,7 @@ def test_a_new_default_is_not_left_to_the_nodes(
         "ALTER TABLE t RENAME b TO c",
     ],
 )
-def test_a_commit_holds_only_for_its_schema(
-    change: str, one: Connection, shell: PlainClient
-) -> None:
+def test_schema_change_fails_commit(change: str, one: Connection, shell: PlainClient) -> None:
     one.execute("INSERT INTO t (a) VALUES (1)")
     run(shell, change)
     with pytest.raises(SerializationError, match="schema"):
@@ -135,7 +133,7 @@ def test_a_commit_holds_only_for_its_schema(
 @pytest.mark.parametrize(
     "look", ["PRAGMA table_info(plain)", "SELECT 1 FROM sqlite_master WHERE name = 'plain'"]
 )
-def test_a_dropped_table_is_missed_and_made_again(
+def test_dropped_table_is_detected_and_can_be_recreated(
     look: str, one: Connection, shell: PlainClient
 ) -> None:
     query(one, "SELECT * FROM plain")
@@ -169,7 +167,7 @@ def test_any_name_has_a_fingerprint(name: str, connect: Connect, shell: PlainCli
 
 
 @pytest.mark.usefixtures("each_age")
-def test_other_tables_and_statistics_are_no_conflict(one: Connection, shell: PlainClient) -> None:
+def test_other_tables_and_statistics_do_not_conflict(one: Connection, shell: PlainClient) -> None:
     one.execute("INSERT INTO t (a) VALUES (1)")
     transaction = one._session.transaction
     assert transaction is not None
@@ -241,7 +239,7 @@ def test_fingerprint_with_foreign_keys(change: str, differs: bool) -> None:
 @pytest.mark.parametrize(
     "change", ["DROP INDEX by_a", "DROP VIEW v; CREATE VIEW v AS SELECT a FROM t"]
 )
-def test_a_read_by_an_old_schema_shows_no_phantom(
+def test_read_with_stale_schema_shows_no_phantom(
     change: str, one: Connection, other: Connection, shell: PlainClient
 ) -> None:
     other.executescript("CREATE INDEX by_a ON t (a); CREATE VIEW v AS SELECT n AS a FROM u")
@@ -270,7 +268,7 @@ def test_read_committed_compares_a_counter_that_is_found_by_name(
 
 @pytest.mark.filterwarnings("ignore::pyrqlite.errors.DeterminismWarning")
 @pytest.mark.parametrize("returning", ["", "RETURNING a"])
-def test_the_clock_of_an_audit_table_hides_no_change(
+def test_audit_timestamp_does_not_hide_a_change(
     returning: str,
     one: Connection,
     other: Connection,
@@ -335,7 +333,7 @@ def test_a_reader_sees_one_schema(
         assert query(one, "SELECT * FROM t") == rows
 
 
-def test_a_new_process_hides_no_restore_from_a_commit(
+def test_write_by_new_process_does_not_hide_a_restore(
     one: Connection,
     other: Connection,
     shell: PlainClient,
@@ -356,7 +354,7 @@ def test_a_new_process_hides_no_restore_from_a_commit(
 
 
 @pytest.mark.parametrize("write", ['DELETE FROM "a ""P"', 'REPLACE INTO "a ""P" VALUES (1)'])
-def test_a_new_action_of_the_same_length_is_noticed(fk_server: str, write: str) -> None:
+def test_new_cascade_with_same_ddl_length_is_detected(fk_server: str, write: str) -> None:
     child = (
         'CREATE TABLE child (id REFERENCES [a "p] ON DELETE CASCADE); INSERT INTO child VALUES (1)'
     )

@@ -42,7 +42,7 @@ def _accounts(other: Connection, fake_clock: FakeClock) -> None:
 @pytest.mark.parametrize(
     "sql", ["SELECT n FROM account WHERE id = 1", "SELECT max(n) FROM account"]
 )
-def test_read_committed_gives_no_number_twice(connect: Connect, sql: str) -> None:
+def test_read_committed_never_returns_same_counter_value_twice(connect: Connect, sql: str) -> None:
     clients = [connect(isolation_level="READ COMMITTED") for _ in range(2)]
     for client in clients:
         client.execute("UPDATE account SET n = n + 1 WHERE id = 1")
@@ -62,7 +62,7 @@ def test_read_committed_lets_other_rows_change(connect: Connect, other: Connecti
 
 
 @pytest.mark.parametrize("source", ["poorest", "(SELECT id FROM account ORDER BY n)"])
-def test_an_inner_order_is_compared(one: Connection, other: Connection, source: str) -> None:
+def test_subquery_order_is_validated(one: Connection, other: Connection, source: str) -> None:
     query(one, f"SELECT id FROM {source}")
     one.execute("INSERT INTO plain VALUES (1, 2)")
     other.execute(TRANSFER)
@@ -70,7 +70,7 @@ def test_an_inner_order_is_compared(one: Connection, other: Connection, source: 
         one.commit()
 
 
-def test_a_check_as_a_table_sees_own_writes(one: Connection, other: Connection) -> None:
+def test_foreign_key_check_function_sees_own_writes(one: Connection, other: Connection) -> None:
     other.execute("CREATE TABLE child (p REFERENCES account DEFERRABLE INITIALLY DEFERRED)")
     one.execute("INSERT INTO child VALUES (0)")
     assert query(one, "SELECT count(*) FROM pragma_foreign_key_check") == [(1,)]
@@ -103,7 +103,7 @@ def test_an_old_dry_run_on_an_untracked_table_is_repeated(
     ],
 )
 @pytest.mark.filterwarnings("ignore::pyrqlite.ProvisionalValueWarning")
-def test_clocks_and_random_numbers_are_no_conflict(
+def test_clocks_and_random_numbers_do_not_conflict(
     one: Connection, other: Connection, fake_clock: FakeClock, sql: str
 ) -> None:
     fake_clock.be_slow()
@@ -192,7 +192,7 @@ def test_one_dry_run_validates_all(one: Connection, other: Connection) -> None:
         ("DELETE FROM account WHERE id = (SELECT id FROM account LIMIT 1)", 1),
     ],
 )
-def test_only_what_is_not_ordinary_is_replayed(one: Connection, sql: str, replays: int) -> None:
+def test_only_unusual_statements_are_replayed(one: Connection, sql: str, replays: int) -> None:
     one.execute("INSERT INTO u (name) VALUES ('makes the table of keys')")
     one.commit()
     one.execute("INSERT INTO t (id) VALUES (1)")
@@ -202,7 +202,7 @@ def test_only_what_is_not_ordinary_is_replayed(one: Connection, sql: str, replay
     assert sent.paths == ["/db/request"] * replays + ["/db/execute"]
 
 
-def test_the_replay_finds_a_fault_of_the_analysis(
+def test_replay_catches_conflict_missed_by_analysis(
     one: Connection, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     one.execute(TRANSFER)
@@ -212,7 +212,7 @@ def test_the_replay_finds_a_fault_of_the_analysis(
         one.commit()
 
 
-def test_a_rowid_that_was_asked_for_is_replayed(one: Connection, other: Connection) -> None:
+def test_observed_rowid_is_replayed(one: Connection, other: Connection) -> None:
     one.execute("INSERT INTO plain VALUES (1, 2)")
     assert (
         query(one, "SELECT last_insert_rowid()") == query(one, "SELECT rowid FROM plain") == [(1,)]
@@ -252,7 +252,7 @@ def test_a_migration_is_replayed_once(one: Connection) -> None:
     assert sent.paths == ["/db/request", "/db/execute"]
 
 
-def test_read_committed_remembers_a_number_from_an_undone_savepoint(connect: Connect) -> None:
+def test_read_committed_validates_counter_read_in_undone_savepoint(connect: Connect) -> None:
     clients = [connect(isolation_level="READ COMMITTED") for _ in range(2)]
     for client in clients:
         client.execute("UPDATE account SET n = n + 1 WHERE id = 1")
@@ -265,7 +265,7 @@ def test_read_committed_remembers_a_number_from_an_undone_savepoint(connect: Con
 
 
 @pytest.mark.parametrize("columns", ["name", "name TEXT PRIMARY KEY"])
-def test_read_committed_gives_no_rowid_twice(
+def test_read_committed_never_returns_same_rowid_twice(
     columns: str, connect: Connect, other: Connection
 ) -> None:
     other.execute(f"CREATE TABLE tag ({columns})")
@@ -293,7 +293,7 @@ def test_a_slow_increment_is_not_run_again(
     ["DELETE FROM account", "UPDATE account SET note = -id", "UPDATE account SET n = 30"],
     ids=["row", "unique value", "check"],
 )
-def test_a_slow_increment_notices_other_programs(
+def test_slow_increment_detects_external_writes(
     one: Connection,
     other: Connection,
     server: RunningServer,

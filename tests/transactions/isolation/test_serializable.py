@@ -56,7 +56,7 @@ class TestChecker:
         with pytest.raises(Anomaly):
             check(history, final)
 
-    def test_time_counts(self) -> None:
+    def test_real_time_order_is_checked(self) -> None:
         stale = made(2, [], [(0, ())])
         stale.start, stale.end = 2.0, 3.0
         with pytest.raises(Anomaly):
@@ -84,7 +84,7 @@ class TestInterleaved:
 
     @pytest.mark.parametrize("seed", SEEDS)
     @pytest.mark.slow
-    def test_is_not_without_assertions(
+    def test_is_not_serializable_without_validation(
         self, seed: int, connect: Connect, other: Connection
     ) -> None:
         workload.create(other)

@@ -40,7 +40,7 @@ def outsider(server: RunningServer) -> Iterator[Execute]:
         ("SELECT count(*) FROM t", "DELETE FROM t"),
     ],
 )
-def test_are_seen_in_tracked_tables(
+def test_external_write_to_tracked_table_conflicts(
     read: str, change: str, one: Connection, other: Connection, outsider: Execute
 ) -> None:
     other.execute("INSERT INTO t VALUES (1, 1, 'x')")

@@ -122,7 +122,7 @@ def test_a_script_learns_of_the_first_reservation(
     assert query(one, "SELECT id, a FROM t") == [(1, 1), (2, 2)]
 
 
-def test_triggers_and_upserts_leave_a_table_its_keys(
+def test_triggers_and_upserts_do_not_cause_key_conflicts(
     outbox: str, one: Connection, independent_client: Connection, other: Connection
 ) -> None:
     other.executescript("""
@@ -145,7 +145,9 @@ def test_ddl_after_the_first_reservation(one: Connection) -> None:
 
 
 @pytest.mark.parametrize("outbox", ["AUTOINCREMENT"], indirect=True)
-def test_the_sequence_is_never_taken_for_another_key(outbox: str, one: Connection) -> None:
+def test_sqlite_sequence_cannot_be_read_after_uncommitted_insert(
+    outbox: str, one: Connection
+) -> None:
     add(one, 0)
     one.execute(ADD, (1,))
     with pytest.raises(NotSupportedError, match="lastrowid"):

@@ -171,7 +171,7 @@ def test_concurrent_row_is_not_mistaken_for_own_insert(one: Connection, other: C
     one.rollback()
 
 
-def test_duplicates_of_the_application_are_errors(one: Connection) -> None:
+def test_application_duplicates_raise_integrity_error(one: Connection) -> None:
     one.execute("INSERT INTO u(name) VALUES ('a')")
     with pytest.raises(IntegrityError, match=r"u\.name"):
         one.execute("INSERT INTO u(name) VALUES ('a')")
@@ -179,7 +179,7 @@ def test_duplicates_of_the_application_are_errors(one: Connection) -> None:
         one.execute("INSERT INTO u(id) VALUES (1)")
 
 
-def test_sequences_of_autoincrement(connect: Connect, other: Connection) -> None:
+def test_autoincrement_keys_are_never_reused(connect: Connect, other: Connection) -> None:
     other.execute("CREATE TABLE s (id INTEGER PRIMARY KEY AUTOINCREMENT, a)")
     one, another = connect(), connect()
     assert one.execute("INSERT INTO s(a) VALUES (1)").lastrowid == 1
@@ -272,7 +272,7 @@ def test_recreated_table_restarts_keys(one: Connection, other: Connection) -> No
     one.commit()
 
 
-def test_trigger_that_takes_keys(one: Connection, other: Connection) -> None:
+def test_trigger_that_inserts_into_same_table(one: Connection, other: Connection) -> None:
     other.execute(
         "CREATE TRIGGER twice AFTER INSERT ON t WHEN new.b IS NULL BEGIN INSERT INTO t(b) VALUES ('x'); END"
     )

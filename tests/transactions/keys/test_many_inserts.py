@@ -15,7 +15,7 @@ def insert(connection: Connection, count: int) -> list[int]:
     return [query(connection, INSERT, number, f"'{number}")[0][0] for number in range(count)]
 
 
-def test_rows_and_keys_are_those_that_were_seen(one: Connection, other: Connection) -> None:
+def test_committed_rows_and_keys_match_observed(one: Connection, other: Connection) -> None:
     keys = insert(one, 300)
     assert keys == list(range(1, 301))
     seen = query(one, "SELECT * FROM t ORDER BY id")
@@ -24,9 +24,7 @@ def test_rows_and_keys_are_those_that_were_seen(one: Connection, other: Connecti
     assert query(other, "SELECT * FROM t ORDER BY id") == seen
 
 
-def test_rows_with_keys_of_their_own_need_not_follow_each_other(
-    one: Connection, other: Connection
-) -> None:
+def test_explicit_keys_need_not_be_consecutive(one: Connection, other: Connection) -> None:
     for number in range(1, 21):
         one.execute("INSERT INTO t VALUES (?, ?, ?)", (number * 10 % 21, number, "x"))
         one.execute("INSERT INTO k VALUES (?, ?)", (f"key {number}", number))
@@ -50,7 +48,7 @@ def test_interleaved_inserts_into_several_tables(one: Connection, other: Connect
     assert query(other, f"{joined} ORDER BY 2") == expected
 
 
-def test_row_never_comes_before_what_it_refers_to(one: Connection, other: Connection) -> None:
+def test_child_is_never_inserted_before_parent(one: Connection, other: Connection) -> None:
     other.execute("CREATE TABLE of_u (id INTEGER PRIMARY KEY, u INTEGER REFERENCES u)")
     one.execute("INSERT INTO of_u(u) VALUES (?)", (None,))
     for number in range(1, 9):
@@ -122,7 +120,7 @@ def test_row_that_fails_leaves_the_others(one: Connection) -> None:
     one.commit()
 
 
-def test_key_that_another_took_is_an_early_conflict(one: Connection, other: Connection) -> None:
+def test_key_taken_by_another_client_conflicts_early(one: Connection, other: Connection) -> None:
     insert(one, 6)
     other.execute("INSERT INTO t(id) VALUES (2)")
     with pytest.raises(SerializationError, match="INSERT INTO t"):

@@ -102,7 +102,7 @@ def test_script_sees_its_own_writes(connect: Connect, other: Connection) -> None
     assert query(other, "SELECT last_insert_rowid(), changes(), total_changes()") == [(3, 2, 9)]
 
 
-def test_nothing_is_known_after_a_queued_write(other: Connection) -> None:
+def test_counts_are_unknown_after_queued_write(other: Connection) -> None:
     cursor = write_by_queue(other, "INSERT INTO doc VALUES ('a', 1)")
     with pytest.raises(NotSupportedError, match="not known"):
         _ = cursor.lastrowid
@@ -136,7 +136,7 @@ def test_rowid_of_a_write_that_arrives_twice(
         assert query(connection, "SELECT last_insert_rowid()") == [(expected,)]
 
 
-def test_key_in_a_table_of_the_same_transaction(one: Connection) -> None:
+def test_lastrowid_in_table_created_by_same_transaction(one: Connection) -> None:
     with one.transaction():
         one.execute("CREATE TABLE fresh (id INTEGER PRIMARY KEY, a)")
         assert one.execute("INSERT INTO fresh (a) VALUES (1)").lastrowid == 1
@@ -149,7 +149,7 @@ def test_value_that_changes_with_each_row_is_refused(other: Connection) -> None:
         other.execute("INSERT INTO doc SELECT name, last_insert_rowid() FROM user")
 
 
-def test_rowids_are_free_after_the_commit(one: Connection, other: Connection) -> None:
+def test_lastrowid_needs_no_request_after_commit(one: Connection, other: Connection) -> None:
     other.execute(UPSERT, (7, "ann"))
     cursors = [
         one.execute(UPSERT, (8, "ann")),
@@ -179,7 +179,7 @@ def test_observed_rowid_is_validated(
         one.commit()
 
 
-def test_returning_that_nobody_reads(other: Connection) -> None:
+def test_counts_after_discarded_returning_rows(other: Connection) -> None:
     other.execute("INSERT INTO user VALUES (40, 'ann', 0)")
     other.executescript("INSERT INTO user VALUES (50, 'bob', 0), (60, 'cy', 0) RETURNING id")
     assert query(other, "SELECT last_insert_rowid(), changes(), total_changes()") == [(60, 2, 3)]
@@ -188,7 +188,7 @@ def test_returning_that_nobody_reads(other: Connection) -> None:
     assert query(other, "SELECT last_insert_rowid()") == [(1,)]
 
 
-def test_no_earlier_count_after_fail(other: Connection) -> None:
+def test_changes_is_unknown_after_or_fail(other: Connection) -> None:
     other.execute("INSERT INTO doc VALUES ('a', 1), ('b', 1)")
     with pytest.raises(NotSupportedError, match="FAIL"):
         other.execute("INSERT OR FAIL INTO doc VALUES ('c', 1), ('a', 1)")
@@ -196,7 +196,7 @@ def test_no_earlier_count_after_fail(other: Connection) -> None:
         other.execute("SELECT changes()")
 
 
-def test_drop_of_a_lone_table_keeps_the_counts(other: Connection) -> None:
+def test_dropping_unreferenced_table_keeps_counts(other: Connection) -> None:
     other.execute("INSERT INTO pair VALUES (1, 2)")
     other.execute("DROP TABLE IF EXISTS missing")
     other.executescript("DROP TABLE pair; DROP TABLE user")
@@ -222,7 +222,7 @@ def test_rowids_of_a_series_take_one_dry_run(one: Connection) -> None:
 
 
 @pytest.mark.usefixtures("without_sandbox")
-def test_upsert_that_updates_has_the_rowid_of_sqlite_after_the_commit(one: Connection) -> None:
+def test_lastrowid_of_updating_upsert_matches_sqlite_after_commit(one: Connection) -> None:
     one.execute("INSERT INTO user VALUES (7, 'ann', 0)")
     cursor = one.execute(UPSERT, (8, "ann"))
     one.commit()
@@ -238,7 +238,7 @@ def test_upsert_that_updates_has_the_rowid_of_sqlite_after_the_commit(one: Conne
         ("user VALUES (NULL, 'ann', 0)", apsw.SQLITE_CONSTRAINT_UNIQUE),
     ],
 )
-def test_code_of_a_duplicate(row: str, code: int, one: Connection) -> None:
+def test_error_code_of_duplicate_key(row: str, code: int, one: Connection) -> None:
     one.execute(f"INSERT INTO {row}")
     with pytest.raises(IntegrityError) as caught:
         one.execute(f"INSERT INTO {row}")

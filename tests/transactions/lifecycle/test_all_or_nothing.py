@@ -125,7 +125,7 @@ class TestTransactionBlock:
 
         return run
 
-    def test_inside_of_another_is_a_savepoint(self, one: Connection, other: Connection) -> None:
+    def test_nested_block_is_a_savepoint(self, one: Connection, other: Connection) -> None:
         with one.transaction():
             one.execute("INSERT INTO t(id) VALUES (1)")
             with pytest.raises(ZeroDivisionError):
@@ -137,11 +137,11 @@ class TestTransactionBlock:
             assert ids(other) == []
         assert ids(other) == [1, 4]
 
-    def test_hides_no_error_when_the_transaction_is_gone(self, one: Connection) -> None:
+    def test_error_propagates_after_rollback_in_block(self, one: Connection) -> None:
         with pytest.raises(ZeroDivisionError):
             self.fail(one, self.insert(one, 1), lambda: self.fail(one, one.rollback))
 
-    def test_hides_no_error_after_a_commit_inside(self, one: Connection) -> None:
+    def test_error_propagates_after_commit_in_block(self, one: Connection) -> None:
         with pytest.raises(ZeroDivisionError):
             self.fail(
                 one, lambda: self.fail(one, one.commit, lambda: query(one, "SELECT * FROM t"))
@@ -194,7 +194,7 @@ class TestModes:
         with pytest.raises(ProgrammingError):
             connection.isolation_level = "SERIALIZABLE"
 
-    def test_read_committed_keeps_counts_and_no_rows(
+    def test_read_committed_validates_row_counts_but_not_reads(
         self, connect: Connect, other: Connection
     ) -> None:
         other.execute("INSERT INTO t VALUES (1, 1, 'x')")
@@ -253,7 +253,9 @@ class TestConflictResolution:
         one.commit()
         assert ids(other) == [2]
 
-    def test_or_rollback_that_works_does_not(self, one: Connection, other: Connection) -> None:
+    def test_successful_or_rollback_keeps_the_transaction(
+        self, one: Connection, other: Connection
+    ) -> None:
         one.execute("INSERT INTO t(id) VALUES (1)")
         one.execute("INSERT OR ROLLBACK INTO u(name) VALUES ('a')")
         one.commit()
@@ -291,7 +293,7 @@ class TestFailingCommit:
         one.commit()
         assert query(one, "SELECT a FROM t") == [(1,)]
 
-    def test_unique_value_that_another_took_is_a_conflict_first_and_an_error_then(
+    def test_concurrent_duplicate_conflicts_then_fails_on_retry(
         self, one: Connection, other: Connection
     ) -> None:
         insert = "INSERT INTO u(id, name) VALUES (7, 'a')"
@@ -303,7 +305,7 @@ class TestFailingCommit:
         with pytest.raises(IntegrityError):
             one.execute(insert)
 
-    def test_table_that_another_made_is_a_conflict_that_names_the_statement(
+    def test_concurrent_create_table_conflict_names_the_statement(
         self, one: Connection, other: Connection
     ) -> None:
         one.execute("CREATE TABLE made (a)")
@@ -338,9 +340,7 @@ class TestFailingCommit:
         assert query(other, "SELECT a FROM t") == [(None,)]
 
     @pytest.mark.parametrize("end", ["commit", "rollback"])
-    def test_next_try_reads_at_the_leader(
-        self, end: str, connect: Connect, other: Connection
-    ) -> None:
+    def test_retry_reads_from_leader(self, end: str, connect: Connect, other: Connection) -> None:
         one = connect(level="none")
         one.execute("INSERT INTO t(id) VALUES (1)")
         other.execute("INSERT INTO t(id) VALUES (1)")
@@ -362,7 +362,7 @@ class TestFailingCommit:
 
 
 class TestRunTransaction:
-    def test_tries_until_nobody_interferes(
+    def test_retries_until_there_is_no_conflict(
         self, one: Connection, other: Connection, io_mode: IOMode
     ) -> None:
         other.execute("INSERT INTO t VALUES (1, 0, 'x')")
@@ -414,7 +414,7 @@ class TestRunTransaction:
         with pytest.raises(ProgrammingError, match="its own transaction"):
             io_mode.run_transaction(one, lambda connection: None)
 
-    def test_policy_that_would_have_to_be_awaited(self, one: Connection, io_mode: IOMode) -> None:
+    def test_async_retry_policy_is_rejected(self, one: Connection, io_mode: IOMode) -> None:
         with pytest.raises(InterfaceError, match="also works with asyncio"):
             io_mode.run_transaction(one, lambda connection: None, retry=tenacity.AsyncRetrying())
 
@@ -475,7 +475,7 @@ class TestPipeline:
             one.commit()
         assert ids(other) == []
 
-    def test_failure_of_what_was_read_before_is_a_conflict(
+    def test_error_caused_by_stale_read_is_a_conflict(
         self, one: Connection, other: Connection
     ) -> None:
         [[largest]] = query(one, "SELECT coalesce(max(id), 0) FROM t")
@@ -518,7 +518,7 @@ class TestForeignKeys:
         one.execute("INSERT INTO t VALUES (2, 0, '')")
         assert query(one, "PRAGMA foreign_key_check") == []
 
-    def test_all_are_deferred_for_a_transaction(self, fk_server: str) -> None:
+    def test_defer_foreign_keys_lasts_for_one_transaction(self, fk_server: str) -> None:
         with pyrqlite.connect(fk_server, autocommit=False) as one:
             one.executescript(
                 "CREATE TABLE p (id INTEGER PRIMARY KEY);"

@@ -46,7 +46,9 @@ def test_inner_block_does_not_commit(one: Connection) -> None:
 @pytest.mark.parametrize(
     "first", ["INSERT INTO u (name) VALUES ('ann')", "BEGIN", "CREATE TEMP TABLE mine (x)"]
 )
-def test_otherwise_it_is_a_savepoint(first: str, one: Connection, other: Connection) -> None:
+def test_block_is_a_savepoint_if_transaction_cannot_be_adopted(
+    first: str, one: Connection, other: Connection
+) -> None:
     one.execute(first)
     with one.transaction():
         one.execute(INSERT, ["a"])

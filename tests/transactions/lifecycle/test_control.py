@@ -90,7 +90,7 @@ def test_rollback_rolls_back(rollback: str, one: Connection, other: Connection) 
     ["BEGIN SOMETHING", "COMMIT 1", "COMMIT TO x", "ROLLBACK TO", "SAVEPOINT", "SAVEPOINT a b",
      "RELEASE", "ROLLBACK TO SAVEPOINT 1", "WITH w AS (SELECT 1) COMMIT", "SAVEPOINT 5"],
 )  # fmt: skip
-def test_nonsense_is_refused_and_changes_nothing(sql: str, one: Connection) -> None:
+def test_malformed_statement_raises_and_changes_nothing(sql: str, one: Connection) -> None:
     insert(one, 1)
     one.execute("SAVEPOINT x")
     with pytest.raises(ProgrammingError):
@@ -161,7 +161,7 @@ class TestSavepoints:
         assert not other.in_transaction
         assert ids(other) == [1]
 
-    def test_in_manual_mode_its_release_does_not_commit(
+    def test_release_does_not_commit_without_autocommit(
         self, one: Connection, other: Connection
     ) -> None:
         one.execute("SAVEPOINT s")
@@ -170,7 +170,7 @@ class TestSavepoints:
         assert one.in_transaction
         assert ids(other) == []
 
-    def test_reads_after_it_are_not_forgotten(self, one: Connection, other: Connection) -> None:
+    def test_reads_after_savepoint_are_validated(self, one: Connection, other: Connection) -> None:
         one.execute("INSERT INTO plain VALUES (1, 1)")
         one.execute("SAVEPOINT s")
         ids(one)
@@ -304,7 +304,7 @@ def test_setting_pragma_to_current_value_is_allowed(after: str, one: Connection)
 TUNING = ["synchronous = OFF", "cache_size = -2000", "temp_store(MEMORY)"]
 
 
-def test_settings_that_only_tune_change_nothing(one: Connection) -> None:
+def test_tuning_pragmas_have_no_effect(one: Connection) -> None:
     for setting in TUNING:
         assert one.execute(f"PRAGMA {setting}").description is None
     assert one.execute("PRAGMA wal_checkpoint(FULL)").fetchall() == [(0, -1, -1)]
@@ -358,7 +358,7 @@ CREATE TRIGGER touch AFTER UPDATE OF name ON folder BEGIN UPDATE folder SET seen
         ),
     ],
 )
-def test_a_setting_that_the_schema_would_ignore(
+def test_statement_is_rejected_if_schema_would_ignore_setting(
     one: Connection, setting: str, definition: str, sql: str
 ) -> None:
     one.executescript(f"{FOLDERS}; PRAGMA {setting} = ON")

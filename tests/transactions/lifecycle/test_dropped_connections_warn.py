@@ -43,7 +43,7 @@ def url(server: RunningServer) -> str:
     ],
     ids=["blocking", "sqlite3", "version 2", "asyncio"],
 )
-def test_dropped(url: str, connect: Callable[[str], Any]) -> None:
+def test_dropping_uncommitted_writes_warns(url: str, connect: Callable[[str], Any]) -> None:
     held = [connect(url)]
     if not held[0].in_transaction:
         held[0].execute(INSERT)
@@ -58,7 +58,7 @@ async def write_in_task(url: str) -> Any:
 
 
 @pytest.mark.filterwarnings("error")
-def test_nothing_is_lost(url: str) -> None:
+def test_no_warning_without_uncommitted_writes(url: str) -> None:
     for end in ("commit", "rollback"):
         connection = pyrqlite.connect(url)
         connection.execute(INSERT)

@@ -150,7 +150,7 @@ def test_begin_may_follow_reads(connect: Connect, other: Connection) -> None:
     assert count(other) == 2
 
 
-def test_own_tables_are_no_conflict(server: RunningServer) -> None:
+def test_system_tables_do_not_conflict(server: RunningServer) -> None:
     """The first transaction creates the system tables after the application has listed all tables."""
     with pyrqlite.connect(server.url, isolation_level=None) as one:
         one.execute("BEGIN")
@@ -255,7 +255,7 @@ def test_every_rollback_ends_the_lock(last: str, one: Connection, connect: Conne
     independent_client.commit()
 
 
-def test_a_write_after_an_old_read_takes_no_lock(
+def test_write_after_stale_read_takes_no_lock(
     one: Connection, other: Connection, connect: Connect
 ) -> None:
     one.execute("BEGIN")
@@ -374,7 +374,7 @@ def test_two_processes(server: RunningServer) -> None:
     setup.close()
 
 
-def test_ddl_that_has_nothing_to_do_does_not_wait(one: Connection, connect: Connect) -> None:
+def test_no_op_ddl_does_not_wait(one: Connection, connect: Connect) -> None:
     """Applications run such DDL at every startup, while their other processes are writing."""
     impatient = connect(isolation_level=None, lock_timeout=0)
     one.execute("INSERT INTO t(id) VALUES (1)")

@@ -31,7 +31,7 @@ def with_conflict(
 
 
 @pytest.mark.parametrize("way", ["autocommit", "script", "commit", "helper", "queue"])
-def test_write_of_another_connection(
+def test_write_on_another_connection_prevents_retry(
     way: str, one: Connection, other: Connection, connect: Connect, io_mode: IOMode
 ) -> None:
     second = connect()
@@ -72,5 +72,5 @@ def test_reads_and_refused_writes_do_not_count(
         ("CALL something()", True),
     ],
 )
-def test_statements_of_other_databases(sql: str, writes: bool) -> None:
+def test_may_write_classifies_statements_for_other_databases(sql: str, writes: bool) -> None:
     assert Attempts.may_write(sql) is writes

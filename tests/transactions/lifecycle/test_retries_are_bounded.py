@@ -43,7 +43,7 @@ def limit_requests(connection: Connection) -> None:
 
 @pytest.mark.parametrize("autocommit", [True, False])
 @pytest.mark.parametrize("marker", MARKERS)
-def test_a_value_that_looks_like_a_marker_gives_the_error_of_sqlite(
+def test_value_resembling_marker_raises_sqlite_error(
     connect: Connect, one: Connection, marker: str, autocommit: bool
 ) -> None:
     one.execute("INSERT INTO t (a) VALUES (0)")  # from now on keys are reserved
@@ -59,7 +59,7 @@ def test_a_value_that_looks_like_a_marker_gives_the_error_of_sqlite(
 
 
 @pytest.mark.parametrize("call", [Connection.execute, Connection.executescript])
-def test_a_write_gives_up_if_the_schema_is_old_each_time(
+def test_write_gives_up_if_schema_is_always_stale(
     other: Connection, monkeypatch: pytest.MonkeyPatch, call: Callable[[Connection, str], object]
 ) -> None:
     monkeypatch.setattr(

@@ -96,14 +96,16 @@ class TestTriggers:
             other.execute("DELETE FROM seat")
         assert not other.in_transaction
 
-    def test_fail_that_would_keep_rows(self, one: Connection, other: Connection) -> None:
+    def test_raise_fail_that_would_keep_rows_is_rejected(
+        self, one: Connection, other: Connection
+    ) -> None:
         for connection in (other, one):
             for rows in ("(7, 'c'), (8, 'a')", "(9, 'c')"):
                 with pytest.raises(NotSupportedError, match="use ABORT"):
                     connection.execute(f"INSERT INTO seat (id, code) VALUES {rows}")
             assert query(connection, "SELECT count(*) FROM seat") == [(2,)]
 
-    def test_message_with_two_resolutions(self, one: Connection) -> None:
+    def test_ambiguous_raise_message_fails_the_transaction(self, one: Connection) -> None:
         with pytest.raises(IntegrityError):
             one.execute("UPDATE seat SET price = -4")
         with pytest.raises(IntegrityError):
@@ -153,7 +155,7 @@ def test_refused_commit_fails_until_the_next_transaction(
     assert query(other, "SELECT * FROM plain") == [(7, 0)]
 
 
-def test_failed_commit_of_sqlite3_fails_until_the_rollback(
+def test_sqlite3_commit_keeps_failing_until_rollback(
     server: RunningServer, other: Connection, request: pytest.FixtureRequest
 ) -> None:
     request.getfixturevalue("one")

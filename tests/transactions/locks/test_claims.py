@@ -94,7 +94,9 @@ def test_workers_get_different_jobs_and_all_commit(
         ("SELECT id FROM job WHERE id < min(3, unixepoch()) FOR UPDATE SKIP LOCKED", (), [2]),
     ],
 )
-def test_forms(sql: str, values: Any, keys: list[int], one: Connection, two: Connection) -> None:
+def test_claim_query_forms(
+    sql: str, values: Any, keys: list[int], one: Connection, two: Connection
+) -> None:
     query(one, ROW, 1)
     cursor = two.execute(sql, values)
     assert [key for (key,) in cursor] == keys
@@ -110,7 +112,7 @@ def test_forms(sql: str, values: Any, keys: list[int], one: Connection, two: Con
         ("a INT, b TEXT, PRIMARY KEY (b, a)", [(1, "x"), (1, "y"), (2, "x")], (1, "x")),
     ],
 )
-def test_keys(
+def test_claim_with_each_key_type(
     columns: str, rows: list[Any], locked: Any, one: Connection, two: Connection, other: Connection
 ) -> None:
     query(two, NEW)  # its cached schema lacks the table
@@ -150,7 +152,7 @@ def test_the_clause_of_a_subquery_is_dropped(other: Connection) -> None:
     assert [query(other, sql) for _ in range(4)] == [[(1,)], [(2,)], [(1025,)], []]
 
 
-def test_a_refusal_is_no_raft_entry(one: Connection, two: Connection) -> None:
+def test_failed_claim_writes_no_raft_entry(one: Connection, two: Connection) -> None:
     query(one, f"{NEW} FOR UPDATE NOWAIT")
     assert one.lock("report", wait=False)
     query(two, NEXT)
@@ -173,7 +175,7 @@ def test_lock_request_is_idempotent(one: Connection, other: Connection) -> None:
     assert query(other, f"SELECT name FROM {QUEUE} WHERE ticket = 5") == [("lock c",)]
 
 
-def test_the_query_stays_out_of_the_log(one: Connection) -> None:
+def test_claim_query_is_not_in_raft_log(one: Connection) -> None:
     sent = counting(one)
     assert query(
         one, "SELECT id FROM job ORDER BY random(), id + 987654 LIMIT 1 FOR UPDATE SKIP LOCKED"
@@ -222,7 +224,7 @@ def test_clock_skew_does_not_evict_live_worker(
 
 
 @pytest.mark.parametrize("policy", ["SKIP LOCKED", "NOWAIT"])
-def test_a_job_that_was_just_finished_is_replaced(
+def test_claim_moves_on_from_job_finished_meanwhile(
     policy: str, two: Connection, other: Connection
 ) -> None:
     before_ticket_request(two, lambda: other.execute(FINISH, (1,)))
@@ -234,7 +236,7 @@ def test_only_one_racing_worker_gets_the_job(one: Connection, two: Connection) -
     assert query(two, NEXT) == [(2,)]
 
 
-def test_a_refused_nowait_keeps_no_row(one: Connection, two: Connection) -> None:
+def test_failed_nowait_keeps_no_row_locked(one: Connection, two: Connection) -> None:
     before_ticket_request(two, lambda: query(one, ROW, 2))
     with pytest.raises(OperationalError, match="database is locked"):
         query(two, f"{NEW} FOR UPDATE NOWAIT")
@@ -267,14 +269,14 @@ def test_claim_sees_own_writes(one: Connection, other: Connection) -> None:
     assert query(other, NEW) == []
 
 
-def test_nowait_waits_for_the_database(one: Connection, two: Connection, clock: Clock) -> None:
+def test_nowait_waits_for_database_lock(one: Connection, two: Connection, clock: Clock) -> None:
     one.execute("BEGIN IMMEDIATE")
     one.execute(FINISH, (1,))
     clock.each_round = one.commit
     assert query(two, f"{NEW} LIMIT 1 FOR UPDATE NOWAIT") == [(2,)]
 
 
-def test_the_holder_of_the_database_skips(one: Connection, two: Connection) -> None:
+def test_database_lock_holder_skips_locked_rows(one: Connection, two: Connection) -> None:
     query(one, NEXT)
     two.execute("BEGIN IMMEDIATE")
     assert query(two, NEXT) == [(2,)]
@@ -335,7 +337,7 @@ def test_claim_does_not_wait_for_own_locks(one: Connection, clock: Clock) -> Non
         (NEW, "more than 2 rows"),
     ],
 )
-def test_without_keys_it_waits_and_warns_once(
+def test_claim_without_keys_waits_and_warns_once(
     sql: str,
     reason: str,
     one: Connection,
@@ -365,7 +367,7 @@ def test_a_rewritten_query_keeps_its_clause(one: Connection, two: Connection) ->
     assert query(two, NEXT.replace("=", "LIKE")) == [(2,)]
 
 
-def test_a_stream_and_a_script(one: Connection, two: Connection, other: Connection) -> None:
+def test_claim_in_stream_and_script(one: Connection, two: Connection, other: Connection) -> None:
     other.executescript(f"DELETE FROM job WHERE id IN ({NEXT}); SELECT 1")
     query(one, NEXT)
     assert [*two.cursor().stream(f"{NEW} FOR UPDATE SKIP LOCKED")] == [(1025,)]
@@ -380,7 +382,7 @@ def test_a_temp_table_and_a_null_key_warn(one: Connection, other: Connection) ->
         assert query(one, "SELECT id FROM job JOIN mine USING (id) FOR UPDATE NOWAIT") == [(2,)]
 
 
-def test_a_table_of_its_own_transaction(one: Connection) -> None:
+def test_claim_on_table_created_in_same_transaction(one: Connection) -> None:
     one.execute("BEGIN")
     one.execute("CREATE TABLE task (id INTEGER PRIMARY KEY)")
     assert query(one, "SELECT * FROM task FOR UPDATE SKIP LOCKED") == []
@@ -398,7 +400,7 @@ def test_a_job_takes_two_reads_and_two_entries(one: Connection) -> None:
     assert [path == "/db/query" for path in sent.paths] == [True, False, True, False]
 
 
-def test_a_claim_after_a_read_of_a_late_replica(
+def test_claim_after_read_from_lagging_replica(
     connect: Connect, other: Connection, tmp_path: Path
 ) -> None:
     worker = connect(replica=tmp_path / "replica.db", max_redirects=8)

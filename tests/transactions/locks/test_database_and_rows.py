@@ -27,7 +27,7 @@ def double(connection: Connection, key: int) -> None:
 
 @PROCESSES
 @pytest.mark.parametrize("first", ["rows", "database"])
-def test_the_second_waits_and_both_commit(
+def test_second_locker_waits_and_both_commit(
     first: str, process: int, one: Connection, other: Connection, connect: Connect, clock: Clock
 ) -> None:
     two = connect(max_redirects=process)
@@ -45,7 +45,7 @@ def test_the_second_waits_and_both_commit(
 
 
 @PROCESSES
-def test_the_database_does_not_wait_for_other_rows(
+def test_database_lock_does_not_wait_for_row_locks(
     process: int, one: Connection, connect: Connect, clock: Clock
 ) -> None:
     double(one, 1)
@@ -58,7 +58,7 @@ def test_the_database_does_not_wait_for_other_rows(
 
 
 @PROCESSES
-def test_a_second_row_waits_for_the_database_too(
+def test_second_row_lock_also_waits_for_database_lock(
     process: int, one: Connection, connect: Connect, clock: Clock
 ) -> None:
     double(one, 1)
@@ -114,7 +114,7 @@ def test_two_loops_do_not_wait_for_each_other(
     assert clock.now == 0
 
 
-def test_the_rows_of_a_dead_process_are_evicted(
+def test_row_locks_of_dead_process_are_evicted(
     one: Connection, connect: Connect, clock: Clock
 ) -> None:
     double(one, 1)

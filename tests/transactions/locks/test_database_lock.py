@@ -134,7 +134,7 @@ def test_a_writer_of_the_same_thread_does_not_wait_for_itself(
     assert query(one, "SELECT a FROM t") == [(100,)]
 
 
-def test_a_refused_writer_goes_before_the_next_lock(
+def test_blocked_writer_goes_before_next_lock_holder(
     holder: Connection, connect: Connect, clock: Clock
 ) -> None:
     def lock_again() -> None:
@@ -159,7 +159,7 @@ def test_a_refused_writer_goes_before_the_next_lock(
     assert query(writer, "SELECT a FROM t") == [(140,)]
 
 
-def test_refused_writers_do_not_stop_other_writers(holder: Connection, other: Connection) -> None:
+def test_blocked_writers_do_not_block_other_writers(holder: Connection, other: Connection) -> None:
     """Otherwise, under load, every writer would need a ticket indefinitely."""
     other._run(send_repeatable(other._session, [lock_tickets.take(7, lock_tickets.ONE_WRITE)]))
     holder.commit()
@@ -177,7 +177,7 @@ def test_a_failed_write_leaves_no_ticket(
     assert query(writer, f"SELECT * FROM {QUEUE}") == []
 
 
-def test_a_node_that_refuses_the_commit_opens_the_lock_counter_too(
+def test_failed_commit_still_resets_lock_counter(
     holder: Connection, other: Connection, server: RunningServer
 ) -> None:
     """Otherwise the node would reject all later writes. Only the commit request is sent here."""
@@ -218,7 +218,7 @@ def test_retried_commit_keeps_queue_position(holder: Connection, other: Connecti
     assert (query(other, f"SELECT ticket FROM {QUEUE}"), lock_counter(other)) == ([(7,)], 1)
 
 
-def test_an_evicted_transaction_waits_for_the_one_that_has_the_lock_now(
+def test_evicted_transaction_waits_for_new_holder(
     holder: Connection, connect: Connect, clock: Clock
 ) -> None:
     clock.each_round = lambda: None

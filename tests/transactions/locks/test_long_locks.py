@@ -78,7 +78,7 @@ def test_dead_holders_are_evicted_together(
     assert clock.now == 4
 
 
-def test_a_holder_that_stops_answering_is_overtaken(connect: Connect, clock: Clock) -> None:
+def test_unresponsive_holder_is_overtaken(connect: Connect, clock: Clock) -> None:
     holder, waiter = connect(isolation_level=""), connect(isolation_level="", max_redirects=8)
     clock.each_round = lambda: keep(holder) if clock.now < 5 else None
     holder.execute(INSERT)

@@ -109,7 +109,7 @@ def test_migration_lock_covers_all_rows(connect: Connect) -> None:
     migration.commit()
 
 
-def test_like_sqlite3_it_has_the_lock_before_it_writes(connect: Connect) -> None:
+def test_sqlite3_mode_migration_locks_before_first_write(connect: Connect) -> None:
     migration = connect(isolation_level="")
     migration.execute("BEGIN")
     with migration.migration():

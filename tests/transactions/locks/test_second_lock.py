@@ -48,16 +48,14 @@ def test_transaction_holds_both_locks_after_waiting(
     assert query(one, f"SELECT * FROM {QUEUE}") == []
 
 
-def test_a_lock_that_it_has_costs_nothing(one: Connection) -> None:
+def test_relocking_held_lock_sends_no_request(one: Connection) -> None:
     one.lock("a")
     sent = counting(one)
     one.lock("A")
     assert sent.paths == []
 
 
-def test_a_loop_of_row_locks_ends_in_the_lock_of_the_database(
-    one: Connection, other: Connection
-) -> None:
+def test_many_row_locks_escalate_to_database_lock(one: Connection, other: Connection) -> None:
     for key in range(30):
         one.execute(ROW.format(key))
     assert query(other, f"SELECT count(DISTINCT ticket), max(name = '*') FROM {QUEUE}") == [(11, 1)]
@@ -76,7 +74,7 @@ def test_after_a_timeout_the_first_lock_stays(
 
 @PROCESSES
 @pytest.mark.parametrize(("has", "wants", "ends"), [("b", "a", True), ("a", "b", False)])
-def test_one_side_of_a_deadlock_ends(
+def test_only_one_side_of_a_deadlock_is_aborted(
     has: str, wants: str, ends: bool, process: int, one: Connection, connect: Connect, clock: Clock
 ) -> None:
     two = connect(max_redirects=process, lock_timeout=5)

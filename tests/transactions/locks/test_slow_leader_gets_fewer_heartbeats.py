@@ -30,7 +30,7 @@ WRITE, READ = "/db/execute", "/db/query"
         pytest.param({READ: 200}, True, NODES, 0.5, id="load balancer"),
     ],
 )
-def test_one_round(
+def test_heartbeat_targets_depend_on_leader_responses(
     statuses: dict[str, int],
     is_proxy: bool,
     receivers: list[Node],

@@ -117,7 +117,7 @@ def test_a_waiter_does_not_block_its_holder(
     assert query(two, f"SELECT a FROM t WHERE {both} ORDER BY id FOR UPDATE") == [(1,), (9,)]
 
 
-def test_a_real_deadlock_ends(one: Connection, connect: Connect, clock: Clock) -> None:
+def test_real_deadlock_raises(one: Connection, connect: Connect, clock: Clock) -> None:
     def close_the_cycle() -> None:
         clock.each_round = lambda: keep(one)
         with pytest.raises(SerializationError, match="deadlock"):

@@ -65,7 +65,7 @@ def test_no_heartbeat_is_requested_while_queue_moves(
 
 
 @pytest.mark.parametrize(("ahead", "heartbeat_requests"), [(1, 1), (8, 0)])
-def test_only_the_next_in_line_asks_a_slow_holder(
+def test_only_next_waiter_requests_heartbeat_from_slow_holder(
     ahead: int, heartbeat_requests: int, one: Connection, connect: Connect, clock: Clock
 ) -> None:
     line_up(one, ahead)

@@ -100,7 +100,7 @@ AFTERWARDS = [
 
 
 @pytest.mark.parametrize("name", PROGRAMS)
-def test_programs_get_the_responses_of_sqlite(connection: Connection, name: str) -> None:
+def test_results_match_sqlite(connection: Connection, name: str) -> None:
     with closing(sqlite3.connect(":memory:", isolation_level=None)) as oracle:
         oracle.executescript(FAMILY)
         for sql in (*PROGRAMS[name], *AFTERWARDS):
@@ -179,7 +179,7 @@ def test_a_dump_without_a_pragma(url: str, like_sqlite3: bool, has_orphan: bool)
         "CREATE TRIGGER t AFTER INSERT ON a BEGIN DELETE FROM a; END; INSERT INTO a VALUES (2)",
     ],
 )
-def test_a_script_that_may_cascade_is_no_dump(rest: str) -> None:
+def test_script_that_may_cascade_is_not_treated_as_dump(rest: str) -> None:
     with closing(pyrqlite.connect(":memory:", embedded={"fk": True})) as connection:
         connection.executescript(f"""
             CREATE TABLE a (id INTEGER PRIMARY KEY);
@@ -239,7 +239,7 @@ def test_enabling_foreign_keys_in_transaction_has_no_effect(url: str, before: st
             assert result_of(ours, sql) == result_of(oracle, sql), sql
 
 
-def test_an_index_keeps_its_text(url: str) -> None:
+def test_index_sql_is_stored_unchanged(url: str) -> None:
     index = "CREATE INDEX by_name ON written (name)"
     with closing(pyrqlite.connect(url)) as connection:
         connection.executescript(

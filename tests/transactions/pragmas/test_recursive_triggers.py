@@ -115,7 +115,9 @@ def test_writes_are_as_in_sqlite(
     assert not is_on_at_server(fk_server)
 
 
-def test_a_write_that_fails_leaves_it_off(connection: sqlite3.Connection, fk_server: str) -> None:
+def test_failed_write_leaves_setting_off_on_server(
+    connection: sqlite3.Connection, fk_server: str
+) -> None:
     connection.execute("PRAGMA foreign_keys = ON")
     for row in ("3, 'c', 'cat'", "2, 'c', 'cat'"):  # fails in the statement, then at commit
         with pytest.raises(sqlite3.IntegrityError):
@@ -171,9 +173,7 @@ def test_write_with_recursive_triggers_cannot_be_queued(
 
 
 @pytest.mark.cluster
-def test_all_nodes_have_the_same_also_after_a_replay(
-    cluster_factory: ClusterFactory, oracle: Any
-) -> None:
+def test_nodes_agree_before_and_after_replay(cluster_factory: ClusterFactory, oracle: Any) -> None:
     cluster = cluster_factory(options=NodeOptions(foreign_keys=False))
     with closing(sqlite3.connect(cluster.leader().url, isolation_level=None)) as connection:
         connection.executescript(SCHEMA)

@@ -48,7 +48,9 @@ def test_script_is_checked_against_its_own_ddl(connection: Connection, script: s
         ("PRAGMA recursive_triggers = 0", "PRAGMA recursive_triggers = 1"),
     ],
 )
-def test_a_script_may_step_aside(connection: Connection, before: str, after: str) -> None:
+def test_script_may_avoid_unsupported_combination(
+    connection: Connection, before: str, after: str
+) -> None:
     connection.execute(LOGGED)
     connection.executescript(f"{before}; {REPLACE}; {after}")
     assert query(connection, "SELECT b FROM t WHERE id = 1") == [("new",)]
@@ -111,7 +113,7 @@ def test_schema_check_at_level_none_is_one_local_query(connection: Connection) -
     assert look.parameters["level"] == "none"
 
 
-def test_the_schema_of_that_node_is_kept(connection: Connection) -> None:
+def test_schema_read_at_level_none_is_cached(connection: Connection) -> None:
     connection.execute("SELECT b FROM t")
     connection.execute("CREATE VIEW v AS SELECT b FROM t")
     connection.execute("SELECT b FROM t", level="none")
@@ -151,7 +153,7 @@ def test_view_just_created_by_another_client_is_detected(
         connection.execute("SELECT b FROM v", level=level)
 
 
-def test_another_program_has_just_made_a_trigger(
+def test_trigger_just_created_externally_is_detected(
     connection: Connection, server: RunningServer
 ) -> None:
     connection.execute(REPLACE)  # the schema is cached now

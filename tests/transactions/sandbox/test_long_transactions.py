@@ -290,7 +290,7 @@ def test_deferred_violation_stays_when_limits_grow(
 
 
 @pytest.mark.parametrize("column", ["TEXT DEFAULT 1.50", "varchar(9) DEFAULT -0.10"])
-def test_old_rows_have_a_default_as_on_the_server(
+def test_added_column_default_matches_server(
     one: Connection, oracle: sqlite3.Connection, column: str
 ) -> None:
     update = "UPDATE old SET a = 7 WHERE id = 5"
@@ -303,7 +303,7 @@ def test_old_rows_have_a_default_as_on_the_server(
 @pytest.mark.filterwarnings("ignore::pyrqlite.errors.DeterminismWarning")
 @pytest.mark.parametrize("clock", ["CURRENT_TIMESTAMP", "julianday('NOW')", "strftime('%f')"])
 @pytest.mark.filterwarnings("ignore::pyrqlite.ProvisionalValueWarning")
-def test_clock_of_a_trigger_is_no_conflict(
+def test_clock_in_trigger_does_not_conflict(
     one: Connection, other: Connection, oracle: sqlite3.Connection, clock: str
 ) -> None:
     other.execute(f"CREATE TRIGGER g AFTER UPDATE ON old BEGIN INSERT INTO log SELECT {clock}; END")

@@ -111,7 +111,7 @@ def test_read_committed_refreshes(connect: Any, other: Connection) -> None:
 
 
 @pytest.mark.usefixtures("fake_clock")
-def test_commit_reports_another_count(one: Connection, other: Connection) -> None:
+def test_commit_warns_about_changed_row_count(one: Connection, other: Connection) -> None:
     with mock.patch.object(Dependencies, "_show"):
         assert one.execute("UPDATE part SET n = 7").rowcount == 1
         other.execute("INSERT INTO part (id) VALUES (2)")

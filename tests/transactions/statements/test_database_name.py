@@ -85,7 +85,7 @@ def test_a_name_costs_no_request_for_each_statement(connect: Connect) -> None:
 
 
 @pytest.mark.parametrize("scheme", ["rqlite", "sqlite+rqlite"])
-def test_urls_of_sqlalchemy(scheme: str, server: RunningServer) -> None:
+def test_name_in_sqlalchemy_url(scheme: str, server: RunningServer) -> None:
     address = server.url.replace("http", scheme)
     app, test = (create_engine(f"{address}/{name}") for name in ("app", "test"))
     with app.begin() as connection:

@@ -57,7 +57,7 @@ def writer(request: pytest.FixtureRequest, one: Connection, other: Connection) -
     return one if request.param == "one" else other
 
 
-def test_rows_are_stored_as_they_were_made(writer: Connection) -> None:
+def test_reused_parameter_objects_are_copied_per_row(writer: Connection) -> None:
     with closing(sqlite3.connect(":memory:")) as oracle:
         oracle.execute(TABLE)
         for sql, rows in CALLS:

@@ -44,7 +44,7 @@ def extended(rqlited_binary: Path, tmp_path_factory: pytest.TempPathFactory) -> 
 
 
 @pytest.mark.rqlited
-def test_any_function(extended: str) -> None:
+def test_extension_function_that_writes_is_rejected(extended: str) -> None:
     with closing(pyrqlite.connect(extended)) as connection:
         connection.executescript("CREATE TABLE t (a)")
         with pytest.raises(pyrqlite.DatabaseError):
@@ -60,7 +60,7 @@ def test_any_function(extended: str) -> None:
 
 
 @pytest.mark.parametrize("autocommit", [True, False])
-def test_functions_of_spatialite(autocommit: bool) -> None:
+def test_spatialite_write_functions_are_rejected(autocommit: bool) -> None:
     with closing(pyrqlite.connect(":memory:", autocommit=autocommit)) as connection:
         for query in (
             "SELECT AddGeometryColumn('place', 'geom', 4326, 'POINT')",
@@ -82,7 +82,7 @@ def test_user_function_may_share_name_with_writing_function() -> None:
 
 
 @pytest.mark.parametrize("module", ["fts4", "fts5"])
-def test_a_search_is_no_write(server: RunningServer, module: str) -> None:
+def test_full_text_search_is_not_a_write(server: RunningServer, module: str) -> None:
     with closing(pyrqlite.connect(server.url)) as connection:
         connection.executescript(f"CREATE VIRTUAL TABLE t USING {module}(a)")
         connection.execute("INSERT INTO t VALUES ('one two')")

@@ -123,7 +123,7 @@ def sqlite_result(oracle: apsw.Connection, sql: str, values: Any) -> object:
 
 
 @pytest.mark.parametrize("level", ["SERIALIZABLE", pytest.param(None, marks=pytest.mark.slow)])
-def test_each_form_does_what_sqlite_does(connect: Connect, level: str | None) -> None:
+def test_each_form_matches_sqlite(connect: Connect, level: str | None) -> None:
     connection, admin = connect(isolation_level=level), connect(autocommit=True)
     for sql, values in WRITES:
         oracle = apsw.Connection(":memory:")
@@ -181,7 +181,7 @@ def test_a_write_is_not_split_if_that_may_change_its_effect(connect: Connect, sq
     assert not connection.in_transaction
 
 
-def test_a_temporary_view_may_show_the_changes_too(connect: Connect) -> None:
+def test_write_reading_own_changes_through_temp_view_is_rejected(connect: Connect) -> None:
     connection = connect(autocommit=True)
     connection.execute("CREATE TEMP VIEW seen AS SELECT id, a FROM t")
     before = contents(connection)
@@ -223,7 +223,7 @@ def test_autocommit_split_write_retries_then_locks(connect: Connect) -> None:
     assert query(connection, "SELECT a, total_changes() FROM t WHERE id = 1") == [(204, 1)]
 
 
-def test_a_level_of_sqlite3_takes_the_lock_before_the_query(connect: Connect) -> None:
+def test_sqlite3_mode_locks_before_the_query(connect: Connect) -> None:
     connection, other = connect(isolation_level=""), connect(autocommit=True, lock_timeout=0.01)
 
     def write() -> None:

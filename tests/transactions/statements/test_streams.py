@@ -261,7 +261,7 @@ def test_unusable_temporary_directory(
 
 
 @both_ways
-def test_answers_that_break_off_are_read_again(one: Connection, query: str) -> None:
+def test_truncated_responses_are_retried(one: Connection, query: str) -> None:
     broken: list[object] = []
 
     class Breaking:

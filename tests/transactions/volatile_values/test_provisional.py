@@ -110,14 +110,14 @@ def test_other_columns_and_tables_are_final(one: Connection) -> None:
     one.commit()
 
 
-def test_a_value_of_the_statement_is_final(one: Connection) -> None:
+def test_value_set_by_statement_is_final(one: Connection) -> None:
     one.execute("UPDATE post SET updated_at = datetime('now', 'subsec') WHERE id = 1")
     observed = query(one, READ)
     one.commit()
     assert query(one, READ) == observed
 
 
-def test_only_writes_that_are_kept_count(one: Connection) -> None:
+def test_rolled_back_writes_are_not_provisional(one: Connection) -> None:
     one.execute("DELETE FROM post WHERE id = 2")
     for sql in ("SAVEPOINT s", UPDATE, "ROLLBACK TO s"):
         one.execute(sql)

@@ -58,7 +58,7 @@ def test_executemany_generates_new_values_per_parameter_set(
         assert query(other, lengths) == [(16, 2), (18, 2)]
 
 
-def test_only_other_keys_are_a_conflict(one: Connection, other: Connection) -> None:
+def test_only_a_change_in_matching_rows_conflicts(one: Connection, other: Connection) -> None:
     other.execute(FILL)
     one.execute("UPDATE t SET b = random() WHERE a = 1")
     other.execute("UPDATE t SET a = 3 WHERE id = 4")
@@ -69,7 +69,7 @@ def test_only_other_keys_are_a_conflict(one: Connection, other: Connection) -> N
         one.commit()
 
 
-def test_a_random_step_loses_no_update(one: Connection, other: Connection) -> None:
+def test_random_increment_loses_no_update(one: Connection, other: Connection) -> None:
     other.execute(FILL)
     one.execute("UPDATE t SET a = a + random() % 2")
     other.execute("UPDATE t SET a = 100 WHERE id = 4")

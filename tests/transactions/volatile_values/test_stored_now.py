@@ -56,7 +56,7 @@ def test_stored_now_uses_client_clock(
     assert dict(filled.execute("SELECT at, day FROM event")) == DAYS
 
 
-def test_expressions_of_indexes_and_names_of_columns_stay(filled: Connection) -> None:
+def test_index_expressions_and_column_names_are_not_rewritten(filled: Connection) -> None:
     filled.executescript("CREATE UNIQUE INDEX one_a_day ON event (date(day))")
     cursor = filled.execute(
         "INSERT INTO event (day) VALUES ('2020-05-06') ON CONFLICT (date(day)) DO NOTHING RETURNING time(at)"

@@ -151,7 +151,7 @@ def test_the_limit_does_not_depend_on_how_numbers_are_printed(bank: Bank) -> Non
     assert b"TEMP TRIGGER" in proxy.seen[-1].body
 
 
-def test_a_trigger_that_another_client_has_made(bank: Bank) -> None:
+def test_concurrent_ddl_is_detected(bank: Bank) -> None:
     connection = bank.connect(bank.proxy({}))
     count = "UPDATE t SET n = n + 1 RETURNING n"
     assert connection.execute(count).fetchall() == [(1,)]

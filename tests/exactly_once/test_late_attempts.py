@@ -50,7 +50,7 @@ def test_retry_succeeded(bank: Bank) -> None:
 
 
 @pytest.mark.parametrize("response", [[], [drop_response], [drop_request, drop_response]])
-def test_retry_failed_for_a_reason_of_its_own(bank: Bank, response: list[Act]) -> None:
+def test_retry_violated_a_constraint(bank: Bank, response: list[Act]) -> None:
     retry = around(bank.execute(INSERT), forward, bank.execute("DELETE FROM t WHERE id = 2"))
     proxy = bank.proxy({APPLY: [hold, retry], INVALIDATE: response})
     connection = bank.connect(proxy, timeout=SECONDS)
@@ -62,7 +62,7 @@ def test_retry_failed_for_a_reason_of_its_own(bank: Bank, response: list[Act]) -
 
 
 @pytest.mark.parametrize("response", [[], [drop_response], [drop_request, drop_response]])
-def test_retry_met_a_conflict(bank: Bank, response: list[Act]) -> None:
+def test_retry_conflicted(bank: Bank, response: list[Act]) -> None:
     retry = around(bank.execute("UPDATE t SET n = 50"), forward, nothing)
     proxy = bank.proxy({APPLY: [hold, retry], INVALIDATE: response})
     connection = bank.connect(proxy, timeout=SECONDS, autocommit=False)
@@ -76,7 +76,7 @@ def test_retry_met_a_conflict(bank: Bank, response: list[Act]) -> None:
 
 
 @pytest.mark.parametrize("response", [[], [drop_response], [drop_request, drop_response]])
-def test_retry_met_a_change_that_was_undone(bank: Bank, response: list[Act]) -> None:
+def test_retry_saw_a_change_that_was_later_reverted(bank: Bank, response: list[Act]) -> None:
     """The commit is resent with a new idempotency key."""
     other = bank.execute("UPDATE t SET n = 50")
     retry = around(other, forward, bank.execute("UPDATE t SET n = 0"))
@@ -87,7 +87,7 @@ def test_retry_met_a_change_that_was_undone(bank: Bank, response: list[Act]) -> 
     assert bank.rows() == [(1, 1)]
 
 
-def test_arrived_between_the_retry_and_the_invalidation(bank: Bank) -> None:
+def test_first_attempt_arrives_between_retry_and_invalidation(bank: Bank) -> None:
     retry = around(bank.execute(INSERT), forward, bank.execute("DELETE FROM t WHERE id = 2"))
     proxy = bank.proxy({APPLY: [hold, retry]})
     proxy.script(INVALIDATE, around(proxy.release_held, forward, nothing))
@@ -108,9 +108,7 @@ def test_without_exactly_once_error_says_write_may_still_apply(bank: Bank) -> No
 
 
 @pytest.mark.parametrize("days", [-30, 30], ids=["slow", "fast"])
-def test_a_clock_that_is_wrong_by_a_month(
-    bank: Bank, monkeypatch: pytest.MonkeyPatch, days: int
-) -> None:
+def test_clock_skew_of_a_month(bank: Bank, monkeypatch: pytest.MonkeyPatch, days: int) -> None:
     """While a response is lost, another client expires old keys according to its own clock."""
     other = bank.connect(bank.proxy({}))
     other.execute("UPDATE t SET n = 0")

@@ -137,7 +137,7 @@ def test_fork_ends_snapshot(report: Connection, change: Change) -> None:
         query(report, N)
 
 
-def test_an_implicit_transaction_has_one_only_in_a_block(site: Site, change: Change) -> None:
+def test_implicit_transaction_has_snapshot_only_in_a_block(site: Site, change: Change) -> None:
     connection = site.connect(autocommit=False)
     query(connection, "SELECT id FROM t")
     change()

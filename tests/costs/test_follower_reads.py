@@ -38,7 +38,7 @@ def round_trips(cost: Cost) -> int:
     [({}, 10), ({"level": "none"}, 5)],
     ids=["default", "none"],
 )
-def test_a_checkout(url: str, options: dict[str, Any], expected: int) -> None:
+def test_checkout_round_trips(url: str, options: dict[str, Any], expected: int) -> None:
     catalog.create(url, "article", 10)
 
     def checkout() -> None:
@@ -130,7 +130,7 @@ def test_the_commit_validates_the_rows_of_a_follower(url: str, lagging: Connecti
 @pytest.mark.parametrize(
     "write", ["INSERT INTO t VALUES (1, 1)", "UPDATE t SET n = 1 WHERE id = 2"]
 )
-def test_no_write_fails_since_a_follower_lags(url: str, lagging: Connection, write: str) -> None:
+def test_lagging_follower_does_not_fail_writes(url: str, lagging: Connection, write: str) -> None:
     write_outside(url, "UPDATE t SET id = 2")
     assert lagging.execute(write).rowcount == 1
     lagging.commit()

@@ -24,7 +24,7 @@ def consumer(url: str, connection: Connection, monkeypatch: pytest.MonkeyPatch) 
     return made
 
 
-def test_an_open_feed_and_a_saved_position(url: str, consumer: Consumer) -> None:
+def test_open_feed_and_saved_position_survive_trimming(url: str, consumer: Consumer) -> None:
     feed = consumer.connection.changes(after=consumer.position, tables=["quiet"])
     for key in (1, 2, 3):
         outside(url, BULK)
@@ -33,7 +33,7 @@ def test_an_open_feed_and_a_saved_position(url: str, consumer: Consumer) -> None
         assert [next(feed).key, consumer.read(1)[0].key] == [(key,)] * 2
 
 
-def test_an_initial_snapshot(url: str, consumer: Consumer) -> None:
+def test_initial_snapshot_survives_trimming(url: str, consumer: Consumer) -> None:
     outside(url, WRITE, WRITE)
     consumer.position = None
     consumer.read(2)
@@ -42,7 +42,7 @@ def test_an_initial_snapshot(url: str, consumer: Consumer) -> None:
 
 
 @pytest.mark.parametrize("handled", [0, 1])
-def test_a_dropped_change_is_an_error(url: str, consumer: Consumer, handled: int) -> None:
+def test_trimmed_unread_change_raises(url: str, consumer: Consumer, handled: int) -> None:
     outside(url, WRITE, WRITE, WRITE)
     consumer.read(handled)
     outside(url, BULK, WRITE)
@@ -51,7 +51,9 @@ def test_a_dropped_change_is_an_error(url: str, consumer: Consumer, handled: int
 
 
 @pytest.mark.parametrize("loses_row", [False, True])
-def test_other_tables_hide_no_restore(url: str, consumer: Consumer, loses_row: bool) -> None:
+def test_writes_to_other_tables_do_not_hide_a_restore(
+    url: str, consumer: Consumer, loses_row: bool
+) -> None:
     backup = download(url)
     outside(url, WRITE if loses_row else "INSERT INTO busy VALUES (NULL), (NULL)")
     consumer.read()

@@ -43,7 +43,9 @@ def one(url: str, other: Connection) -> Iterator[Connection]:
         "REPLACE INTO job (name, n) VALUES ('c', -1)",
     ],
 )
-def test_failed_insert(url: str, other: Connection, level: str, failing: str) -> None:
+def test_failed_insert_does_not_assume_its_key_is_unused(
+    url: str, other: Connection, level: str, failing: str
+) -> None:
     with closing(pyrqlite.connect(url, isolation_level=level)) as one:
         one.execute("BEGIN")
         with pytest.raises(IntegrityError):
@@ -55,7 +57,7 @@ def test_failed_insert(url: str, other: Connection, level: str, failing: str) ->
 
 
 @pytest.mark.usefixtures("short_transactions")
-def test_row_that_a_trigger_skips(one: Connection, other: Connection) -> None:
+def test_key_of_row_skipped_by_trigger_is_validated(one: Connection, other: Connection) -> None:
     other.execute(
         "CREATE TRIGGER named BEFORE INSERT ON job WHEN new.name = '' BEGIN SELECT RAISE(IGNORE); END"
     )
@@ -82,7 +84,9 @@ def test_reservation_moves_the_key_of_a_pipeline(one: Connection, other: Connect
 
 
 @any_level
-def test_later_key_was_taken_before_it_was_chosen(url: str, other: Connection, level: str) -> None:
+def test_reserved_key_taken_by_another_client_conflicts(
+    url: str, other: Connection, level: str
+) -> None:
     with closing(pyrqlite.connect(url, isolation_level=level)) as one:
         one.execute("INSERT INTO job (name) VALUES ('b')")  # the next range has two keys
         one.commit()

@@ -46,7 +46,7 @@ def write_in_other_process(site: Site, n: int) -> None:
 @pytest.mark.parametrize(
     "way", ["statement", "transaction", "script", "queue", "many", "returning"]
 )
-def test_a_write_of_a_connection_without_the_replica(site: Site, way: str) -> None:
+def test_write_by_connection_without_replica_is_visible(site: Site, way: str) -> None:
     connection, _ = site.warm()
     other = site.connect(replica=None, connect_timeout=7, autocommit=way != "transaction")
     for n in (1, 2):
@@ -64,13 +64,13 @@ def test_a_write_of_a_connection_without_the_replica(site: Site, way: str) -> No
         from_replica(connection)
 
 
-def test_a_write_of_another_process(site: Site) -> None:
+def test_write_by_another_process_is_visible(site: Site) -> None:
     connection, _ = site.warm()
     subprocess.run([sys.executable, "-c", WORKER, site.url, site.path], check=True, timeout=60)
     assert query(connection, ROWS) == [(1, 1)]
 
 
-def test_one_poll_shows_that_write_to_all_processes(any_site: Site) -> None:
+def test_one_poll_shows_write_to_all_processes(any_site: Site) -> None:
     first, _ = any_site.warm()
     second, sent = any_site.warm(connect_timeout=7)  # shares only the files
     write_in_other_process(any_site, 1)
@@ -101,7 +101,7 @@ def test_replica_serves_reads_despite_writes_during_every_poll(
 
 
 @pytest.mark.parametrize("is_own_feed", [True, False])
-def test_a_change_that_a_feed_has_delivered(site: Site, is_own_feed: bool) -> None:
+def test_change_delivered_by_feed_is_visible(site: Site, is_own_feed: bool) -> None:
     connection, _ = site.warm()
     source = connection if is_own_feed else site.connect(replica=None, connect_timeout=7)
     feed = source.changes(tables=["t"])
@@ -143,7 +143,7 @@ def test_stale_replica_serves_no_reads(
     assert query(connection, "SELECT max(n) FROM t") == [(1,)]
 
 
-def test_a_poll_that_a_sleep_has_interrupted_is_old(
+def test_poll_interrupted_by_system_sleep_is_stale(
     any_site: Site, suspend: Callable[[float], None]
 ) -> None:
     connection, sent = any_site.warm()
@@ -154,7 +154,7 @@ def test_a_poll_that_a_sleep_has_interrupted_is_old(
     assert query(connection, ROWS) == [(1, 1)]
 
 
-def test_a_freshness_below_the_time_of_a_poll(any_site: Site) -> None:
+def test_freshness_shorter_than_a_poll(any_site: Site) -> None:
     connection, sent = any_site.warm()
     assert connection.execute(ROWS, freshness="1ns").fetchall() == [(1, 0)]
     assert (sent.paths, without_polls(sent)) == (["/db/query"], [])
@@ -175,5 +175,5 @@ def test_read_of_fresh_replica_restarts_poller(
 @pytest.mark.parametrize(
     ("given", "seconds"), [("1h2m3.5s", 3723.5), ("300ms", 0.3), ("5µs", 5e-6), (2, 2)]
 )
-def test_the_seconds_of_freshness(given: str | float, seconds: float) -> None:
+def test_freshness_is_converted_to_seconds(given: str | float, seconds: float) -> None:
     assert CallOptions(freshness=given).max_age == pytest.approx(seconds)

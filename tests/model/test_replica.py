@@ -90,7 +90,7 @@ MUTATIONS = {
 
 
 @pytest.mark.parametrize("rule", MUTATIONS)
-def test_model_notices(checker: Checker, rule: str) -> None:
+def test_checker_detects_mutation(checker: Checker, rule: str) -> None:
     mutation = MUTATIONS[rule]
     assert checker.difference(mutation.witness) is None
     with mutation.applied():

@@ -45,7 +45,7 @@ def rows(node: RqlitedNode, table: str) -> list[list[Any]]:
     return found
 
 
-def test_contents_do_not_depend_on_what_a_connection_remembers(
+def test_key_table_does_not_depend_on_node_connection_state(
     rqlited_factory: NodeFactory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     # Give each write its own slot, so that the counts of all writes are compared.

@@ -90,7 +90,7 @@ def test_the_first_poll_confirms_the_schema_of_a_download(site: Site, place: int
     }
 
 
-def test_a_download_is_caught_up_and_then_copied_in(
+def test_download_catches_up_before_it_is_installed(
     site: Site, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     connection, _ = site.warm()
@@ -115,7 +115,7 @@ def test_a_download_is_caught_up_and_then_copied_in(
         )
 
 
-def test_effects_do_not_happen_twice(fk_server: str, tmp_path: Path) -> None:
+def test_triggers_and_constraints_do_not_rerun_on_replica(fk_server: str, tmp_path: Path) -> None:
     with Site(fk_server, tmp_path) as site:
         site.writer.executescript("""
             CREATE TABLE child (t REFERENCES t ON DELETE CASCADE, n CHECK (n = 1 OR n <= total_changes()));
@@ -185,7 +185,7 @@ def test_a_poll_without_changes_writes_nothing(any_site: Site) -> None:
 
 
 @pytest.mark.slow
-def test_the_server_answers_during_a_download(site: Site) -> None:
+def test_server_serves_reads_during_download(site: Site) -> None:
     connection, sent = site.warm()
     has_begun, may_end = threading.Event(), threading.Event()
 

@@ -49,7 +49,7 @@ def test_holder_may_answer_heartbeat_request_after_outage(
 
 
 @PROCESSES
-def test_an_endless_wait_stays_endless(
+def test_wait_without_timeout_never_expires(
     process: int, one: Connection, connect: Connect, clock: Clock
 ) -> None:
     def each_round() -> None:

@@ -27,7 +27,9 @@ def nodes(
 
 @pytest.mark.parametrize("fault", FAULTS)
 @pytest.mark.parametrize("work", ["blocking writes", "asyncio commits"])
-def test_user_without_status(nodes: RqlitedCluster, fault: str, work: str) -> None:
+def test_client_without_status_permission_recovers(
+    nodes: RqlitedCluster, fault: str, work: str
+) -> None:
     io_mode, perform, parts = (
         (SYNC, write, 1) if work.endswith("writes") else (ASYNCIO, transact, 2)
     )

@@ -35,20 +35,20 @@ def test_reads_send_nothing_and_one_poll_follows_an_own_write(site: Site) -> Non
 
 
 @pytest.mark.slow
-def test_the_first_read_gets_a_small_database(site: Site) -> None:
+def test_first_read_downloads_small_database(site: Site) -> None:
     connection = site.connect()
     assert query(connection, ROWS) == [(1, 0)]
     assert replica_of(connection).reader.hits == 1
 
 
 @pytest.mark.slow
-def test_a_write_of_unknown_time_is_seen(site: Site) -> None:
+def test_queued_write_is_visible(site: Site) -> None:
     connection, _ = site.warm()
     connection.execute("UPDATE t SET n = 1", queue=True, wait=True)
     assert query(connection, ROWS) == [(1, 1)]
 
 
-def test_time_does_not_go_back_after_a_read_at_the_leader(site: Site) -> None:
+def test_reads_are_monotonic_after_leader_read(site: Site) -> None:
     connection, _ = site.warm()
     site.writer.execute("UPDATE t SET n = 1")
     assert query(connection, ROWS) == [(1, 0)]
@@ -79,7 +79,7 @@ def test_polls_run_in_the_background(any_site: Site, monkeypatch: pytest.MonkeyP
     assert senders == {"pyrqlite file"}
 
 
-def test_a_transaction_on_old_rows_conflicts(site: Site) -> None:
+def test_transaction_on_stale_rows_conflicts(site: Site) -> None:
     site.warm()
     connection = site.connect(autocommit=False)
     query(connection, "SELECT 1")
@@ -93,7 +93,7 @@ def test_a_transaction_on_old_rows_conflicts(site: Site) -> None:
 
 
 @pytest.mark.slow
-def test_the_server_answers_for_its_own_tables(site: Site) -> None:
+def test_internal_tables_are_read_from_server(site: Site) -> None:
     site.writer.execute("CREATE TABLE a (id INTEGER PRIMARY KEY AUTOINCREMENT)")
     connection, _ = site.warm()
     connection.executescript("INSERT INTO a VALUES (7); DELETE FROM a")
@@ -134,7 +134,7 @@ def test_sqlalchemy(any_site: Site) -> None:
 
 
 @pytest.mark.slow
-def test_a_redirected_file(any_site: Site, tmp_path: Path) -> None:
+def test_sqlite3_redirect_with_replica(any_site: Site, tmp_path: Path) -> None:
     import sqlite3
 
     url = f"{any_site.url}/?replica={any_site.path}"
@@ -149,7 +149,7 @@ def test_a_redirected_file(any_site: Site, tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("target", [":memory:named", "file:{}/server.db"])
 @pytest.mark.slow
-def test_a_server_in_this_process(target: str, tmp_path: Path) -> None:
+def test_in_process_server(target: str, tmp_path: Path) -> None:
     first = pyrqlite.connect(target.format(tmp_path), autocommit=True)
     first.execute("CREATE TABLE t (id INTEGER PRIMARY KEY)")
     second = pyrqlite.connect(target.format(tmp_path), autocommit=True, replica=tmp_path / "app.db")
@@ -242,7 +242,7 @@ def test_restart_reuses_replica(any_site: Site) -> None:
 
 
 @pytest.mark.slow
-def test_a_new_database(server: RunningServer, tmp_path: Path) -> None:
+def test_replica_of_empty_database(server: RunningServer, tmp_path: Path) -> None:
     connection = pyrqlite.connect(server.url, autocommit=True, replica=tmp_path / "app.db")
     assert query(connection, "SELECT 1") == [(1,)]
     assert replica_of(connection).problem is None

@@ -91,7 +91,7 @@ def expect_all_counted(cluster: RqlitedCluster) -> None:
 
 
 @pytest.mark.parametrize("write", [write_in_transaction, write_alone])
-def test_a_node_that_refuses_a_write_lacks_that_row_alone(
+def test_node_that_rejects_a_write_misses_only_that_row(
     uneven: RqlitedCluster, write: Callable[[Connection], None]
 ) -> None:
     node = diverge_follower(uneven, f"total_changes() < {MANY}")
@@ -102,7 +102,7 @@ def test_a_node_that_refuses_a_write_lacks_that_row_alone(
     ]
 
 
-def test_a_node_that_applies_a_refused_write_has_that_row_alone(uneven: RqlitedCluster) -> None:
+def test_node_that_applies_a_rejected_write_gains_only_that_row(uneven: RqlitedCluster) -> None:
     node = diverge_follower(uneven, f"total_changes() >= {MANY}")
 
     def refused(connection: Connection) -> None:

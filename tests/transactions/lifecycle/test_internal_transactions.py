@@ -54,7 +54,7 @@ def test_threads(server: RunningServer, sql: str) -> None:
         assert visits_beside(connection, lambda: run(sql)) == [*range(VISITS)]
 
 
-def test_threads_of_a_program_for_sqlite3(server: RunningServer) -> None:
+def test_threads_with_sqlite3_interface(server: RunningServer) -> None:
     with closing(pyrqlite.sqlite3.connect(server.url, isolation_level=None)) as connection:
         connection.executescript(SCHEMA)
         connection.create_function("seven", 1, lambda _: 7)

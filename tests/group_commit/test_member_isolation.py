@@ -112,7 +112,7 @@ def test_or_fail_keeps_no_part_of_its_statement(site: Site) -> None:
     assert site.rows("SELECT n FROM t") == [(1,), (3,)]
 
 
-def test_commits_share_a_request_and_the_second_of_a_conflict_is_refused(site: Site) -> None:
+def test_second_of_two_conflicting_commits_in_a_group_fails(site: Site) -> None:
     site.create(f"{TABLE}; INSERT INTO t VALUES (1, 10), (2, 20), (3, 30)")
     connections = [site.connect(autocommit=False) for _ in range(3)]
     for connection, key in zip(connections, (1, 1, 2), strict=True):
@@ -131,9 +131,7 @@ def test_commits_share_a_request_and_the_second_of_a_conflict_is_refused(site: S
 @blocking
 @pytest.mark.parametrize("keys", ["ON", "OFF"])
 @pytest.mark.parametrize("verb", ["INSERT", "INSERT OR ROLLBACK"])
-def test_nothing_of_a_commit_stays_if_one_of_its_writes_fails(
-    fk_site: Site, keys: str, verb: str
-) -> None:
+def test_failed_write_rolls_back_its_whole_commit(fk_site: Site, keys: str, verb: str) -> None:
     site = fk_site
     site.create("CREATE TABLE t (n UNIQUE, parent REFERENCES t (n)); INSERT INTO t VALUES (0, 0)")
     connections = [site.connect(autocommit=False) for _ in range(2)]
@@ -241,7 +239,7 @@ def test_no_member_runs_if_the_check_of_its_group_fails(site: Site, change: str)
 
 
 @blocking
-def test_another_name_of_the_database_fails_each_member(site: Site) -> None:
+def test_database_name_mismatch_fails_each_member(site: Site) -> None:
     site.create(TABLE)
     calls = inserts(site, 1, 2, name="mine")
     site.write("INSERT INTO warm VALUES (1)", name="mine")()
@@ -277,7 +275,7 @@ def test_without_keys_a_lost_response_is_unknown_to_each_member(site: Site) -> N
 
 
 @blocking
-def test_a_response_that_lacks_results_is_a_lost_one(site: Site) -> None:
+def test_response_with_missing_results_counts_as_lost(site: Site) -> None:
     def shorten(proxy: Proxy, message: Message) -> Reply:
         proxy.forward(message)
         return Reply(b'HTTP/1.1 200 -\r\nContent-Length: 16\r\n\r\n{"results":[{}]}', True)
@@ -289,7 +287,7 @@ def test_a_response_that_lacks_results_is_a_lost_one(site: Site) -> None:
 
 @blocking
 @pytest.mark.parametrize("status", [400, 413])
-def test_if_the_body_is_refused_each_member_goes_alone(site: Site, status: int) -> None:
+def test_members_are_sent_separately_if_request_is_rejected(site: Site, status: int) -> None:
     site.create(TABLE)
     site.proxy.script(
         APPLY, lambda *_: Reply(b"HTTP/1.1 %d -\r\nContent-Length: 0\r\n\r\n" % status, True)
@@ -311,7 +309,7 @@ def test_each_member_keeps_its_values(site: Site) -> None:
 
 
 @blocking
-def test_tracked_tables_count_a_member_as_a_write_of_the_driver(site: Site) -> None:
+def test_member_is_not_treated_as_external_write(site: Site) -> None:
     site.create(TABLE)
     with closing(pyrqlite.connect(site.url)) as connection:
         connection.admin.track("t")
@@ -322,7 +320,7 @@ def test_tracked_tables_count_a_member_as_a_write_of_the_driver(site: Site) -> N
     assert (version(site, "t!"), version(site, "driver")) == (before, 0)
 
 
-def test_a_deadline_ends_only_its_member(site: Site) -> None:
+def test_deadline_affects_only_its_member(site: Site) -> None:
     def wait_for_hasty() -> None:
         assert isinstance(hasty.exception(SECONDS), OutcomeUnknownError)
 
@@ -381,7 +379,7 @@ def test_the_writers_of_a_new_process_prepare_together(site: Site) -> None:
 
 @blocking
 @pytest.mark.parametrize("is_lost", [False, True])
-def test_an_insert_that_returns_only_its_key_is_a_member_too(site: Site, is_lost: bool) -> None:
+def test_insert_returning_only_its_key_joins_group(site: Site, is_lost: bool) -> None:
     def returned(connection: Any, sql: str) -> Any:
         cursor = connection.execute(sql)
         return cursor.fetchall(), [each[0] for each in cursor.description], cursor.rowcount

@@ -29,7 +29,7 @@ def migrate(connection: Any) -> list[Any]:
     return [connection.execute(f"SELECT * FROM {name}").fetchall() for name in ("child3", "late")]
 
 
-def test_a_delete_reaches_both(fk_server: str) -> None:
+def test_delete_reaches_old_and_new_child_tables(fk_server: str) -> None:
     with (
         closing(sqlite3.connect(":memory:")) as oracle,
         closing(pyrqlite.connect(fk_server)) as connection,

@@ -71,7 +71,7 @@ def test_increment_succeeds_if_row_grows_concurrently(
 
 
 @pytest.mark.parametrize("values", ROWS.values(), ids=ROWS)
-def test_a_change_of_such_a_row_is_still_a_conflict(
+def test_change_to_unusual_row_still_conflicts(
     one: Connection, other: Connection, values: list[Any]
 ) -> None:
     fill(other, values)

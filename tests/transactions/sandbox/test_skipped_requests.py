@@ -33,7 +33,7 @@ def sent(monkeypatch: pytest.MonkeyPatch) -> list[bytes]:
 
 
 @pytest.mark.parametrize("text", ["short", "\ufffd", "long" * 3000], ids=len)
-def test_a_part_of_a_row_is_as_outside_of_a_transaction(
+def test_partial_row_read_matches_autocommit(
     one: Connection, other: Connection, sent: list[bytes], text: str
 ) -> None:
     other.executemany("INSERT INTO t VALUES (?, ?, ?)", [(1, 0.1 + 0.2, text), (2, b"\0", text)])
@@ -54,7 +54,7 @@ def test_a_part_of_a_row_is_as_outside_of_a_transaction(
         assert len(sent) == 1 or text == "\ufffd"
 
 
-def test_a_part_of_a_row_is_asked_for_once(
+def test_partial_row_is_requested_once(
     one: Connection, other: Connection, sent: list[bytes]
 ) -> None:
     other.execute("INSERT INTO t VALUES (4711, 5, 'x')")

@@ -25,7 +25,7 @@ START = 1_800_000_000.25
         ("strftime('%s %f')", "strftime('%s %f', ?1, 'unixepoch')"),
     ],
 )
-def test_a_later_time_needs_no_new_plan(
+def test_plan_is_reused_when_the_clock_advances(
     url: str, autocommit: bool, clock: str, expected: str
 ) -> None:
     now = START

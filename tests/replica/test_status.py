@@ -51,7 +51,7 @@ def test_problem_explains_why_replica_is_not_ready(any_site: Site, io_mode: IOMo
 
 
 @pytest.mark.slow
-def test_without_a_node_only_the_level_none_is_ready(tmp_path: Path) -> None:
+def test_only_level_none_is_ready_offline(tmp_path: Path) -> None:
     with EmbeddedServer(None, Options()) as server:
         site = Site(server.url, tmp_path)
         usual, any_age = status_of(site.connect()), status_of(site.connect(level="none"))
@@ -62,7 +62,7 @@ def test_without_a_node_only_the_level_none_is_ready(tmp_path: Path) -> None:
         assert not usual.is_ready
 
 
-def test_without_a_replica_and_after_close(any_site: Site, io_mode: IOMode) -> None:
+def test_status_without_replica_and_after_close(any_site: Site, io_mode: IOMode) -> None:
     connection = any_site.connect(io_mode.connect)
     assert any_site.connect(io_mode.connect, replica=None).replica is None
     status = status_of(connection)
