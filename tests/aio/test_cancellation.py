@@ -124,7 +124,7 @@ async def judge(
     """Check the reported outcome against the stored data, and that the connection still works."""
     assert not connection.in_transaction
     reported = await previous_outcome(connection)
-    assert await previous_outcome(connection) is None, "it is said once"
+    assert await previous_outcome(connection) is None, "the outcome is reported only once"
     found = await renumbered(url)
     if not cancelled:
         assert (reported, found) == (None, work.after)

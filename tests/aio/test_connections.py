@@ -250,7 +250,7 @@ class TestUse:
             assert sorted(await asyncio.gather(*[client() for _ in range(8)])) == list(range(1, 9))
 
         asyncio.run(main())
-        assert len(tries) > 8, "nobody interfered"
+        assert len(tries) > 8, "there were no conflicts"
 
 
 class TestLoops:

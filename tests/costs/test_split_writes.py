@@ -165,5 +165,5 @@ def test_eight_workers_claim_each_job_once(rqlited_cluster: RqlitedCluster, url:
         lambda: all(
             send_once(each, "GET", target).json["results"][0]["values"] == results for each in urls
         ),
-        what="each node has what the workers were told",
+        what="each node has the claims that the workers reported",
     )

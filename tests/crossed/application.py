@@ -126,7 +126,7 @@ class Application:
         if uses_replica:
             options = {"level": "none"} if is_at_leader else {}
             assert not self.read(**options) or any(folder.iterdir()), "the replica is ignored"
-            wait_until(lambda: not self.read(**options), what="a read from the file")
+            wait_until(lambda: not self.read(**options), what="a read from the replica")
 
     def write(self) -> None:
         assert self.connection.execute(DEPOSIT).rowcount == 1

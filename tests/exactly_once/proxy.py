@@ -233,4 +233,4 @@ def around(before: Callable[[], object], act: Act, after: Callable[[], object]) 
 def _wait_until_given_up(message: Message) -> None:
     message.client.settimeout(SECONDS)
     with contextlib.suppress(ConnectionError):
-        assert message.client.recv(1) == b"", "the client said more before it had an answer"
+        assert message.client.recv(1) == b"", "the client sent more data before the response"

@@ -126,7 +126,7 @@ def test_interrupt_at_every_line(work: str, exactly_once: bool) -> None:
                 assert (reported.applied, after) == (True, before + 1)
             number, before = number + STEP, after
         assert (reported, after) == (None, before + 1)
-    assert unreported == [], "it was applied, and nobody said so"
+    assert unreported == [], "an applied write was not reported"
     assert number > 100
 
 

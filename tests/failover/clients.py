@@ -183,7 +183,7 @@ def check(connect: Callable[[], Connection], tally: Tally, parts: int = 1) -> No
     there = {(client, number) for client, number, _ in rows}
     assert len(rows) == len(set(rows)) == len(there) * parts, "applied twice, or in part"
     assert tally.acknowledged <= there, "an acknowledged write is lost"
-    assert not tally.failed & there, "what was told to have failed is there"
+    assert not tally.failed & there, "a write reported as failed was stored"
     assert there <= tally.acknowledged | tally.ambiguous
     if parts > 1:
         assert total == len(there)

@@ -56,7 +56,7 @@ def rounds(wired: Wired, seed: int, count: int) -> str:
     clients.tally.show_errors()
     check(connecting(hosts_of(wired.cluster), timeout=30.0), clients.tally)
     assert not clients.tally.ambiguous
-    return clients.tally.summary(f"storm {seed}, {io_mode.name}: {', '.join(injector.done)}")
+    return clients.tally.summary(f"seed {seed}, {io_mode.name}: {', '.join(injector.done)}")
 
 
 @pytest.mark.parametrize("seed", range(int(os.environ.get("FAULT_RUNS", "1"))))

@@ -177,9 +177,7 @@ def test_half_of_the_clients_are_with_the_isolated_leader(
                 minority.wire(node).cut()
             majority_clients.wait(15)
             if not exactly_once:
-                wait_until(
-                    lambda: minority_clients.tally.failed, what="the few are told that nobody leads"
-                )
+                wait_until(lambda: minority_clients.tally.failed, what="the minority fails")
             net.repair()
             for wire in (*minority.wires.values(), *majority.wires.values()):
                 wire.repair()
@@ -258,7 +256,7 @@ def test_reads_from_leader_without_quorum(
                 wait_until(partial(was_refused, clients), what=f"{level} is refused")
         net.repair()
     for level, clients in readers.items():
-        summary = clients.tally.summary(f"{fault.__name__}, its answers at {level}")
+        summary = clients.tally.summary(f"{fault.__name__}, its reads at {level}")
         print(summary, f"{watch.stale[level]} stale")
     assert watch.stale["none"]
     assert watch.stale["strong"] == 0

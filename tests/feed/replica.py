@@ -50,7 +50,7 @@ class Replica:
         with closing(apsw.Connection(str(self.path), apsw.SQLITE_OPEN_READONLY)) as file:
             file.set_busy_timeout(10_000)
             with file:
-                _assert_same("the file", _content(file), expected)
+                _assert_same("the replica", _content(file), expected)
                 self.downloads.add(file.execute(f"SELECT download FROM {POSITION}").get)
 
 

@@ -97,7 +97,7 @@ class Run:
             hits = self.file.hits if self.file else 0
             self._call(self.clients[step.client], self.models[step.client], step)
             if self.file is not None:
-                self.counts["answers of the file"] += self.file.hits - hits
+                self.counts["replica reads"] += self.file.hits - hits
                 if contents_of(before) != contents_of(self.states[-1]):
                     self._own_state = len(self.states) - 1
 

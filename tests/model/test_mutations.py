@@ -123,7 +123,7 @@ MUTATIONS = {
             "0 commit",
         ),
     ),
-    "what was told is compared": Mutation(
+    "observed results are compared": Mutation(
         "_transaction.log.digest.Digest.matches",
         returns(True),
         history("serializable", f"0 {RAISE} RETURNING n", f"1 {RAISE}", "0 commit"),
@@ -222,7 +222,7 @@ def test_checker_detects_mutation(checker: Checker, rule: str) -> None:
     with mutation.applied():
         difference = checker.difference(mutation.witness)
     assert difference
-    assert not difference.kind.startswith(("TypeError", "AttributeError")), "the sabotage is broken"
+    assert not difference.kind.startswith(("TypeError", "AttributeError")), "the mutation is broken"
 
 
 def test_checker_detects_missing_replay(checker: Checker) -> None:

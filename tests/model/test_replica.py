@@ -76,7 +76,7 @@ MUTATIONS = {
             "serializable", f"1 {WORD}", "0 follow", "0 lag", "shell DELETE FROM word", f"0 {WORD}"
         ),
     ),
-    "the leader answers under a lock": Mutation(
+    "the leader serves reads under a lock": Mutation(
         "_transaction.read_policy.ReadPolicy.may_read_replica",
         returns(True),
         on_replica(
@@ -96,7 +96,7 @@ def test_checker_detects_mutation(checker: Checker, rule: str) -> None:
     with mutation.applied():
         difference = checker.difference(mutation.witness)
     assert difference
-    assert not difference.kind.startswith(("TypeError", "AttributeError")), "the sabotage is broken"
+    assert not difference.kind.startswith(("TypeError", "AttributeError")), "the mutation is broken"
 
 
 @pytest.mark.parametrize(
@@ -110,4 +110,4 @@ def test_random_programs(checker: Checker, programs: int) -> None:
         program = with_replica(random_program(seed), seed)
         if difference := checker.difference(program, counts):
             pytest.fail(checker.report(program, difference), pytrace=False)
-    assert counts["answers of the file"] > 0
+    assert counts["replica reads"] > 0

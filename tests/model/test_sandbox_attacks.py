@@ -336,7 +336,7 @@ def test_checker_detects_mutation(checker: Checker, name: str) -> None:
     with mock.patch(f"pyrqlite.{target}", replacement):
         difference = checker.difference(ATTACKS[name])
     assert difference
-    assert not difference.kind.startswith(("TypeError", "AttributeError")), "the sabotage is broken"
+    assert not difference.kind.startswith(("TypeError", "AttributeError")), "the mutation is broken"
 
 
 def test_validation_terminates_with_clock_in_key(checker: Checker) -> None:

@@ -74,7 +74,7 @@ def work(url: str, path: str) -> Counter[str]:
             seen["impossible"] += not is_possible
             seen.update([body.__name__, begin or "implicit"])
         connection.rollback()
-    seen["from the file"] = replica_of(connection).reader.hits
+    seen["replica reads"] = replica_of(connection).reader.hits
     return seen
 
 

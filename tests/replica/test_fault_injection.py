@@ -88,7 +88,7 @@ def test_fault_injection(cluster_factory: ClusterFactory, tmp_path: Path) -> Non
     print(*seen, sep="\n")
     for each in seen:
         assert each["own write missing"] == each["back in time"] == each["torn"] == 0
-        assert each["from the file"]
+        assert each["replica reads"]
     with closing(pyrqlite.connect(urls, autocommit=True, replica=path)) as reader:
         for sql in ("SELECT * FROM account ORDER BY id", "SELECT * FROM counter ORDER BY id"):
             assert from_replica(reader, sql) == query(connection, sql)

@@ -102,13 +102,13 @@ def test_own_write_is_visible_after_lost_response(
     assert query(late, READ) == [("new",)]
 
 
-@pytest.mark.parametrize("cause", ["an answer", "a second"])
+@pytest.mark.parametrize("cause", ["a response", "a second"])
 def test_other_clients_writes_become_visible(
     late: Connection, connect: Connect, monkeypatch: pytest.MonkeyPatch, cause: str
 ) -> None:
     connect().execute(WRITE)
     assert query(late, READ) == [("file",)]
-    if cause == "an answer":
+    if cause == "a response":
         late.execute(AT_NODE)
     else:
         monkeypatch.setattr(freshness, "monotonic", lambda: inf)

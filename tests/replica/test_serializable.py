@@ -94,7 +94,7 @@ def test_eight_processes(cluster_factory: ClusterFactory, tmp_path: Path) -> Non
         seen = sum((Counter(json.loads(each.communicate()[0])) for each in workers), Counter[str]())
         print(seen)
         assert not seen["impossible"]
-        assert seen["from the file"]
+        assert seen["replica reads"]
         assert from_replica(reader, "SELECT n FROM total") == [(seen["increment"] + WRITES,)]
         assert from_replica(reader, "SELECT sum(n) FROM account") == [(0,)]
         assert len(from_replica(reader, "SELECT DISTINCT ward FROM doctor WHERE on_duty")) == 2

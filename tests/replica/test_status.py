@@ -36,7 +36,7 @@ def test_replica_serves_reads_after_wait(site: Site, io_mode: IOMode) -> None:
 
 def test_checking_status_starts_download(any_site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     status = status_of(any_site.connect())
-    wait_until(lambda: status.is_ready, what="the file answers")
+    wait_until(lambda: status.is_ready, what="the replica is ready")
     monkeypatch.setattr(freshness, "wall_clock", lambda: time.time() + 500)
     assert 499 < (status.age or 0) < 600
 

@@ -64,7 +64,7 @@ def work(urls: str, path: str, number: int, is_running: Callable[[], bool]) -> C
             latest = max(shared, latest)
             if not is_running():
                 break
-    seen["from the file"] = replica_of(autocommit).reader.hits
+    seen["replica reads"] = replica_of(autocommit).reader.hits
     return seen
 
 

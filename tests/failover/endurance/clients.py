@@ -42,7 +42,7 @@ def visit(site: Site, name: str) -> Page:
             fields = json.load(connection.getresponse())
     except (OSError, HTTPException, ValueError) as error:
         fields = {
-            "error": f"no answer of the worker: {error!r}",
+            "error": f"no response from the worker: {error!r}",
             "is_wrong": True,
             "is_unknown": True,
         }

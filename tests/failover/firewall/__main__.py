@@ -133,7 +133,7 @@ class Faults:
             subprocess.run([*network.on(BUSY), "ss", "--tcp", "--kill"], capture_output=True)
             return min(events["lost group of threads"], events["lost group of tasks"]) >= 8
 
-        wait_until(reset, what="groups lose their answers", seconds=DEADLINE_SECONDS)
+        wait_until(reset, what="groups lose responses", seconds=DEADLINE_SECONDS)
 
     def no_responses(self, leader: list[str], followers: list[str]) -> None:
         """Drop all responses to the busy client until the driver gives up."""

@@ -413,7 +413,7 @@ def test_claim_after_read_from_lagging_replica(
         query(worker, "SELECT kind + 987654 FROM job WHERE id = 1025")
         return not any("+ 987654" in repr(each.body) for each in sent.requests)
 
-    wait_until(reads_the_replica, what="a read from the file")
+    wait_until(reads_the_replica, what="a read from the replica")
     other.execute(FINISH, (1,))
     other.execute("UPDATE job SET kind = 8 WHERE id = 2")
     assert query(worker, NEXT) == [(2,)]
