@@ -18,16 +18,22 @@ from tests.model.search import SERVERS, Checker, refuses_too_much
 
 def main() -> int:
     parser = ArgumentParser(prog="python -m tests.model", description=__doc__)
-    parser.add_argument("--statements", type=int, default=10_000, help="stop after so many")
     parser.add_argument(
-        "--seed", type=int, default=0, help="of the first program; then it counts up"
+        "--statements", type=int, default=10_000, help="number of statements to run"
     )
-    parser.add_argument("--steps", type=int, default=STEPS, help="of each program; more is faster")
+    parser.add_argument(
+        "--seed", type=int, default=0, help="first seed, incremented for each program"
+    )
+    parser.add_argument(
+        "--steps", type=int, default=STEPS, help="steps per program; more is faster"
+    )
     parser.add_argument("--server", choices=SERVERS, default="embedded")
     parser.add_argument("--small", action="store_true", help="run all small histories instead")
     parser.add_argument("--large", action="store_true", help="hundreds of rows, and statistics")
     parser.add_argument("--replica", action="store_true", help="the clients read a replica")
-    parser.add_argument("--shrink", type=int, default=sys.maxsize, help="only so many of each kind")
+    parser.add_argument(
+        "--shrink", type=int, default=sys.maxsize, help="differences to shrink per kind"
+    )
     parser.add_argument(
         "--oracle", type=Path, help="a folder with the apsw that has the server's version of SQLite"
     )
