@@ -25,7 +25,7 @@ Main = Callable[[], Coroutine[Any, Any, None]]
 
 
 def run_by_uvloop(main: Coroutine[Any, Any, None]) -> None:
-    loop = pytest.importorskip("uvloop").new_event_loop()  # there is none for Windows
+    loop = pytest.importorskip("uvloop").new_event_loop()  # not available on Windows
     try:
         loop.run_until_complete(main)
     finally:
@@ -73,7 +73,7 @@ class TestOpening:
         with pytest.raises(AttributeError, match="await connect"):
             aio.connect(url).execute("SELECT 1")  # type: ignore[attr-defined]
 
-    def test_one_at_a_time(self, url: str) -> None:
+    def test_connect_context_is_reusable_but_not_reentrant(self, url: str) -> None:
         async def main() -> None:
             connecting = aio.connect(url)
             async with connecting as connection:
@@ -84,11 +84,11 @@ class TestOpening:
 
         asyncio.run(main())
 
-    def test_needs_a_loop(self) -> None:
+    def test_connection_requires_running_loop(self) -> None:
         with pytest.raises(RuntimeError):
             AsyncConnection(pyrqlite.options.Options())
 
-    def test_sessions_of_threads_are_refused(self) -> None:
+    def test_requests_session_is_rejected(self) -> None:
         async def main() -> None:
             with pytest.raises(InterfaceError, match=r"requests\.Session"):
                 await aio.connect("http://h", session=requests.Session())
@@ -191,9 +191,9 @@ class TestUse:
             assert method.__doc__ == getattr(pyrqlite.Cursor, name).__doc__
             assert (method.__name__, inspect.iscoroutinefunction(method)) == (name, True)
 
-    def test_own_class_of_cursors(self, url: str) -> None:
+    def test_custom_cursor_class(self, url: str) -> None:
         class Own(AsyncCursor):
-            """A cursor of one's own."""
+            """An application-defined cursor class."""
 
         async def main() -> None:
             async with aio.connect(url) as connection:
@@ -216,7 +216,7 @@ class TestUse:
 
         asyncio.run(main())
 
-    def test_autocommit_is_set_where_nothing_has_to_be_awaited(self, url: str) -> None:
+    def test_autocommit_setter_raises_if_it_would_have_to_commit(self, url: str) -> None:
         async def main() -> None:
             async with aio.connect(url) as connection:
                 connection.autocommit = True
@@ -250,18 +250,18 @@ class TestUse:
             assert sorted(await asyncio.gather(*[client() for _ in range(8)])) == list(range(1, 9))
 
         asyncio.run(main())
-        assert len(tries) > 8, "nobody interfered"
+        assert len(tries) > 8, "there were no conflicts"
 
 
 class TestLoops:
-    def test_one_after_the_other(self, url: str) -> None:
+    def test_sequential_loops(self, url: str) -> None:
         async def main() -> int:
             async with aio.connect(url, autocommit=True) as connection:
                 return await count(connection)
 
         assert [asyncio.run(main()) for _ in range(3)] == [1, 1, 1]
 
-    def test_side_by_side(self, url: str) -> None:
+    def test_concurrent_loops_in_threads(self, url: str) -> None:
         found: list[int] = []
 
         async def main() -> None:
@@ -312,7 +312,7 @@ class TestLoops:
 
         run_by_uvloop(main())
 
-    def test_closed_with_connections_open(self, url: str) -> None:
+    def test_loop_closes_with_connections_open(self, url: str) -> None:
         async def forget() -> AsyncConnection:
             connection = await aio.connect(url, autocommit=True)
             await count(connection)
@@ -329,18 +329,18 @@ class TestLoops:
         assert asyncio.run(main()) == 1
 
 
-# For servers with one canned answer, or none: a write is then one request, and is never sent again.
+# For scripted servers: each write takes a single request and is never resent.
 ONE_REQUEST = "exactly_once=false"
 
 
 def know_versions(connection: AsyncConnection) -> None:
-    """Keep the first write from listing the nodes: a scripted server has no answer for that."""
+    """Skip the node listing before the first write, which a scripted server cannot serve."""
     connection._session.database.capabilities.next_listing = float("inf")
 
 
 class TestSharing:
     def test_connections_of_a_loop_share_their_sockets(self) -> None:
-        served = answer(b'{"results":[{},{},{},{},{}]}')  # all but one are the driver's own
+        served = answer(b'{"results":[{},{},{},{},{}]}')  # four are for the driver's SQL
 
         async def main(url: str) -> None:
             for _ in range(3):
@@ -369,7 +369,7 @@ class TestSharing:
         blocking.close()
 
     def test_both_io_modes_at_once(self, url: str) -> None:
-        """A transaction of each side sees what the other does."""
+        """Blocking and asyncio transactions detect each other's writes."""
 
         async def main() -> None:
             async with aio.connect(url) as connection:
@@ -437,7 +437,7 @@ class TestInProcess:
 
         async def main() -> None:
             async with aio.connect(":memory:", autocommit=True) as connection:
-                await connection.execute("SELECT 1")  # from now on it takes one request
+                await connection.execute("SELECT 1")  # later queries take one request
                 with mock.patch.object(EmbeddedTransport, "send", held):
                     query = await begin(connection)
                     released.release()
@@ -456,7 +456,7 @@ async def _drop(target: str) -> None:
         await connection.execute("DROP TABLE t")
 
 
-class TestEnds:
+class TestClosing:
     def test_closed_while_a_task_waits(self) -> None:
         async def main(url: str) -> None:
             connection = await aio.connect(url, autocommit=True)
@@ -478,17 +478,17 @@ class TestEnds:
         with SocketServer([no_response], [no_response]) as server:
             asyncio.run(main(f"http://127.0.0.1:{server.port}?{ONE_REQUEST}"))
 
-    def test_node_that_closed_while_the_loop_slept(self) -> None:
-        """A kept socket whose end the loop has not seen yet is not written to: the request goes by another."""
+    def test_socket_closed_while_loop_was_blocked_is_not_reused(self) -> None:
+        """A pooled socket that the server has closed is not reused, even if the loop has not noticed."""
 
         async def main(url: str) -> None:
             async with aio.connect(url, autocommit=True) as connection:
                 know_versions(connection)
                 await connection.execute("REINDEX")
-                server.wait_closed(0)  # it blocks the loop
+                server.wait_closed(0)  # blocks the loop
                 await connection.execute("REINDEX")
 
-        served = answer(b'{"results":[{},{},{},{},{}]}')  # all but one are the driver's own
+        served = answer(b'{"results":[{},{},{},{},{}]}')  # four are for the driver's SQL
         with SocketServer([served], [served]) as server:
             asyncio.run(main(f"http://127.0.0.1:{server.port}?{ONE_REQUEST}"))
         assert len(server.received) == 2

@@ -40,7 +40,7 @@ KEYS: list[Any] = [1, "1", 1.0, b"1", 1.5, "1.5", 2, "2", 3, 4, None, "ADA", 'ü
 
 
 class Wire:
-    """The statements of each request of event loops. `before` gets to see a shared one first."""
+    """Records requests from event loops, and awaits `before` before sending a merged request."""
 
     def __init__(self) -> None:
         self.requests: list[Request] = []
@@ -48,7 +48,7 @@ class Wire:
 
     @property
     def members(self) -> list[int]:
-        """For each request with one value for each read, how many reads it has."""
+        """The number of reads in each request, assuming one parameter per read."""
         return [len(json.loads(each.body or b"")[-1]) - 1 for each in self.requests]
 
 
@@ -96,12 +96,12 @@ async def rows(connection: aio.AsyncConnection, sql: str, values: Any, **options
 
 
 async def at_once(connection: aio.AsyncConnection, *reads: Awaitable[Any]) -> list[Any]:
-    """Return the outcomes of reads that begin while others use up the requests that go alone."""
+    """Run `reads` while other reads occupy all unmerged request slots. Return their outcomes."""
     first = [rows(connection, BY_ID, [1]) for _ in range(MAX_UNMERGED_READS)]
     return (await asyncio.gather(*first, *reads, return_exceptions=True))[MAX_UNMERGED_READS:]
 
 
-def test_each_gets_the_rows_of_sqlite(run: Callable[[Test], None], wire: Wire) -> None:
+def test_merged_reads_match_sqlite(run: Callable[[Test], None], wire: Wire) -> None:
     queries: list[tuple[str, Callable[[Any], Any]]] = [
         ("SELECT id, name, v, size FROM item WHERE id = ?", lambda key: [key]),
         ("SELECT id AS n FROM item WHERE ? = name", lambda key: [key]),
@@ -151,7 +151,7 @@ def test_potentially_slow_queries_are_not_merged(run: Callable[[Test], None], wi
     run(test)
 
 
-def test_only_equal_options_and_users_share(
+def test_only_reads_with_same_options_and_user_are_merged(
     run: Callable[[Test], None], wire: Wire, server: RunningServer
 ) -> None:
     async def test(connection: aio.AsyncConnection) -> None:
@@ -195,7 +195,7 @@ def test_a_read_neither_joins_nor_waits_for_a_sent_request(
     run(test)
 
 
-def test_reads_that_ask_for_the_clock_share_too(
+def test_reads_that_fetch_the_clock_are_merged(
     run: Callable[[Test], None], wire: Wire, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def test(connection: aio.AsyncConnection) -> None:
@@ -208,10 +208,10 @@ def test_reads_that_ask_for_the_clock_share_too(
     run(test)
 
 
-def test_an_error_stays_with_its_read(run: Callable[[Test], None], wire: Wire) -> None:
+def test_error_affects_only_its_own_read(run: Callable[[Test], None], wire: Wire) -> None:
     async def test(connection: aio.AsyncConnection) -> None:
         await connection.execute("UPDATE item SET name = CAST(x'ff' AS TEXT) WHERE id = 2")
-        sql = f"{BY_ID} AND 1"  # the driver remembers that this text needs another form
+        sql = f"{BY_ID} AND 1"  # unique SQL, because the driver remembers its fallback
         good, bad = await at_once(connection, *[rows(connection, sql, [n]) for n in (1, 2)])
         assert good == [("Ada",)]
         assert isinstance(bad, OperationalError)
@@ -220,7 +220,7 @@ def test_an_error_stays_with_its_read(run: Callable[[Test], None], wire: Wire) -
     run(test)
 
 
-def test_a_change_of_the_schema_reaches_each(
+def test_schema_change_reaches_every_merged_read(
     run: Callable[[Test], None], wire: Wire, server: RunningServer
 ) -> None:
     def outside(sql: str) -> Callable[[], Awaitable[None]]:
@@ -250,7 +250,9 @@ def test_a_change_of_the_schema_reaches_each(
     run(test)
 
 
-def test_a_lost_response_is_asked_for_again(run: Callable[[Test], None], wire: Wire) -> None:
+def test_merged_read_is_retried_after_lost_response(
+    run: Callable[[Test], None], wire: Wire
+) -> None:
     async def lose() -> None:
         raise ResponseLost("reset")
 
@@ -264,7 +266,7 @@ def test_a_lost_response_is_asked_for_again(run: Callable[[Test], None], wire: W
 
 
 @pytest.mark.parametrize("victim", ["member", "waiting member", "flusher", "new flusher"])
-def test_a_cancellation_ends_no_other_read(
+def test_cancellation_does_not_affect_other_reads(
     run: Callable[[Test], None], wire: Wire, victim: str
 ) -> None:
     async def test(connection: aio.AsyncConnection) -> None:
@@ -286,7 +288,7 @@ def test_a_cancellation_ends_no_other_read(
     run(test)
 
 
-def test_a_deadline_ends_no_other_read(
+def test_deadline_does_not_affect_other_reads(
     run: Callable[[Test], None], wire: Wire, server: RunningServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def test(connection: aio.AsyncConnection) -> None:
@@ -305,7 +307,7 @@ def test_a_deadline_ends_no_other_read(
     run(test)
 
 
-def test_only_equal_timeouts_share_a_load_of_the_schema(
+def test_schema_load_is_shared_only_between_equal_timeouts(
     run: Callable[[Test], None], wire: Wire, server: RunningServer
 ) -> None:
     async def test(connection: aio.AsyncConnection) -> None:
@@ -319,20 +321,20 @@ def test_only_equal_timeouts_share_a_load_of_the_schema(
 
 
 def test_threads_share_a_request(server: RunningServer, monkeypatch: pytest.MonkeyPatch) -> None:
-    waiting, gate, bodies = threading.Semaphore(0), threading.Event(), list[bytes]()
+    waiting, may_send, bodies = threading.Semaphore(0), threading.Event(), list[bytes]()
     send, join = BlockingTransport.send, group_commit.GroupQueues.join
 
     def held(transport: BlockingTransport, node: Node, request: Request) -> Response:
         if request.path == "/db/query":
             bodies.append(request.body or b"")
             waiting.release()
-            assert gate.wait(SECONDS)
+            assert may_send.wait(SECONDS)
         return send(transport, node, request)
 
     def counted(queues: group_commit.GroupQueues, member: group_commit.GroupMember) -> bool:
-        if not (has_turn := join(queues, member)):
+        if not (may_send_now := join(queues, member)):
             waiting.release()
-        return has_turn
+        return may_send_now
 
     def read(key: int) -> Sequence[Any]:
         return connection.execute(BY_ID, [key]).fetchall()
@@ -349,6 +351,6 @@ def test_threads_share_a_request(server: RunningServer, monkeypatch: pytest.Monk
             for key in keys:
                 results.append(pool.submit(read, key))
                 assert waiting.acquire(timeout=SECONDS)
-            gate.set()
+            may_send.set()
             assert [each.result(SECONDS) for each in results] == expected
     assert [json.loads(body)[-1][1:] for body in bodies[MAX_UNMERGED_READS:]] == [[1], [2, 9, 1]]

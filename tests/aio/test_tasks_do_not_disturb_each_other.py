@@ -36,7 +36,7 @@ def open_sockets() -> int:
 
 
 async def transfer(connection: AsyncConnection, giver: int, taker: int) -> None:
-    """Move 1, by reading and writing."""
+    """Transfer 1 by read-modify-write."""
     for number, change in ((giver, -1), (taker, 1)):
         (n,) = await (
             await connection.execute("SELECT n FROM t WHERE id = ?", (number,))
@@ -51,9 +51,9 @@ async def fill(url: str, count: int) -> None:
 
 
 def test_many_cancellations(url: str) -> None:
-    """Whoever was not told otherwise knows what became of his writes, and the sum of all never changes."""
+    """Each client can determine which of its writes were applied, and the total never changes."""
     accounts, clients, rounds = 12, 8, 15
-    told = {"done": 0, "cancelled": 0, "found": 0}
+    outcomes = {"done": 0, "cancelled": 0, "found": 0}
 
     async def client(seed: int) -> None:
         chance = random.Random(seed)
@@ -70,15 +70,15 @@ def test_many_cancellations(url: str) -> None:
             except SerializationError:
                 continue
             except TimeoutError:
-                told["cancelled"] += 1
-                span *= 1.5  # so that some are done on slow machines too
+                outcomes["cancelled"] += 1
+                span *= 1.5  # let some rounds finish on slow machines too
                 try:
                     await connection.execute("SELECT 1")
                 except OutcomeUnknownError as error:
-                    told["found"] += 1
+                    outcomes["found"] += 1
                     certain += error.applied
             else:
-                told["done"] += 1
+                outcomes["done"] += 1
                 certain += 1
                 span = time.monotonic() - began
         async with connection:
@@ -100,19 +100,19 @@ def test_many_cancellations(url: str) -> None:
         assert sum(n for key, n in rows.items() if key <= accounts) == 0
 
     asyncio.run(main())
-    assert told["cancelled"]
-    assert told["done"]
+    assert outcomes["cancelled"]
+    assert outcomes["done"]
 
 
 @pytest.mark.parametrize("tasks", [500])
 def test_many_tasks(tasks: int, url: str) -> None:
-    """Each with a connection of its own; they share a bounded number of sockets, and leave none behind."""
+    """Each task has its own connection. They share a bounded number of sockets and leak none."""
 
     async def work(number: int) -> int:
         async with aio.connect(url, autocommit=True) as connection:
             await connection.execute("INSERT INTO t VALUES (?, ?)", (number, number))
             cursor = await connection.execute("SELECT n FROM t WHERE id = ?", (number,))
-            maximum.append(open_sockets())
+            socket_counts.append(open_sockets())
             return int((await cursor.fetchone())[0])
 
     async def main() -> None:
@@ -120,13 +120,13 @@ def test_many_tasks(tasks: int, url: str) -> None:
             numbers = range(10, 10 + tasks)
             assert await asyncio.gather(*map(work, numbers)) == list(numbers)
 
-    maximum: list[int] = []
+    socket_counts: list[int] = []
     gc.collect()
     before = open_sockets()
     asyncio.run(main())
     gc.collect()
-    # The embedded server, which is in this process, has the other ends.
-    assert max(maximum) - before < 2 * MAX_CONNECTIONS + 50
+    # The embedded server runs in this process, so each connection counts twice.
+    assert max(socket_counts) - before < 2 * MAX_CONNECTIONS + 50
     wait_until(lambda: open_sockets() - before < 10, what="the sockets are closed")
 
 
@@ -165,9 +165,9 @@ def test_both_io_modes_at_once(url: str) -> None:
     asyncio.run(main())
 
 
-def test_errors_of_every_kind_inside_of_blocks(url: str) -> None:
+def test_any_exception_rolls_back_nested_blocks(url: str) -> None:
     class Own(BaseException):
-        """As SystemExit is."""
+        """Not an Exception subclass, like SystemExit."""
 
     async def main() -> None:
         connection = await aio.connect(url)
@@ -191,8 +191,8 @@ def test_errors_of_every_kind_inside_of_blocks(url: str) -> None:
     asyncio.run(main())
 
 
-def test_loop_that_ends_in_the_middle(url: str) -> None:
-    """asyncio.run() cancels what still runs: nothing of it is half done."""
+def test_loop_shutdown_leaves_no_partial_transaction(url: str) -> None:
+    """`asyncio.run()` cancels the remaining tasks, and no transaction is partially applied."""
     has_committed = asyncio.Event()
 
     async def forever(number: int) -> None:
@@ -218,7 +218,7 @@ def test_loop_that_ends_in_the_middle(url: str) -> None:
 
 
 def test_same_connection_in_many_tasks(url: str) -> None:
-    """In autocommit mode they run side by side; in a transaction one is served, and the others are told."""
+    """In autocommit mode all tasks succeed. In a transaction, all but the first get an error."""
 
     async def main() -> None:
         async with aio.connect(url, autocommit=True) as connection:
@@ -226,15 +226,15 @@ def test_same_connection_in_many_tasks(url: str) -> None:
             async def ask(number: int) -> Any:
                 return await (await connection.execute("SELECT ?", (number,))).fetchone()
 
-            async def asked() -> list[Any]:
+            async def query_all() -> list[Any]:
                 return await asyncio.gather(*map(ask, range(50)), return_exceptions=True)
 
-            assert await asked() == [(number,) for number in range(50)]
+            assert await query_all() == [(number,) for number in range(50)]
             async with connection.transaction():
-                answers = await asked()
-                assert answers[0] == (0,)
-                assert all(isinstance(answer, pyrqlite.ProgrammingError) for answer in answers[1:])
-            running = asyncio.ensure_future(asked())
+                results = await query_all()
+                assert results[0] == (0,)
+                assert all(isinstance(result, pyrqlite.ProgrammingError) for result in results[1:])
+            running = asyncio.ensure_future(query_all())
             while not connection._running:
                 await asyncio.sleep(0)
             with pytest.raises(pyrqlite.ProgrammingError, match="another task is using"):
@@ -246,8 +246,8 @@ def test_same_connection_in_many_tasks(url: str) -> None:
     asyncio.run(main())
 
 
-def test_block_that_ends_while_another_task_works_in_it(url: str) -> None:
-    """Its commit is refused: then it is rolled back, and what comes later is no part of it."""
+def test_block_exit_fails_while_another_task_uses_it(url: str) -> None:
+    """The commit fails, the block is rolled back, and later statements run outside it."""
 
     async def main() -> None:
         async with aio.connect(url, autocommit=True) as connection:
@@ -271,9 +271,7 @@ def test_block_that_ends_while_another_task_works_in_it(url: str) -> None:
     asyncio.run(main())
 
 
-def test_generators_that_a_loop_closes_at_its_end(url: str) -> None:
-    """Those that were left inside of a block: the block is rolled back like any other."""
-
+def test_async_generator_shutdown_rolls_back_its_block(url: str) -> None:
     async def counted(connection: AsyncConnection) -> AsyncIterator[int]:
         async with connection.transaction(), connection.transaction(), connection.pipeline():
             for number in range(5):
@@ -295,8 +293,8 @@ def test_generators_that_a_loop_closes_at_its_end(url: str) -> None:
     assert errors == []
 
 
-def test_transaction_that_is_dropped_under_a_statement(url: str) -> None:
-    """Who runs it is not told that it was done."""
+def test_statement_fails_if_its_transaction_ends_meanwhile(url: str) -> None:
+    """The statement raises an error instead of reporting success."""
 
     async def main() -> None:
         connection = await aio.connect(url)

@@ -60,14 +60,14 @@ def measure(work: Callable[[], object]) -> Cost:
     """Do the work, and return its cost."""
     cost = Cost()
 
-    def note(call: events.Call) -> None:
+    def record(call: events.Call) -> None:
         cost.requests += [each for each in call.requests if each.target.startswith("/db/")]
 
-    events.listeners.append(note)
+    events.listeners.append(record)
     try:
         cost.calls = calls_of(work)
     finally:
-        events.listeners.remove(note)
+        events.listeners.remove(record)
     return cost
 
 
@@ -78,7 +78,7 @@ def assert_linear(
 
     The ranges passed to `loop` are disjoint and stay below `2 * size`.
     """
-    loop(range(1, 3))  # loads the schema, and makes the plans
+    loop(range(1, 3))  # load the schema and cache the plans
     small = measure(lambda: loop(range(3, 3 + size // 4)))
     large = measure(lambda: loop(range(size, 2 * size)))
     # Each reservation has twice as many keys as the last.

@@ -40,7 +40,7 @@ class Cost(NamedTuple):
     plain: int
     sent: int
     for_rows: int  # the overhead allowed for the result rows
-    statements: list[tuple[str, int]]  # the most expensive ones that the server has run
+    statements: list[tuple[str, int]]  # the most expensive statements on the server
 
     @property
     def excess(self) -> int:
@@ -49,7 +49,7 @@ class Cost(NamedTuple):
 
 class Comparison(NamedTuple):
     query: RecordedQuery
-    way: str
+    mode: str
     small: Cost
     large: Cost
 
@@ -91,15 +91,15 @@ def _costs(
             closing(pyrqlite.connect(server.url, autocommit=True)) as client,
             closing(pyrqlite.connect(server.url, autocommit=True)) as other,
         ):
-            ways = _Ways(server.counter, client, other, tables)
+            modes = _ExecutionModes(server.counter, client, other, tables)
             for query in queries:
                 if (result := _run_plain(plain, counter, query)) is None:
                     continue
                 steps, rows = result
                 for_rows = sum(STEPS_PER_ROW + STEPS_PER_VALUE * len(row) for row in rows)
-                for way, sent in ways.run(query):
+                for mode, sent in modes.run(query):
                     statements = server.counter.by_statement.most_common(3)
-                    yield (query, way), Cost(steps, sent, for_rows, statements)
+                    yield (query, mode), Cost(steps, sent, for_rows, statements)
 
 
 def _run_plain(
@@ -122,8 +122,8 @@ def _run_plain(
         plain.set_progress_handler(None, id="steps")
 
 
-class _Ways(NamedTuple):
-    """The ways in which the driver sends a query."""
+class _ExecutionModes(NamedTuple):
+    """The execution modes in which the driver sends a query."""
 
     counter: StepCounter
     client: pyrqlite.Connection[Any]
@@ -142,7 +142,7 @@ class _Ways(NamedTuple):
         try:
             read()  # learns the number of columns
         except pyrqlite.ProgrammingError as error:
-            if "no such function" in str(error):  # rqlite has fewer than apsw
+            if "no such function" in str(error):  # rqlite has fewer functions than apsw
                 return
             raise
         yield "autocommit", steps(read)
@@ -159,7 +159,7 @@ class _Ways(NamedTuple):
 
 
 def _create(plain: apsw.Connection, schema: Sequence[str], size: int, spread: Spread) -> list[str]:
-    """Make and fill the tables, and return their names."""
+    """Create and fill the tables, and return their names."""
     plain.execute(";".join(schema))
     tables: list[Any] = plain.execute(
         "SELECT name, type FROM pragma_table_list WHERE type IN ('table', 'virtual') AND name NOT GLOB 'sqlite_*'"

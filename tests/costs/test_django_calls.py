@@ -45,12 +45,14 @@ def bulk_create(objects: Any, n: int) -> None:
         (page, 1, 0),
         (count, 1, 0),
         (update, 1, 1),
-        # They return what the server has stored, so each is a transaction.
+        # These calls return stored values, so each runs as a transaction.
         (create, 4, 2),
         (bulk_create, 5, 2),
     ],
 )
-def test_call(url: str, call: Callable[[Any, int], None], requests: int, entries: int) -> None:
+def test_orm_call_stays_within_request_budget(
+    url: str, call: Callable[[Any, int], None], requests: int, entries: int
+) -> None:
     catalog.create(url, "article", ROWS)
     with catalog.django_at(url):
         call(catalog.Article.objects, 1)  # loads the schema

@@ -78,7 +78,7 @@ def test_concurrent_use_of_generated_key_conflicts(
         one.rollback()
 
 
-def test_a_new_row_may_have_the_key_of_one_that_it_has_deleted(url: str, other: Connection) -> None:
+def test_insert_may_reuse_key_deleted_in_same_transaction(url: str, other: Connection) -> None:
     with closing(pyrqlite.connect(url, isolation_level="DEFERRED")) as one:
         one.execute("BEGIN")
         one.execute("DELETE FROM team")
@@ -91,7 +91,7 @@ def test_a_new_row_may_have_the_key_of_one_that_it_has_deleted(url: str, other: 
 
 
 @pytest.mark.usefixtures("each_way")
-def test_a_new_row_keeps_its_parent(one: Connection, other: Connection) -> None:
+def test_concurrent_delete_of_new_rows_parent_conflicts(one: Connection, other: Connection) -> None:
     one.execute("INSERT INTO person VALUES ('ada', 1)")
     other.execute("DELETE FROM team WHERE id = 1")
     if query(other, "PRAGMA foreign_keys") == [(0,)]:
@@ -109,7 +109,7 @@ def test_unrelated_writes_cost_at_most_one_revalidation(one: Connection, other: 
     sent = counting(one)
     query(one, "SELECT * FROM note")
     assert len(sent.requests) == 1
-    other.execute("INSERT INTO team VALUES (?, 2)", (key + 1024,))  # it has the same region
+    other.execute("INSERT INTO team VALUES (?, 2)", (key + 1024,))  # same conflict range
     sent.requests.clear()
     for _ in range(3):
         query(one, "SELECT * FROM note")
@@ -126,5 +126,5 @@ def test_dry_run_is_not_repeated_for_own_constraint_check(
     for name in "bcd":
         other.execute("INSERT INTO person VALUES (?, NULL)", (name.upper(),))
         one.execute("INSERT INTO person VALUES (?, NULL)", (name,))
-    assert len(sent.requests) == 3 + 3  # with those of the other client
+    assert len(sent.requests) == 3 + 3  # including the other client's requests
     one.commit()

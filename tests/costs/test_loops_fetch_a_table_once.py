@@ -55,7 +55,7 @@ def other(request: pytest.FixtureRequest, url: str) -> Iterator[Writer]:
 
 
 def loop(connection: Connection, *statements: str, last: int = 30) -> int:
-    """Run statements for the numbers from 1, and return how many reads that takes."""
+    """Run the statements for each number from 1 to `last`, and return the number of read requests."""
 
     def work() -> None:
         for n in range(1, last + 1):
@@ -89,7 +89,7 @@ def test_integer_keys_may_be_strings(connection: Connection) -> None:
     assert connection.execute("SELECT sum(stock = 6) FROM article").fetchall() == [(200,)]
 
 
-def test_other_rows_do_not_even_refuse_the_commit(connection: Connection, other: Writer) -> None:
+def test_changes_to_other_rows_need_no_commit_retry(connection: Connection, other: Writer) -> None:
     begin_with_copy(connection)
     other("UPDATE article SET stock = 0 WHERE id = 298")
     assert connection.execute(f"{RAISE} AND stock = 5", (99,)).rowcount == 1
@@ -100,7 +100,9 @@ def test_other_rows_do_not_even_refuse_the_commit(connection: Connection, other:
     assert connection.execute("SELECT sum(stock = 6) FROM article").fetchall() == [(31,)]
 
 
-def test_query_shows_a_change_after_the_copy(connection: Connection, other: Writer) -> None:
+def test_query_sees_change_made_after_table_was_cached(
+    connection: Connection, other: Writer
+) -> None:
     begin_with_copy(connection)
     other("UPDATE article SET stock = 70 WHERE id = 99")
     connection.execute(RAISE, (99,))
@@ -117,7 +119,9 @@ def test_query_shows_a_change_after_the_copy(connection: Connection, other: Writ
         ("INSERT INTO article (id, name, maker_id) VALUES (400, 'old 99', 1)", []),
     ],
 )
-def test_copy_causes_no_failure(connection: Connection, other: Writer, sql: str, rows: Any) -> None:
+def test_stale_table_cache_does_not_fail_a_write(
+    connection: Connection, other: Writer, sql: str, rows: Any
+) -> None:
     begin_with_copy(connection)
     other("UPDATE article SET stock = 70, name = 'moved' WHERE id = 99")
     cursor = connection.execute(sql)
@@ -126,7 +130,7 @@ def test_copy_causes_no_failure(connection: Connection, other: Writer, sql: str,
 
 
 @pytest.mark.usefixtures("short_transactions")
-def test_success_is_validated(connection: Connection, other: Writer) -> None:
+def test_write_served_by_table_cache_is_validated(connection: Connection, other: Writer) -> None:
     begin_with_copy(connection)
     other("DELETE FROM article WHERE id = 99")
     assert connection.execute(RAISE, (99,)).rowcount == 1
@@ -142,7 +146,7 @@ def test_table_cache_is_dropped_on_expiry_or_lock(
     connection: Connection, other: Writer, fake_clock: FakeClock, cause: str
 ) -> None:
     with connection.transaction():
-        connection.lock("stock")  # makes the table of locks
+        connection.lock("stock")  # creates the lock table
     begin_with_copy(connection)
     other("DELETE FROM article WHERE id = 99")
     if cause == "age":
@@ -177,7 +181,7 @@ def test_keys_compare_as_in_sqlite(connection: Connection, kind: str) -> None:
             oracle.execute("INSERT INTO t (k) VALUES ('new 1')")
             connection.execute("BEGIN")
             loop(connection, "INSERT INTO t VALUES (100 + ?, 'new ' || ?1, 0)", last=21)
-            # It deletes a row in any case, so nothing but the copy decides on the second.
+            # The DELETE always matches 'new 1', so only the table cache decides whether `value` matches.
             found = connection.execute(delete, (value,)).rowcount
             assert found == oracle.execute(delete, (value,)).rowcount, value
             connection.rollback()

@@ -65,7 +65,7 @@ def assert_small(cost: Cost, requests: int) -> None:
 @pytest.mark.parametrize(
     "kind", [pytest.param(kind, marks=[pytest.mark.slow] * (kind == "BLOB")) for kind in KINDS]
 )
-def test_a_list_of_keys(one: Connection, other: Connection, kind: str) -> None:
+def test_delete_by_key_list(one: Connection, other: Connection, kind: str) -> None:
     keys = add_customers(other, kind)
     assert_small(committed(one, lambda: one.execute(f"DELETE FROM customer {BY_KEYS}", keys)), 3)
     assert other.execute("SELECT count(*) FROM customer").fetchall() == [(0,)]
@@ -83,7 +83,7 @@ def test_executemany_by_a_composite_key(one: Connection, other: Connection, writ
 
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", KINDS)
-def test_a_cascade(one: Connection, other: Connection, kind: str) -> None:
+def test_cascading_delete_by_key_list(one: Connection, other: Connection, kind: str) -> None:
     keys = add_customers(other, kind)
     children = "customer_delivery_address", "customer_payment_method"
     for name in children:
@@ -101,20 +101,18 @@ def test_a_cascade(one: Connection, other: Connection, kind: str) -> None:
 
 
 @pytest.mark.slow
-def test_a_queryset_of_django(url: str) -> None:
+def test_django_queryset(url: str) -> None:
     catalog.create(url, "article", 2 * KEYS)
     with catalog.django_at(url):
         articles = catalog.Article.objects.filter(pk__in=range(1, KEYS + 1))
-        catalog.Article.objects.filter(pk=2 * KEYS).update(
-            stock=5
-        )  # makes the tables of the driver
+        catalog.Article.objects.filter(pk=2 * KEYS).update(stock=5)  # creates the system tables
         assert_small(measure(transaction.atomic()(articles.delete)), 6)
     assert catalog.count_changes(url, "article", 2 * KEYS) == KEYS
 
 
 @pytest.mark.usefixtures("short_transactions")
 @pytest.mark.parametrize(("gone", "conflicts"), [(599, True), (600, False)])
-def test_the_commit_finds_a_change_of_one_of_many_rows(
+def test_commit_detects_change_to_one_of_many_rows(
     one: Connection, other: Connection, gone: int, conflicts: bool
 ) -> None:
     keys = add_customers(other, "INTEGER")[:600]
@@ -208,7 +206,7 @@ def test_each_key_compares_as_in_sqlite(one: Connection, other: Connection, kind
         database.execute(f"CREATE TABLE t (id INTEGER PRIMARY KEY, k {kind})")
         database.executemany("INSERT INTO t VALUES (?, ?)", [*enumerate(STORED)])
     values = [[each] for each in (*ASKED, *REALS * ("TEXT" not in kind))]
-    # The first has covers by a column, the others covers with a condition.
+    # The first condition fetches by column value. The others fetch by a general condition.
     for condition in "k = ?", "(? = k OR id < 0)", "(k IN (?) OR id < 0)":
         write = f"DELETE FROM t WHERE {condition}"
         oracle.execute("BEGIN")

@@ -93,7 +93,7 @@ def counted() -> Iterator[CountedServer]:
 
 
 def check(server: CountedServer, queries: Sequence[RecordedQuery], share: float = 1) -> None:
-    """Assert the bound. Plain SQLite must be able to run this `share` of the queries."""
+    """Assert the bound on VM steps. At least `share` of the queries must run in plain SQLite."""
     found = [each for spread in SPREADS.values() for each in compare(server, queries, spread)]
     faults = [each for each in found if not each.is_within_bound]
     assert not faults, pformat([each._asdict() for each in faults[:5]])
@@ -104,14 +104,14 @@ def test_aggregates_keep_their_shortcuts(counted: CountedServer) -> None:
     check(counted, [RecordedQuery(SCHEMA, sql) for sql in AGGREGATES])
 
 
-def test_a_scan_is_noticed_in_each_way(
+def test_added_scan_is_detected_in_each_execution_mode(
     counted: CountedServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("pyrqlite._plan.packing.packed_query._OUTER_TRUE", "1")
     found = compare(
         counted, [RecordedQuery(SCHEMA, "SELECT max(id) AS slow FROM t")], SPREADS["distinct"]
     )
-    faults = [each.way for each in found if not each.is_within_bound]
+    faults = [each.mode for each in found if not each.is_within_bound]
     assert faults == ["autocommit", "stream", "transaction", "validation"]
 
 
@@ -122,7 +122,7 @@ def test_other_shortcuts_are_kept(counted: CountedServer) -> None:
 def generated_queries(seed: int) -> Iterator[RecordedQuery]:
     random = Random(seed)
     schema = random_schema(random)
-    # Triggers would refuse the rows, and no query runs one.
+    # Triggers would reject the generated rows, and queries do not fire them.
     definitions = tuple(sql for sql in schema.statements if "TRIGGER" not in sql)
     statements = Statements(random, schema)
     for rule in ["<read>", "<read>", "<rare_read>", "<join>", "<first>"] * 4:
@@ -134,14 +134,14 @@ def generated_queries(seed: int) -> Iterator[RecordedQuery]:
 @pytest.mark.parametrize(
     "seed", [0, 1, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(2, 20))]
 )
-def test_queries_of_the_model_checker(counted: CountedServer, seed: int) -> None:
+def test_model_checker_queries(counted: CountedServer, seed: int) -> None:
     check(counted, [*generated_queries(seed)], share=0.8)
 
 
 @pytest.mark.parametrize(
     "suite", [*QUICK_SUITES, *(pytest.param(name, marks=pytest.mark.slow) for name in WIDE_SUITES)]
 )
-def test_queries_of_the_orms(
+def test_orm_queries(
     counted: CountedServer, suite: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     for name, value in {**PROXY_VARIABLES, VARIABLE: str(tmp_path)}.items():

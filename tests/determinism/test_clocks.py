@@ -9,7 +9,7 @@ import pytest
 
 import pyrqlite
 from pyrqlite import Connection
-from tests.determinism.nodes import differing_tables, execute, settle
+from tests.determinism.nodes import differing_tables, execute, wait_for_replication
 from tests.determinism.workload import DONE, Body, connected, run
 from tests.support.rqlited import RqlitedCluster
 
@@ -31,9 +31,9 @@ def clocked(uneven: RqlitedCluster) -> RqlitedCluster:
 
 
 class TestOwnWrites:
-    """Clocks in what the driver itself sends."""
+    """Time functions in the driver's own writes."""
 
-    def test_frozen(self, clocked: RqlitedCluster) -> None:
+    def test_frozen_clocks_match_on_all_nodes(self, clocked: RqlitedCluster) -> None:
         def body(connection: Connection) -> None:
             connection.execute("INSERT INTO clocked(v) VALUES (1), (2)")
             connection.execute("INSERT INTO clocked DEFAULT VALUES")
@@ -41,9 +41,9 @@ class TestOwnWrites:
             connection.execute("UPDATE clocked SET exact = julianday('now') WHERE v = 2")
             connection.execute("DELETE FROM clocked WHERE at < datetime('now', '-1 day')")
 
-        fate = run(clocked, body)
-        assert len(fate.acknowledged) == 5
-        assert fate.kept
+        outcomes = run(clocked, body)
+        assert len(outcomes.acknowledged) == 5
+        assert outcomes.kept
         assert differing_tables(clocked) == set()
 
     def test_no_two_rows_share_a_random_value(self, clocked: RqlitedCluster) -> None:
@@ -52,7 +52,7 @@ class TestOwnWrites:
         def client(number: int) -> None:
             with connected(clocked, autocommit=number % 2 == 0) as connection:
                 for step in range(5):
-                    # Two clients add a row with each `v`, and the last one is this client's own.
+                    # Two clients insert each `v`, except the last value, which is unique to this client.
                     v = step * 10 + (number if step == 4 else number // 2)
                     with suppress(pyrqlite.NotSupportedError, pyrqlite.SerializationError):
                         connection.execute("INSERT INTO clocked(v) VALUES (?)", (v,))
@@ -67,17 +67,17 @@ class TestOwnWrites:
                 "SELECT random FROM clocked WHERE length(random) = 16"
             ).fetchall()
         assert len(set(drawn)) == len(drawn) >= 4
-        settle(clocked)
+        wait_for_replication(clocked)
         assert differing_tables(clocked) == set()
 
-    def test_not_frozen_the_nodes_differ(self, clocked: RqlitedCluster) -> None:
+    def test_nodes_diverge_without_freezing(self, clocked: RqlitedCluster) -> None:
         execute(clocked, "INSERT INTO clocked(v) VALUES (1), (2)")
-        settle(clocked)
+        wait_for_replication(clocked)
         assert differing_tables(clocked) == {"clocked"}
 
 
 def read_then_write(query: str) -> Body:
-    """Looks at what others wrote, then writes."""
+    """Return a transaction body that runs `query` and expects rows."""
 
     def body(connection: Connection) -> None:
         assert connection.execute(query).fetchall()
@@ -85,8 +85,8 @@ def read_then_write(query: str) -> Body:
     return body
 
 
-class TestClocksOfOthers:
-    """Clock columns that clients of another kind let each node fill."""
+class TestExternalTimestamps:
+    """Timestamps that each node generated separately, for writes by other drivers."""
 
     READS = (
         "SELECT * FROM clocked WHERE id = 1",
@@ -98,7 +98,7 @@ class TestClocksOfOthers:
     @pytest.fixture
     def filled(self, clocked: RqlitedCluster) -> RqlitedCluster:
         execute(clocked, *(f"INSERT INTO clocked(v) VALUES ({v})" for v in range(10)))
-        settle(clocked)
+        wait_for_replication(clocked)
         assert differing_tables(clocked) == {"clocked"}
         return clocked
 
@@ -107,9 +107,9 @@ class TestClocksOfOthers:
             for query in self.READS:
                 read_then_write(query)(connection)
 
-        fate = run(filled, body)
-        assert len(fate.acknowledged) == 5
-        assert fate.kept
+        outcomes = run(filled, body)
+        assert len(outcomes.acknowledged) == 5
+        assert outcomes.kept
 
     @pytest.mark.parametrize("query", READS)
     def test_changed_timestamp_conflicts(self, filled: RqlitedCluster, query: str) -> None:
@@ -122,7 +122,7 @@ class TestClocksOfOthers:
 
 
 class TestTriggersAndChecks:
-    """Clocks in the schema, which nothing that is sent can freeze."""
+    """Time functions in the schema, which the driver cannot freeze."""
 
     WRITE = "INSERT INTO watched(v) VALUES (?)"
 
@@ -139,15 +139,15 @@ class TestTriggersAndChecks:
         return uneven
 
     @pytest.mark.filterwarnings("ignore::pyrqlite.DeterminismWarning")
-    def test_transactions_are_kept(self, watched: RqlitedCluster) -> None:
+    def test_transactions_survive_replay(self, watched: RqlitedCluster) -> None:
         def body(connection: Connection) -> None:
             connection.execute("SELECT * FROM trail").fetchall()
             connection.execute(self.WRITE, (1,))
             assert connection.execute("SELECT v FROM watched").fetchall()
 
-        fate = run(watched, body)
-        assert len(fate.acknowledged) == 5
-        assert fate.kept
+        outcomes = run(watched, body)
+        assert len(outcomes.acknowledged) == 5
+        assert outcomes.kept
         assert differing_tables(watched) == {"trail"}
 
     def test_write_emits_determinism_warning(self, watched: RqlitedCluster) -> None:

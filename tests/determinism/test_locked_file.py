@@ -13,7 +13,7 @@ from contextlib import closing, contextmanager
 import pytest
 
 from pyrqlite import Connection
-from tests.determinism.nodes import differing_tables, execute, settle
+from tests.determinism.nodes import differing_tables, execute, wait_for_replication
 from tests.determinism.workload import DONE, connected, held
 from tests.support.rqlited import RqlitedCluster, RqlitedNode, wait_until
 
@@ -22,7 +22,7 @@ pytestmark = pytest.mark.cluster
 
 @contextmanager
 def locked(node: RqlitedNode) -> Iterator[None]:
-    """Hold the lock that a write to the node's database needs."""
+    """Hold the write lock on the node's database file."""
     file = node.directory / "data" / "db.sqlite"
     with closing(sqlite3.connect(file, isolation_level=None)) as connection:
         connection.execute("BEGIN IMMEDIATE")
@@ -33,7 +33,7 @@ def locked(node: RqlitedNode) -> Iterator[None]:
 
 
 def executions(node: RqlitedNode) -> int:
-    """How many statements the node has begun to execute."""
+    """Return the number of statements that the node has started to execute."""
     found: int = node.send("GET", "/debug/vars").json["db"]["executions"]
     return found
 
@@ -62,12 +62,12 @@ def test_commits_wait(
     follower = uneven.followers()[0]
     with connected(uneven, exactly_once=exactly_once) as connection:
         write(connection, 0)
-        settle(uneven)
+        wait_for_replication(uneven)
         before = executions(follower)
         with locked(follower):
             for number in range(1, 4):
                 write(connection, number)
             wait_until(lambda: executions(follower) > before, what="the follower runs a commit")
-    settle(uneven)
+    wait_for_replication(uneven)
     assert held(uneven) == [{0, 1, 2, 3}] * 3
     assert differing_tables(uneven) == set()

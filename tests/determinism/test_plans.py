@@ -13,16 +13,16 @@ from tests.determinism.nodes import (
     differing_tables,
     execute,
     lead_without_statistics,
-    let_differ,
     rows,
-    settle,
+    trigger_maintenance,
+    wait_for_replication,
 )
 from tests.determinism.workload import DONE, Body, connected, run
 from tests.support.rqlited import RqlitedCluster
 
 pytestmark = pytest.mark.cluster
 
-# Without statistics SQLite takes the index for the equation; with them the one that narrows more.
+# Without statistics, SQLite uses the index for the equality test. With them, it uses the more selective index.
 SCHEMA = (
     DONE,
     "CREATE TABLE t(id INTEGER PRIMARY KEY, a INTEGER, b INTEGER, doc TEXT)",
@@ -44,19 +44,19 @@ READS = [ORDER, JOIN, DISTINCT, CUT, SCALAR]
 
 @pytest.fixture
 def planned(uneven: RqlitedCluster) -> RqlitedCluster:
-    """Tables with indexes of which one node prefers another one than the rest."""
+    """Indexed tables for which one node chooses different query plans."""
     execute(
         uneven,
         *SCHEMA,
         *(["INSERT INTO t VALUES (?, ?, ?, '{}')", n, n % 3, n * 37 % 200] for n in range(200)),
         *(["INSERT INTO few VALUES (?, ?)", n, n % 3] for n in range(6)),
     )
-    let_differ(uneven)
+    trigger_maintenance(uneven)
     return uneven
 
 
-def look_at(query: str) -> Body:
-    """Reads, and writes something that changes nothing of what was read."""
+def querying(query: str) -> Body:
+    """Return a transaction body that runs `query` and expects rows."""
 
     def body(connection: Connection) -> None:
         assert connection.execute(query).fetchall()
@@ -64,27 +64,27 @@ def look_at(query: str) -> Body:
     return body
 
 
-def test_answers_of_the_nodes_differ(planned: RqlitedCluster) -> None:
+def test_query_results_differ_between_nodes(planned: RqlitedCluster) -> None:
     for query in READS:
         assert len({str(rows(node, query)) for node in planned.nodes}) == 2, query
 
 
 class TestReads:
-    """Rows in another order, and other rows."""
+    """Queries whose rows or row order depend on the plan."""
 
-    def test_transactions_are_kept(self, planned: RqlitedCluster) -> None:
+    def test_transactions_survive_replay(self, planned: RqlitedCluster) -> None:
         def body(connection: Connection) -> None:
             for query in READS:
-                look_at(query)(connection)
+                querying(query)(connection)
 
-        fate = run(planned, body)
-        assert len(fate.acknowledged) == 5
-        assert fate.kept
+        outcomes = run(planned, body)
+        assert len(outcomes.acknowledged) == 5
+        assert outcomes.kept
         assert differing_tables(planned) == set()
 
 
 class TestErrors:
-    """An expression that fails, and that only some plans evaluate."""
+    """A failing expression that only some plans evaluate."""
 
     QUERY = f"SELECT count(*) FROM t WHERE json_extract(doc, '$.x') IS NULL AND {FILTER}"
 
@@ -94,14 +94,14 @@ class TestErrors:
         lead_without_statistics(planned)
         return planned
 
-    def test_transactions_are_kept(self, malformed: RqlitedCluster) -> None:
-        fate = run(malformed, look_at(self.QUERY))
-        assert len(fate.acknowledged) == 5
-        assert fate.kept
+    def test_transactions_survive_replay(self, malformed: RqlitedCluster) -> None:
+        outcomes = run(malformed, querying(self.QUERY))
+        assert len(outcomes.acknowledged) == 5
+        assert outcomes.kept
 
 
 class TestFailingColumns:
-    """A generated column that fails for a row that is none of the result, and that only some plans compute."""
+    """A generated column that fails for a row outside the result, and that only some plans compute."""
 
     QUERY = f"SELECT id, part FROM t WHERE {FILTER} ORDER BY id LIMIT 3"
 
@@ -109,21 +109,20 @@ class TestFailingColumns:
     def failing(self, planned: RqlitedCluster) -> RqlitedCluster:
         execute(
             planned,
-            f"UPDATE t SET doc = 'none' WHERE {FILTER} AND id = 175",  # the first by b, the last by id
+            f"UPDATE t SET doc = 'none' WHERE {FILTER} AND id = 175",  # first when ordered by b, last by id
             "ALTER TABLE t ADD COLUMN part AS (json_extract(doc, '$.x'))",
         )
         lead_without_statistics(planned)
         return planned
 
-    def test_transactions_are_kept(self, failing: RqlitedCluster) -> None:
-        fate = run(failing, look_at(self.QUERY))
-        assert len(fate.acknowledged) == 5
-        assert fate.kept
+    def test_transactions_survive_replay(self, failing: RqlitedCluster) -> None:
+        outcomes = run(failing, querying(self.QUERY))
+        assert len(outcomes.acknowledged) == 5
+        assert outcomes.kept
 
 
 class TestWrites:
-    """Writes whose effect depends on the plan. A transaction splits them; else they do what they do with every
-    client."""
+    """Writes whose effect depends on the plan. The driver splits them only in a transaction."""
 
     FROM = f"UPDATE last SET source = t.id FROM t WHERE {FILTER}"
     SELECT = f"INSERT INTO copied(source) SELECT id FROM t WHERE {FILTER}"
@@ -133,22 +132,22 @@ class TestWrites:
         [
             (FROM, "SELECT source FROM last WHERE id = 1", "last"),
             (SELECT, "SELECT source FROM copied WHERE id = 2", "copied"),
-            (ONE, "SELECT count(*) FROM copied", "copied"),  # last_insert_rowid() tells which one
+            (ONE, "SELECT count(*) FROM copied", "copied"),  # last_insert_rowid() reveals which row
         ],
         ids=["update_from", "insert_select", "rowid"],
     )
 
     @CASES
-    def test_transactions_are_kept(
+    def test_transactions_survive_replay(
         self, planned: RqlitedCluster, write: str, look: str, table: str
     ) -> None:
         def body(connection: Connection) -> None:
             connection.execute(write)
             assert connection.execute(look).fetchall()
 
-        fate = run(planned, body)
-        assert len(fate.acknowledged) == 5
-        assert fate.kept
+        outcomes = run(planned, body)
+        assert len(outcomes.acknowledged) == 5
+        assert outcomes.kept
         assert differing_tables(planned) == set()
 
     @CASES
@@ -160,22 +159,22 @@ class TestWrites:
             pytest.warns(pyrqlite.DeterminismWarning),
         ):
             connection.execute(write)
-        settle(planned)
+        wait_for_replication(planned)
         assert table in differing_tables(planned)
 
 
 class TestTies:
-    """Writes that take the first of some rows that tie."""
+    """Writes that pick the first of several tied rows."""
 
     FIRST = f"SELECT id FROM t WHERE {FILTER} ORDER BY doc"
     CLAIM = f"UPDATE t SET a = 7 WHERE id = ({FIRST} LIMIT 1)"
 
-    def test_without_the_driver_nodes_take_other_rows(self, planned: RqlitedCluster) -> None:
+    def test_nodes_pick_different_rows_without_driver(self, planned: RqlitedCluster) -> None:
         execute(planned, self.CLAIM)
-        settle(planned)
+        wait_for_replication(planned)
         assert differing_tables(planned) == {"t"}
 
-    def test_all_nodes_take_the_same_rows(self, planned: RqlitedCluster) -> None:
+    def test_all_nodes_pick_the_same_rows(self, planned: RqlitedCluster) -> None:
         with connected(planned) as connection:
             for autocommit in True, False:
                 connection.autocommit = autocommit
@@ -188,13 +187,16 @@ class TestTies:
             connection.executescript(
                 f"CREATE TABLE kept AS {CUT}; DELETE FROM t WHERE id IN ({CUT})"
             )
-        settle(planned)
+        wait_for_replication(planned)
         assert differing_tables(planned) == set()
 
 
-class TestSteps:
-    """An UPDATE that moves keys row by row through a unique index fails in another order of the rows. Unless it is
-    split, the node with the other plan drops the transaction, as it does with every client."""
+class TestUniqueKeyShifts:
+    """An UPDATE of a unique column that succeeds or fails depending on the row order.
+
+    Unless the write is split, the node with the other plan loses the transaction, as it would
+    with any client.
+    """
 
     MOVE = "UPDATE u SET k = k + 3 WHERE a = 1 AND b BETWEEN 60 AND 90"
 
@@ -210,7 +212,7 @@ class TestSteps:
             *(["INSERT INTO u VALUES (?, ?, ?, ?)", *row] for row in values),
             "DELETE FROM u WHERE a = 1 AND b NOT BETWEEN 60 AND 90",
         )
-        let_differ(uneven)
+        trigger_maintenance(uneven)
         lead_without_statistics(uneven)
         return uneven
 
@@ -220,21 +222,21 @@ class TestSteps:
             with connection.pipeline():
                 connection.execute(self.MOVE)
 
-        fate = run(stepwise, body, count=1)
-        assert fate.acknowledged == {0}
-        assert sorted(fate.after, key=len) == [set(), {0}, {0}]
+        outcomes = run(stepwise, body, count=1)
+        assert outcomes.acknowledged == {0}
+        assert sorted(outcomes.after, key=len) == [set(), {0}, {0}]
 
-    def test_a_split_step_is_kept(self, stepwise: RqlitedCluster) -> None:
-        fate = run(stepwise, lambda connection: connection.execute(self.MOVE), count=1)
-        assert fate.after == [{0}] * 3
+    def test_split_update_is_applied_on_all_nodes(self, stepwise: RqlitedCluster) -> None:
+        outcomes = run(stepwise, lambda connection: connection.execute(self.MOVE), count=1)
+        assert outcomes.after == [{0}] * 3
 
-    def test_values_of_their_own_are_kept(self, stepwise: RqlitedCluster) -> None:
+    def test_per_row_updates_are_applied_on_all_nodes(self, stepwise: RqlitedCluster) -> None:
         def body(connection: Connection) -> None:
             found = connection.execute("SELECT id, k FROM u WHERE a = 1 ORDER BY id").fetchall()
             moves = [(key + 3, row) for row, key in found]
             connection.executemany("UPDATE u SET k = ? WHERE id = ?", moves)
 
-        fate = run(stepwise, body)
-        assert len(fate.acknowledged) == 5
-        assert fate.kept
+        outcomes = run(stepwise, body)
+        assert len(outcomes.acknowledged) == 5
+        assert outcomes.kept
         assert differing_tables(stepwise) == set()

@@ -8,7 +8,7 @@ import pytest
 
 from pyrqlite import Connection
 from pyrqlite.admin import verify
-from tests.determinism.nodes import differing_tables, execute, replay, rows, settle
+from tests.determinism.nodes import differing_tables, execute, replay, rows, wait_for_replication
 from tests.determinism.workload import connected
 from tests.support.rqlited import RqlitedCluster
 
@@ -32,13 +32,13 @@ PLAIN = 1000
 
 @pytest.fixture
 def events(uneven: RqlitedCluster) -> RqlitedCluster:
-    """A cluster with a table of which each row holds clocks and random numbers."""
+    """A cluster with a table whose rows contain timestamps and random numbers."""
     execute(uneven, SCHEMA)
     return uneven
 
 
 def write(connection: Connection) -> list[tuple[Any, ...]]:
-    """5,000 rows, in bulk and one by one, one update, one delete; the rows that RETURNING showed."""
+    """Insert 5,000 rows singly and in bulk, then update and delete. Return the RETURNING rows."""
     shown = [
         connection.execute(f"{INSERT} RETURNING id, number, made, exact, dice", (n,)).fetchone()
         for n in range(SINGLE)
@@ -51,7 +51,7 @@ def write(connection: Connection) -> list[tuple[Any, ...]]:
 
 
 def replay_a_follower(cluster: RqlitedCluster) -> None:
-    settle(cluster)
+    wait_for_replication(cluster)
     replay(cluster, cluster.followers()[:1])
 
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 import contextlib
 
 import pyrqlite
-from tests.determinism.nodes import contents, execute, replay, settle
+from tests.determinism.nodes import contents, execute, replay, wait_for_replication
 from tests.support.rqlited import RqlitedCluster, RqlitedNode, wait_until
 from tests.support.servers import NodeFactory
 
-# One entry of the log that takes its time whenever it is executed.
+# A Raft log entry that is slow to replay.
 SLOW = (
     "INSERT INTO ballast WITH RECURSIVE n(i) AS (VALUES (1) UNION ALL SELECT i + 1 FROM n LIMIT 500000) "
     "SELECT i FROM n"
@@ -21,7 +21,7 @@ SCHEMA = (
 
 
 def insert_at_once(node: RqlitedNode) -> None:
-    """What a program does that is started together with its node."""
+    """Insert a row as early as possible, like an application that starts together with its node."""
 
     def inserted() -> bool:
         with contextlib.suppress(pyrqlite.Error):
@@ -45,7 +45,7 @@ def test_defaults_are_frozen(rqlited_factory: NodeFactory) -> None:
         node.spawn()
         insert_at_once(node)
         node.wait_ready()
-    settle(cluster)
+    wait_for_replication(cluster)
     stored = contents(node)["events"]
     replay(cluster)
     assert len(stored) == 3

@@ -1,4 +1,4 @@
-"""Real nodes of two versions. The environment variable RQLITED_OLD is the path of an rqlited 9."""
+"""Rolling upgrades of real nodes. Set RQLITED_OLD to the path of an rqlited 9 binary."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ import pytest
 import pyrqlite
 from pyrqlite._sql.statement import parse
 from pyrqlite.admin import check, verify
-from tests.determinism.nodes import contents, rows, settle
+from tests.determinism.nodes import contents, rows, wait_for_replication
 from tests.support.rqlited import (
     NodeOptions,
     RqlitedCluster,
@@ -38,7 +38,7 @@ CREATE TABLE item (account REFERENCES account, n, x REAL, doc TEXT, PRIMARY KEY 
 
 @pytest.fixture(params=[True, False], ids=["keys_on", "keys_off"])
 def cluster(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[RqlitedCluster]:
-    """Three old nodes, with the tables."""
+    """Three nodes that run the old version, with the test tables."""
     if not (old := os.environ.get("RQLITED_OLD")):
         pytest.skip("RQLITED_OLD is not set")
     options = NodeOptions(foreign_keys=request.param, raft_timeout="1s")
@@ -61,7 +61,7 @@ def real(n: int) -> float:
 
 
 def upgrade(node: RqlitedNode, binary: Path) -> None:
-    """Do steps 3 and 4 of the guide."""
+    """Upgrade one node, following steps 3 and 4 of the guide."""
     node.terminate()
     node.binary = binary
     node.restart()
@@ -71,9 +71,9 @@ def upgrade(node: RqlitedNode, binary: Path) -> None:
 
 
 def work(urls: list[str], own: int, folder: Path, stop: Event) -> None:
-    """Write until `stop`, and note each round that was acknowledged, with whether the forms were the fast ones."""
+    """Write until `stop` is set. Log each acknowledged round and whether exact JSON reals were used."""
     warnings.simplefilter("error")
-    with closing(connect(urls)) as connection, (folder / str(own)).open("w", 1) as noted:
+    with closing(connect(urls)) as connection, (folder / str(own)).open("w", 1) as progress:
         for n in count(0, 3):
             while not transfer(connection, own, n):
                 stop.wait(0.01)
@@ -83,7 +83,7 @@ def work(urls: list[str], own: int, folder: Path, stop: Event) -> None:
                 connection.executescript(
                     f"CREATE TABLE t{own}_{n} (a); ALTER TABLE t{own}_{n} ADD b DEFAULT 1"
                 )
-            print(n, connection._session.database.capabilities.has_exact_json_reals, file=noted)
+            print(n, connection._session.database.capabilities.has_exact_json_reals, file=progress)
             if stop.wait(0.05):
                 return
 
@@ -119,17 +119,17 @@ def test_rolling_upgrade_under_load(
         for own in range(WORKERS)
     ]
 
-    def noted(own: int) -> list[str]:
+    def progress(own: int) -> list[str]:
         file = tmp_path / str(own)
         return file.read_text().splitlines() if file.exists() else []
 
     def has_worked(own: int, rounds: int, is_fast: bool) -> bool:
         assert workers[own].is_alive()
-        lines = noted(own)
+        lines = progress(own)
         return len(lines) >= rounds and lines[-1].endswith(str(is_fast))
 
     def let_work(is_fast: bool) -> None:
-        for own, rounds in enumerate([len(noted(own)) + 5 for own in range(WORKERS)]):
+        for own, rounds in enumerate([len(progress(own)) + 5 for own in range(WORKERS)]):
             wait_until(partial(has_worked, own, rounds, is_fast), what=f"{own} works", seconds=90)
 
     url = cluster.urls[0]
@@ -153,8 +153,8 @@ def test_rolling_upgrade_under_load(
     assert [worker.exitcode for worker in workers] == [0] * WORKERS
     assert verify(url, watch=0).equal
 
-    settle(cluster)
-    rounds = [len(noted(own)) for own in range(WORKERS)]
+    wait_for_replication(cluster)
+    rounds = [len(progress(own)) for own in range(WORKERS)]
     items = [
         (own, n, real(n), f'["{real(n)}"]')
         for own in range(WORKERS)
@@ -180,7 +180,7 @@ def test_the_driver_knows_all_new_functions(rqlited_binary: Path, cluster: Rqlit
 
 
 @pytest.mark.parametrize("asker", ["check", "nodes", "write"])
-def test_a_restarted_node_is_not_taken_for_down(
+def test_restarted_node_is_not_reported_as_down(
     rqlited_binary: Path, cluster: RqlitedCluster, asker: str
 ) -> None:
     leader = cluster.leader()

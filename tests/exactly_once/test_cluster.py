@@ -18,7 +18,7 @@ pytestmark = pytest.mark.slow
 
 
 @pytest.mark.slow
-def test_every_write_is_there_once(cluster_factory: ClusterFactory) -> None:
+def test_every_write_is_stored_once(cluster_factory: ClusterFactory) -> None:
     cluster = cluster_factory(3)
     hosts = ",".join(node.http_address for node in cluster.nodes)
     done = [0] * CLIENTS
@@ -29,7 +29,7 @@ def test_every_write_is_there_once(cluster_factory: ClusterFactory) -> None:
     def work(client: int) -> None:
         with closing(connect()) as connection:
             for number in range(WRITES):
-                # As a transaction: by a read that may fail while there is no leader, and a commit.
+                # A transaction starts with a read, which may fail while there is no leader.
                 while True:
                     try:
                         write(connection, client, number)
@@ -73,6 +73,6 @@ def test_every_write_is_there_once(cluster_factory: ClusterFactory) -> None:
 
 
 def kill_leader(leader: RqlitedNode) -> None:
-    """Kill a node as it stands, and start it again."""
+    """Kill the node and restart it."""
     leader.kill()
     leader.restart()

@@ -44,12 +44,14 @@ COUNT = "UPDATE t SET n = n + 1 WHERE id = 1"
 
 @dataclass(frozen=True)
 class Work:
-    """Something to apply. `run` gives what the application was told, which is one of `told`; `after` are the rows
-    of the table when it was applied once."""
+    """A workload. `run` returns one of the values in `returned`.
+
+    `after` contains the table's rows once the workload has been applied exactly once.
+    """
 
     name: str
     run: Callable[[Connection], object]
-    told: tuple[object, ...]
+    returned: tuple[object, ...]
     after: list[tuple[int, int]]
     autocommit: bool = True
     has_dry_run: bool = False
@@ -122,7 +124,7 @@ works = pytest.mark.parametrize(
         for work in WORKS
     ],
 )
-# One of each way to store counts: those of a statement, none for several, a commit's.
+# One workload for each way of storing counts: single statement, several statements, commit.
 FEW = [work for work in WORKS if work.name in ("insert", "listed rows", "transaction")]
 few_works = pytest.mark.parametrize("work", FEW, ids=lambda work: work.name)
 
@@ -132,7 +134,7 @@ def faults(*acts: Act) -> pytest.MarkDecorator:
 
 
 def twice(fault: Act) -> list[Act]:
-    """A fault of the first attempt and of the second, if there is one."""
+    """Inject `fault` into the first attempt and into the retry, if it causes one."""
     return [fault] if fault is duplicate else [fault, fault]
 
 
@@ -140,7 +142,7 @@ class TestExactlyOnce:
     def succeed(self, bank: Bank, work: Work, acts: dict[str, list[Act]], timeout: float) -> None:
         proxy = bank.proxy(acts)
         connection = bank.connect(proxy, autocommit=work.autocommit, timeout=timeout)
-        assert work.run(connection) in work.told
+        assert work.run(connection) in work.returned
         assert bank.rows() == work.after
         assert proxy.unused() == []
 
@@ -160,7 +162,7 @@ class TestExactlyOnce:
         self.succeed(bank, work, {APPLY: [drop_response], INVALIDATE: twice(fault)}, 30.0)
 
     @faults(*QUICK, duplicate)
-    def test_making_the_table(self, bank: Bank, fault: Act) -> None:
+    def test_fault_while_creating_key_table(self, bank: Bank, fault: Act) -> None:
         self.succeed(bank, WORKS[0], {TABLE: twice(fault)}, 30.0)
 
     @pytest.mark.parametrize("step", [TABLE, APPLY, INVALIDATE])
@@ -174,24 +176,26 @@ class TestExactlyOnce:
     )
     @faults(*QUICK)
     @pytest.mark.usefixtures("without_sandbox")
-    def test_dry_run_is_no_write(self, bank: Bank, work: Work, fault: Act) -> None:
+    def test_fault_in_dry_run_never_leaves_outcome_unknown(
+        self, bank: Bank, work: Work, fault: Act
+    ) -> None:
         proxy = bank.proxy({DRY_RUN: [fault]})
         connection = bank.connect(proxy, autocommit=work.autocommit)
-        try:  # a lost answer is no error: it is sent again
-            told = work.run(connection)
+        try:  # a dry run is resent after a lost response
+            returned = work.run(connection)
         except OutcomeUnknownError:
             raise
         except OperationalError:
             assert (bank.rows(), proxy.count(APPLY)) == (BEFORE, 0)
             connection.rollback()
-            told = work.run(connection)
-        assert told in work.told
+            returned = work.run(connection)
+        assert returned in work.returned
         assert bank.rows() == work.after
 
     def test_vacuum_which_cannot_be_part_of_a_transaction(self, bank: Bank) -> None:
         proxy = bank.proxy({APPLY: [forward]})
         bank.connect(proxy).execute("VACUUM")
-        assert proxy.count(APPLY) == 2  # the second releases its lock
+        assert proxy.count(APPLY) == 2  # the second request releases the lock
 
     @pytest.mark.usefixtures("without_sandbox")
     def test_duplicated_dry_run(self, bank: Bank) -> None:
@@ -205,7 +209,7 @@ class TestExactlyOnce:
         assert proxy.unused() == []
 
 
-class TestWithoutIt:
+class TestWithoutExactlyOnce:
     def unknown(self, bank: Bank, work: Work, fault: Act, timeout: float) -> None:
         proxy = bank.proxy({APPLY: [fault]})
         connection = bank.connect(
@@ -215,7 +219,7 @@ class TestWithoutIt:
             work.run(connection)
         assert proxy.count(APPLY) == 1
         assert not any(IDEMPOTENCY_KEYS.encode() in message.body for message in proxy.seen)
-        if fault is delay_response:  # the client may give up before the server has written
+        if fault is delay_response:  # the client may time out before the server writes
             wait_until(lambda: bank.rows() == work.after, what="the write is applied")
         elif fault is not delay_request:
             assert bank.rows() == (BEFORE if fault is drop_request else work.after)
@@ -232,8 +236,8 @@ class TestWithoutIt:
         self.unknown(bank, WORKS[0], fault, QUICKLY)
 
     @works
-    def test_undisturbed(self, bank: Bank, work: Work) -> None:
+    def test_write_succeeds_without_faults(self, bank: Bank, work: Work) -> None:
         proxy = bank.proxy({APPLY: [forward]})
         connection = bank.connect(proxy, autocommit=work.autocommit, exactly_once=False)
-        assert work.run(connection) in work.told
+        assert work.run(connection) in work.returned
         assert bank.rows() == work.after

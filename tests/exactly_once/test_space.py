@@ -39,7 +39,7 @@ MONTH = 30 * 86400
 
 
 class Counter:
-    """A number that short connections raise, and their clock."""
+    """A counter incremented by short-lived connections, with a fake clock."""
 
     def __init__(self, url: str) -> None:
         self.url, self.now = url, time.time()
@@ -47,7 +47,7 @@ class Counter:
         self.run("INSERT INTO t VALUES (0)")
 
     def run(self, sql: str, url: str | None = None) -> Any:
-        # With the default options it would share its keys with a connection that another test has dropped.
+        # With default options, this connection would share keys with connections left by other tests.
         url = url or f"{self.url}?connect_timeout=7"
         with closing(pyrqlite.connect(url, autocommit=True, exactly_once=True)) as db:
             cursor = db.execute(sql)
@@ -62,8 +62,8 @@ class Counter:
             self.now += seconds_between
             self.add()
 
-    def move_out_and_in(self) -> None:
-        """Leave the data without the driver's tables, as a plain file has it. Another process then writes."""
+    def restore_without_keys(self) -> None:
+        """Drop the idempotency tables, as restoring a plain file does, then write as a new process."""
         drops = [f"DROP TABLE {table}" for table in (IDEMPOTENCY_KEYS, GENERATION)]
         send_once(self.url, "POST", "/db/execute", json.dumps(drops).encode())
         self.add(f"{self.url}?connect_timeout=6")
@@ -112,7 +112,7 @@ def test_a_forked_process_has_its_own_row(counter: Counter) -> None:
     assert (counter.value(), counter.keys()) == (2, 2)
 
 
-def test_the_rows_of_ended_processes_go(counter: Counter) -> None:
+def test_keys_of_exited_processes_expire(counter: Counter) -> None:
     counter.add_in_new_processes(3 * KEPT_GENERATIONS, GENERATION_SECONDS + 60)
     assert counter.keys() == KEPT_GENERATIONS
 
@@ -126,7 +126,7 @@ def test_keys_with_future_timestamps_still_expire(counter: Counter) -> None:
 
 
 @pytest.mark.parametrize("skew", [-MONTH, 0, MONTH])
-def test_requests_that_come_again_at_any_later_time(counter: Counter, skew: int) -> None:
+def test_duplicate_request_is_rejected_at_any_later_time(counter: Counter, skew: int) -> None:
     with Proxy(counter.url) as proxy:
         counter.now += skew
         counter.add(proxy.url)
@@ -166,11 +166,11 @@ def test_a_key_that_expires_before_the_retry(counter: Counter, act: Act, applied
 def test_late_request_after_restore_without_keys(counter: Counter) -> None:
     with Proxy(counter.url) as proxy:
         counter.add(proxy.url)
-        counter.move_out_and_in()
+        counter.restore_without_keys()
         for message in proxy.seen:
             proxy.forward(message)
         assert counter.value() == 2
-        # The process still has a key of the old database, and needs no error to get a new one.
+        # The process still has a key from the old database, and replaces it without an error.
         for _ in range(2):
             counter.add(proxy.url)
     assert (counter.value(), counter.keys()) == (4, 2)
@@ -178,7 +178,7 @@ def test_late_request_after_restore_without_keys(counter: Counter) -> None:
 
 def test_retry_after_restore_without_keys(counter: Counter) -> None:
     with Proxy(
-        counter.url, {APPLY: [around(bool, drop_response, counter.move_out_and_in)]}
+        counter.url, {APPLY: [around(bool, drop_response, counter.restore_without_keys)]}
     ) as proxy:
         with pytest.raises(pyrqlite.OutcomeUnknownError, match="replaced"):
             counter.add(proxy.url)

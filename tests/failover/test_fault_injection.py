@@ -17,15 +17,15 @@ pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 
 class FaultInjector:
-    """Hurts one node at a time, so that a majority lives, and the wires to all."""
+    """Disrupts one node or its relay at a time, so that the cluster keeps a quorum."""
 
     def __init__(self, wired: Wired, seed: int) -> None:
         self._wired = wired
         self._chance = random.Random(seed)
         self.done: list[str] = []
 
-    def blow(self, clients: Clients) -> None:
-        """Do some harm, let the clients go on, mend it."""
+    def inject(self, clients: Clients) -> None:
+        """Inject a random fault, let the clients make progress, then repair it."""
         cluster, chance = self._wired.cluster, self._chance
         node = chance.choice(cluster.nodes) if chance.random() < 0.3 else cluster.leader()
         kind = chance.choice(("kill", "stop", "step down", "cut", "cut and kill"))
@@ -51,38 +51,38 @@ def rounds(wired: Wired, seed: int, count: int) -> str:
     clients = Clients(connect, write, count=4)
     with clients.working():
         for _ in range(count):
-            injector.blow(clients)
+            injector.inject(clients)
         clients.inject_fault(lambda: None, then=5)
     clients.tally.show_errors()
     check(connecting(hosts_of(wired.cluster), timeout=30.0), clients.tally)
     assert not clients.tally.ambiguous
-    return clients.tally.figures(f"storm {seed}, {io_mode.name}: {', '.join(injector.done)}")
+    return clients.tally.summary(f"seed {seed}, {io_mode.name}: {', '.join(injector.done)}")
 
 
 @pytest.mark.parametrize("seed", range(int(os.environ.get("FAULT_RUNS", "1"))))
 def test_fault_injection(wired: Wired, seed: int) -> None:
-    """FAULT_RUNS=10 in the environment makes it ten, each of which takes some seconds."""
+    """Set FAULT_RUNS=10 for ten runs. Each run takes several seconds."""
     print(rounds(wired, seed, 4))
 
 
 def test_threads_with_one_connection(cluster: RqlitedCluster) -> None:
-    """Eight threads on one connection, whose leader is killed."""
+    """Eight threads share one connection while the leader is killed."""
     with closing(connecting(hosts_of(cluster), exactly_once=True)()) as connection:
 
-        class Lent:
-            """The connection, which no thread may close."""
+        class SharedConnection:
+            """A wrapper that keeps the threads from closing the shared connection."""
 
             autocommit = True
             execute = connection.execute
 
             def close(self) -> None:
-                """Others use it."""
+                """Leave the connection open for the other threads."""
 
-        clients = Clients(lambda: Lent(), write, count=8)  # type: ignore[arg-type,return-value]
+        clients = Clients(lambda: SharedConnection(), write, count=8)  # type: ignore[arg-type,return-value]
         with clients.working():
             clients.wait(5)
             leader = cluster.leader()
             clients.inject_fault(leader.kill, then=5)
     check(connecting(hosts_of(cluster), timeout=30.0), clients.tally)
     assert not clients.tally.ambiguous
-    print(clients.tally.figures("eight threads, one connection"))
+    print(clients.tally.summary("eight threads, one connection"))

@@ -50,16 +50,16 @@ WRITES = Work("writes", write, True, 1)
 TRANSACTIONS = Work("transactions", transact, False, 2)
 
 
-def suffer(
+def run_with_fault(
     cluster: RqlitedCluster, fault: Fault, work: Work, *, exactly_once: bool, io_mode: IOMode = SYNC
 ) -> str:
-    """Run clients, hurt the cluster meanwhile, mend it; the figures."""
+    """Inject `fault` while clients run, repair the cluster and check the data. Return a summary."""
     connect = connecting(
         hosts_of(cluster),
         autocommit=work.autocommit,
         exactly_once=exactly_once,
         io_mode=io_mode,
-        timeout=None,  # a leader that is stopped is noticed all the same
+        timeout=None,  # a suspended leader is detected even without a timeout
     )
     clients = Clients(connect, work.perform)
     leader = cluster.leader()
@@ -76,10 +76,10 @@ def suffer(
     if exactly_once:
         assert not clients.tally.ambiguous
     once = ", exactly once" if exactly_once else ""
-    return clients.tally.figures(f"{fault.__name__}, {work.name}{once}")
+    return clients.tally.summary(f"{fault.__name__}, {work.name}{once}")
 
 
-# All that can kill or stop the leader; of the milder faults one of each.
+# Every combination for a killed or suspended leader, and one case for each milder fault.
 CASES = [
     *itertools.product([kill, stop], [WRITES, TRANSACTIONS], [False, True]),
     (step_down, WRITES, False),
@@ -96,15 +96,15 @@ CASES = [
         for case in CASES
     ],
 )
-def test_nothing_is_lost_or_doubled(
+def test_no_write_is_lost_or_duplicated(
     cluster: RqlitedCluster, fault: Fault, work: Work, exactly_once: bool
 ) -> None:
-    print(suffer(cluster, fault, work, exactly_once=exactly_once))
+    print(run_with_fault(cluster, fault, work, exactly_once=exactly_once))
 
 
 @pytest.mark.parametrize("fault", [kill, stop])
-def test_in_event_loops(cluster: RqlitedCluster, fault: Fault) -> None:
-    print("asyncio", suffer(cluster, fault, WRITES, exactly_once=True, io_mode=ASYNCIO))
+def test_no_write_is_lost_or_duplicated_with_asyncio(cluster: RqlitedCluster, fault: Fault) -> None:
+    print("asyncio", run_with_fault(cluster, fault, WRITES, exactly_once=True, io_mode=ASYNCIO))
 
 
 def read(connection: Connection, operation: Operation) -> None:
@@ -115,7 +115,7 @@ def read(connection: Connection, operation: Operation) -> None:
 def test_first_request_while_the_leader_is_stopped(
     cluster: RqlitedCluster, perform: Perform
 ) -> None:
-    """Followers would point to the old leader, a minute later."""
+    """Followers would take a minute to respond, and then redirect to the old leader."""
     leader = cluster.leader()
     hosts = [node.http_address for node in (*cluster.followers(), leader)]
     leader.suspend()

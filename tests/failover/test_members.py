@@ -42,8 +42,8 @@ def remove(node: RqlitedNode, by: RqlitedNode) -> None:
     assert response.status == 200
 
 
-def look(connection: Connection) -> set[str]:
-    """What a connection knows once it has looked around."""
+def discover(connection: Connection) -> set[str]:
+    """Run node discovery and return the addresses that the connection knows."""
     shared = connection._session.cluster
     run(update_nodes(shared), shared.transport.send)
     return {node.netloc for node in shared.nodes.others(())}
@@ -52,58 +52,58 @@ def look(connection: Connection) -> set[str]:
 def test_all_nodes_are_replaced_in_turn(
     cluster_factory: ClusterFactory, spare: RqlitedNode
 ) -> None:
-    """The user's only node is the first to go."""
+    """The only node in the connection URL is removed first."""
     cluster = cluster_factory(3)
     leader = cluster.leader()
     with closing(connecting([leader.http_address], timeout=30.0)()) as connection:
         connection.executescript(";".join(SCHEMA))
-        assert look(connection) == {node.http_address for node in cluster.nodes}
+        assert discover(connection) == {node.http_address for node in cluster.nodes}
         clients = Clients(connecting([leader.http_address]), write, count=2)
         with clients.working():
             clients.wait(5)
             grown = add(spare, cluster)
-            # A look does nothing while one of the clients is at it.
+            # Discovery is skipped while another client is running it.
             addresses = {node.http_address for node in grown.nodes}
-            wait_until(lambda: look(connection) == addresses, what="the new node is known")
+            wait_until(lambda: discover(connection) == addresses, what="the new node is known")
             left = RqlitedCluster([node for node in grown.nodes if node is not leader])
             leader.send("POST", "/leader?wait")
             wait_until(lambda: grown.leader() is not leader, what="another leader")
             remove(leader, grown.leader())
             leader.kill()
             clients.inject_fault(lambda: None, then=10)
-        assert look(connection) >= {node.http_address for node in left.nodes}
+        assert discover(connection) >= {node.http_address for node in left.nodes}
     clients.tally.show_errors()
     check(connecting([left.leader().http_address], timeout=30.0), clients.tally)
-    print(clients.tally.figures("a node is replaced"))
+    print(clients.tally.summary("a node is replaced"))
 
 
 def test_a_removed_node_is_not_read_from(cluster_factory: ClusterFactory) -> None:
-    """It goes on answering at the level none, with data that grows old."""
+    """A removed node still serves reads at level `none`, with increasingly stale data."""
     cluster = cluster_factory(3)
     leader, (gone, _) = cluster.leader(), cluster.followers()
     hosts = [gone.http_address, leader.http_address]
     with closing(connecting(hosts)()) as connection:
         connection.execute("CREATE TABLE t (a)")
-        look(connection)
+        discover(connection)
         remove(gone, leader)
         connection.execute("INSERT INTO t VALUES (1)")
         assert (
             gone.send("POST", "/db/query?level=none", b'["SELECT count(*) FROM t"]').status == 200
         )
-        assert gone.http_address not in look(connection)
+        assert gone.http_address not in discover(connection)
         read = connection.cursor(level="none").execute
         wait_until(
             lambda: read("SELECT count(*) FROM t").fetchone() == (1,),
             what="the other follower has it",
         )
-        # The user's node all the same: it comes back when it is a member again.
+        # A node from the URL stays known, so that it is used again if it rejoins.
         assert gone.http_address in {
             node.netloc for node in connection._session.cluster.nodes.known
         }
 
 
 def test_address_reused_by_another_cluster(cluster_factory: ClusterFactory) -> None:
-    """One of a single node, which leads itself, and has been elected more often than the leader of the others."""
+    """The address now belongs to a single-node cluster with a higher Raft term than the real leader's."""
     cluster = cluster_factory(3)
     hosts = [node.http_address for node in cluster.nodes]
     stray = cluster.leader()
@@ -123,7 +123,7 @@ def test_address_reused_by_another_cluster(cluster_factory: ClusterFactory) -> N
         stray.restart()
         stray.wait_ready()
         assert stray.status("store.raft.term") > term
-        look(connection)
+        discover(connection)
         connection.execute("INSERT INTO t VALUES (2)")
         with closing(connecting(hosts)()) as other:
             other.execute("INSERT INTO t VALUES (3)")
@@ -131,12 +131,12 @@ def test_address_reused_by_another_cluster(cluster_factory: ClusterFactory) -> N
         assert rows == [(1,), (2,), (3,)]
 
 
-def test_the_only_named_node_dies(cluster_factory: ClusterFactory) -> None:
+def test_only_seed_node_dies(cluster_factory: ClusterFactory) -> None:
     cluster = cluster_factory(3)
     leader = cluster.leader()
     with closing(connecting([leader.http_address])()) as connection:
         connection.execute("CREATE TABLE t (a)")
-        look(connection)
+        discover(connection)
         leader.kill()
         connection.execute("INSERT INTO t VALUES (1)")
         for level in ("strong", "weak", "linearizable"):
@@ -144,7 +144,9 @@ def test_the_only_named_node_dies(cluster_factory: ClusterFactory) -> None:
         assert connection.execute("SELECT 1", level="none").fetchone() == (1,)
 
 
-def test_read_replicas_answer_auto(cluster_factory: ClusterFactory, spare: RqlitedNode) -> None:
+def test_read_replicas_serve_level_auto(
+    cluster_factory: ClusterFactory, spare: RqlitedNode
+) -> None:
     cluster = cluster_factory(3)
     spare.options = cluster.nodes[0].options
     spare.options = type(spare.options)(
@@ -155,7 +157,7 @@ def test_read_replicas_answer_auto(cluster_factory: ClusterFactory, spare: Rqlit
     spare.wait_ready()
     with closing(connecting([cluster.leader().http_address])()) as connection:
         connection.execute("CREATE TABLE t (a)")
-        assert spare.http_address in look(connection)
+        assert spare.http_address in discover(connection)
         read = connection.cursor(level="auto").execute
         wait_until(
             lambda: read("SELECT count(*) FROM t").fetchone() == (0,), what="the replica has it"

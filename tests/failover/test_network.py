@@ -21,8 +21,8 @@ pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 
 @pytest.mark.parametrize("exactly_once", [False, True], ids=["plain", "once"])
-def test_clients_without_a_way_to_the_leader(wired: Wired, exactly_once: bool) -> None:
-    """The others pass on what they are sent; later the leader is asked again."""
+def test_clients_without_route_to_leader(wired: Wired, exactly_once: bool) -> None:
+    """Followers forward the requests until the leader is reachable again."""
     clients = Clients(wired.connecting(exactly_once=exactly_once), write)
     leader = wired.cluster.leader()
     wire = wired.wire(leader)
@@ -35,61 +35,61 @@ def test_clients_without_a_way_to_the_leader(wired: Wired, exactly_once: bool) -
     check(connecting(hosts_of(wired.cluster), timeout=30.0), clients.tally)
     if exactly_once:
         assert not clients.tally.ambiguous
-    print(clients.tally.figures(f"no way to the leader{', exactly once' * exactly_once}"))
+    print(clients.tally.summary(f"no way to the leader{', exactly once' * exactly_once}"))
 
 
 class TestLateAttempt:
-    """An attempt that was given up arrives behind its retry."""
+    """An abandoned attempt reaches the server after its retry."""
 
     TABLE = "CREATE TABLE late (id INTEGER PRIMARY KEY, n INTEGER)"
     INSERT = "INSERT INTO late VALUES (1, 1)"
 
     def start(self, connection: Connection) -> tuple[threading.Thread, list[object]]:
-        told: list[object] = []
+        outcomes: list[object] = []
 
         def insert() -> None:
             try:
-                told.append(connection.execute(self.INSERT).rowcount)
+                outcomes.append(connection.execute(self.INSERT).rowcount)
             except pyrqlite.Error as error:
-                told.append(type(error))
+                outcomes.append(type(error))
 
         thread = threading.Thread(target=insert)
         thread.start()
-        return thread, told
+        return thread, outcomes
 
     @pytest.mark.parametrize("exactly_once", [True, False], ids=["once", "plain"])
-    def test_its_retry_fails(self, wired: Wired, exactly_once: bool) -> None:
-        """Another client's row is in the way of the retry, and gone when the first attempt arrives."""
+    def test_late_attempt_after_failed_retry(self, wired: Wired, exactly_once: bool) -> None:
+        """Another client's row makes the retry fail, and is deleted before the first attempt arrives."""
         with closing(connecting(hosts_of(wired.cluster), timeout=30.0)()) as other:
             for _ in range(3):
                 self.try_once(wired, other, exactly_once=exactly_once)
 
     def try_once(self, wired: Wired, other: Connection, *, exactly_once: bool) -> None:
-        forget_clusters()  # else the driver would still go around the wire of the last round
+        forget_clusters()  # otherwise the driver would still avoid the previous round's relay
         leader = wired.cluster.leader()
         wire = wired.wire(leader)
         other.executescript(f"DROP TABLE IF EXISTS late; {self.TABLE}")
         with closing(wired.connecting(exactly_once=exactly_once, timeout=0.9)()) as connection:
             connection.execute("DELETE FROM late")
             wire.cut()
-            thread, told = self.start(connection)
+            thread, outcomes = self.start(connection)
             assert wire.held.wait(20)
             other.execute("INSERT INTO late VALUES (1, 99)")
             thread.join(60)
-        assert told == [IntegrityError if exactly_once else OutcomeUnknownError]
+        assert outcomes == [IntegrityError if exactly_once else OutcomeUnknownError]
         other.execute("DELETE FROM late")
         before = leader.status("store.raft.applied_index")
         wire.repair()
-        # The late attempt is a log entry, whatever comes of it.
+        # The late attempt becomes a Raft entry whether or not it succeeds.
         wait_until(
             lambda: leader.status("store.raft.applied_index") > before,
             what="the late attempt has arrived",
         )
         rows = other.execute("SELECT n FROM late", level="strong").fetchall()
-        # Told that it failed: then it must not come. Told that nobody knows: it came.
+        # A write reported as failed must not be applied. Here, a write with an unknown outcome is.
         assert rows == ([] if exactly_once else [(1,)])
 
-    def test_its_retry_succeeds(self, wired: Wired) -> None:
+    def test_late_attempt_after_successful_retry(self, wired: Wired) -> None:
         leader = wired.cluster.leader()
         wire = wired.wire(leader)
         with (
@@ -99,10 +99,10 @@ class TestLateAttempt:
             other.executescript("DROP TABLE IF EXISTS late; CREATE TABLE late (id, n)")
             connection.execute("DELETE FROM late")
             wire.cut()
-            thread, told = self.start(connection)
+            thread, outcomes = self.start(connection)
             assert wire.held.wait(20)
             thread.join(60)
-            assert told == [1]
+            assert outcomes == [1]
             wire.repair()
             connection.execute("INSERT INTO late VALUES (2, 2)")
             rows = other.execute("SELECT id FROM late ORDER BY id", level="strong").fetchall()
@@ -113,18 +113,20 @@ class TestLateAttempt:
 def hidden(
     rqlited_binary: Path, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[RqlitedCluster]:
-    # Nobody listens on the discard port; a privileged one is not given to anybody either.
+    # Nothing listens on the discard port, and privileged ports are never assigned automatically.
     options = NodeOptions(raft_timeout="500ms", extra=("-http-adv-addr", "127.0.0.1:9"))
     directory = tmp_path_factory.mktemp("hidden")
     with running_cluster(rqlited_binary, directory, options=options) as cluster:
         yield cluster
 
 
-class TestAddressesOfNoUse:
-    """The nodes advertise addresses that lead nowhere from here, as behind NAT or in Kubernetes."""
+class TestUnreachableAdvertisedAddresses:
+    """The nodes advertise addresses that the client cannot reach, as behind NAT or in Kubernetes."""
 
     @pytest.mark.parametrize("exactly_once", [False, True], ids=["plain", "once"])
-    def test_by_a_follower(self, hidden: RqlitedCluster, exactly_once: bool) -> None:
+    def test_requests_go_through_a_follower(
+        self, hidden: RqlitedCluster, exactly_once: bool
+    ) -> None:
         follower = hidden.followers()[0]
         connect = connecting([follower.http_address], exactly_once=exactly_once)
         with closing(connect()) as connection:

@@ -23,14 +23,14 @@ LEVELS = ("none", "weak", "linearizable", "strong")
 
 @dataclass
 class Watch:
-    """Counts, by level, reads that did not see what had been acknowledged before they began."""
+    """Counts stale reads by level. A read is stale if it misses a previously acknowledged write."""
 
     acknowledged: int = 0
     stale: Counter[str] = field(default_factory=Counter)
     lock: threading.Lock = field(default_factory=threading.Lock)
 
     def write(self, connection: Connection, operation: Operation) -> None:
-        """A write that is counted once it is acknowledged."""
+        """Write, and count the write once it is acknowledged."""
         write(connection, operation)
         with self.lock:
             self.acknowledged += 1
@@ -46,7 +46,7 @@ class Watch:
 
 
 @pytest.mark.parametrize("fault", [kill, stop, step_down])
-def test_levels(
+def test_reads_at_each_level_during_leader_fault(
     cluster: RqlitedCluster, fault: Callable[[RqlitedCluster, RqlitedNode], object]
 ) -> None:
     connect = connecting(hosts_of(cluster), timeout=None)
@@ -57,7 +57,7 @@ def test_levels(
     everybody = [writers, *readers.values()]
 
     def inject_fault(rest: list[Clients]) -> None:
-        """All work at once, and go on behind the fault."""
+        """Start all clients, inject the fault, and let the clients continue."""
         if not rest:
             for clients in everybody:
                 clients.wait(5)
@@ -76,7 +76,7 @@ def test_levels(
     cluster.wait_ready()
     for level, clients in readers.items():
         print(
-            clients.tally.figures(f"{fault.__name__}, reads at {level}"),
+            clients.tally.summary(f"{fault.__name__}, reads at {level}"),
             f"{watch.stale[level]} stale",
         )
         clients.tally.show_errors()
@@ -86,7 +86,7 @@ def test_levels(
 
 
 def test_reads_at_none_need_no_leader(cluster: RqlitedCluster) -> None:
-    """One node of three is left."""
+    """Only one of the three nodes is running."""
     _, *others = cluster.nodes
     with closing(connecting(hosts_of(cluster), timeout=0.9, deadline=2.0)()) as connection:
         connection.execute("INSERT INTO written VALUES (1, 1, 0)")
@@ -115,8 +115,8 @@ def test_view_with_case_sensitive_like_needs_no_leader(cluster: RqlitedCluster) 
         assert connection.execute("SELECT * FROM answer", level="none").fetchone() == (42,)
 
 
-def test_stale_reads_are_asked_of_the_next_node(cluster: RqlitedCluster) -> None:
-    """With freshness, a node that has lost the others refuses; the leader never does."""
+def test_stale_read_is_retried_on_next_node(cluster: RqlitedCluster) -> None:
+    """With `freshness`, a stale follower rejects the read. The leader never does."""
     follower = cluster.followers()[0]
     hosts = [follower.http_address, cluster.leader().http_address]
     with closing(connecting(hosts)()) as connection:

@@ -19,7 +19,7 @@ from tests.transactions.clients import counting, query
 TABLE = "CREATE TABLE t (id INTEGER PRIMARY KEY, a, b)"
 ROWS = "INSERT INTO t VALUES (1, 'x', 1), (2, 'y', 2)"
 LONG_KEY = ", ".join("abcdefgh")
-# For each: a table, its rows, and a write that a simpler trigger would miss or refuse.
+# Each case has a table, its rows, and a write that a simpler trigger would miss or reject.
 WRITES = {
     "or ignore": f"{TABLE}; {ROWS} | UPDATE OR IGNORE t SET a = 1; UPDATE OR IGNORE t SET a = 2",
     "or abort": f"{TABLE}; {ROWS} | UPDATE OR ABORT t SET a = 1; UPDATE OR ABORT t SET a = 2",
@@ -59,7 +59,7 @@ WRITES = {
 
 
 @pytest.mark.parametrize("case", WRITES.values(), ids=WRITES)
-def test_a_write_of_another_program(url: str, consumer: Consumer, case: str) -> None:
+def test_external_write_is_logged(url: str, consumer: Consumer, case: str) -> None:
     setup, write = case.split(" | ")
     begin(url, consumer, setup)
     outside(url, write)
@@ -75,7 +75,7 @@ def test_an_update_whose_cascade_deletes_its_own_row(fk_server: str) -> None:
         assert catch_up(fk_server, consumer)
 
 
-def test_a_later_trigger_that_ignores(url: str, consumer: Consumer) -> None:
+def test_later_trigger_with_raise_ignore_hides_no_change(url: str, consumer: Consumer) -> None:
     begin(url, consumer, TABLE)
     outside(url, "CREATE TRIGGER quiet AFTER INSERT ON t BEGIN SELECT RAISE(IGNORE); END")
     consumer.read()
@@ -109,13 +109,13 @@ def test_the_log_has_keys_and_not_rows(url: str, consumer: Consumer) -> None:
     assert "secret" not in str(query(consumer.connection, "SELECT * FROM _pyrqlite_changes"))
 
 
-def test_no_trigger_is_made_for_an_old_definition(url: str, connection: Connection) -> None:
+def test_no_trigger_is_created_for_stale_schema(url: str, connection: Connection) -> None:
     outside(url, "CREATE TABLE t (id INTEGER PRIMARY KEY, a)", "CREATE UNIQUE INDEX i ON t (a)")
     migrations = ["DROP INDEX i; ALTER TABLE t DROP COLUMN a"]
     applied: list[int] = []
 
     def migrate(request: Request) -> None:
-        if not migrations:  # the next renewal would mend a wrong trigger, so write before it
+        if not migrations:  # the next renewal would fix a wrong trigger, so write first
             applied.append(outside(url, "INSERT INTO t VALUES (NULL)", may_fail=True))
         elif b"CREATE TRIGGER" in (request.body or b""):
             outside(url, migrations.pop())
@@ -145,7 +145,7 @@ def test_a_renewal_does_not_undo_an_untrack(url: str, connection: Connection) ->
 def test_a_column_can_be_dropped_after_its_index(url: str, consumer: Consumer, way: str) -> None:
     begin(url, consumer, TABLE, ROWS, 'CREATE UNIQUE INDEX "By A" ON t (a)')
     statements = ['DROP INDEX main."by a"', "ALTER TABLE t DROP COLUMN a"]
-    # It has other options, so it has not loaded the schema.
+    # Different options give this connection an empty schema cache.
     with closing(pyrqlite.connect(url, autocommit=way != "transaction", user="new")) as other:
         for each in [";".join(statements)] if way == "script" else statements:
             (other.executescript if way == "script" else other.execute)(each)
@@ -193,7 +193,7 @@ def test_the_log_trims_itself(
         consumer.read()
 
 
-def test_a_dropped_log_is_made_again(url: str, consumer: Consumer) -> None:
+def test_dropped_log_is_recreated(url: str, consumer: Consumer) -> None:
     begin(url, consumer, TABLE)
     outside(url, "DROP TABLE _pyrqlite_changes")
     with pytest.raises(pyrqlite.PositionLostError):

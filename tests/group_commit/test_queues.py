@@ -37,7 +37,7 @@ IS_SLOW = group_commit._Queue.is_slow
 
 
 class Word:
-    """A part whose response is its own body. One that is `-` is not run in a group."""
+    """A mergeable request part whose response is its own body. A group does not run the word `-`."""
 
     kind: Hashable = "word"
 
@@ -53,7 +53,7 @@ class Word:
 
 
 class Sent:
-    """A request that has reached the transport, and stays there until the test ends it."""
+    """A request that blocks in the transport until the test completes it."""
 
     def __init__(self, request: Request) -> None:
         self.request, self.body = request, request.body
@@ -114,7 +114,7 @@ class Callers:
         return self.requests.get(timeout=SECONDS)
 
     def behind_one(self, *words: bytes, **fields: Any) -> tuple[Sent, list[Future[bytes]]]:
-        """Return the request that is under way, and the results of the words that wait for it."""
+        """Return the request in flight, and futures for the words queued behind it."""
         self.join(b"first")
         return self.next(), [self.join(word, **fields) for word in words]
 
@@ -130,7 +130,7 @@ def callers(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> 
             made.joined.release()
 
     monkeypatch.setattr(group_commit.GroupQueues, "join", counted)
-    # Members still wake up as often as ever, but no request is ever slow.
+    # Members wake up as usual, but no request ever counts as slow.
     monkeypatch.setattr(group_commit._Queue, "is_slow", lambda _: False)
     monkeypatch.setattr(Word, "kind", object())
     yield made
@@ -145,34 +145,34 @@ def results(futures: Sequence[Future[bytes]]) -> list[bytes]:
     return [each.result(SECONDS) for each in futures]
 
 
-def answered(sent: Sent) -> bytes | None:
+def respond_to(sent: Sent) -> bytes | None:
     sent.respond()
     return sent.body
 
 
 def test_late_arrivals_join_next_request(callers: Callers) -> None:
     first, waiting = callers.behind_one(b"a", b"b", b"c")
-    assert answered(first) == b"first"
+    assert respond_to(first) == b"first"
     second = callers.next()
     waiting += [callers.join(b"d"), callers.join(b"e")]
-    assert [answered(second), answered(callers.next())] == [b"a b c", b"d e"]
+    assert [respond_to(second), respond_to(callers.next())] == [b"a b c", b"d e"]
     assert results(waiting) == [b"a", b"b", b"c", b"d", b"e"]
 
 
-def test_a_member_that_was_not_run_goes_alone(callers: Callers) -> None:
+def test_skipped_member_is_resent_separately(callers: Callers) -> None:
     first, waiting = callers.behind_one(b"a", b"-")
     first.respond()
-    assert [answered(callers.next()), answered(callers.next())] == [b"a -", b"-"]
+    assert [respond_to(callers.next()), respond_to(callers.next())] == [b"a -", b"-"]
     assert results(waiting) == [b"a", b"-"]
 
 
-def test_a_full_group_does_not_wait_for_the_one_before(
+def test_full_group_does_not_wait_for_previous_request(
     callers: Callers, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(group_commit, "MAX_MEMBERS", 2)
     first, waiting = callers.behind_one(b"a", b"b", b"c", b"d")
     first.respond()
-    assert {answered(each) for each in [callers.next(), callers.next()]} == {b"a b", b"c d"}
+    assert {respond_to(each) for each in [callers.next(), callers.next()]} == {b"a b", b"c d"}
     assert results(waiting) == [b"a", b"b", b"c", b"d"]
 
 
@@ -181,10 +181,10 @@ def test_a_full_group_does_not_wait_for_the_one_before(
     [{"body": b"x" * 100_000}, {"timeout": 0.5}, {"path": "/other"}],
     ids=["large", "little time", "other target"],
 )
-def test_some_requests_wait_for_nobody(callers: Callers, fields: dict[str, Any]) -> None:
+def test_unmergeable_requests_bypass_queue(callers: Callers, fields: dict[str, Any]) -> None:
     first, _ = callers.behind_one()
     own = callers.begin(b"a", **fields)
-    assert answered(callers.next()) == own.result(SECONDS)
+    assert respond_to(callers.next()) == own.result(SECONDS)
     first.respond()
 
 
@@ -193,7 +193,7 @@ def test_slow_request_does_not_block_queue(
 ) -> None:
     monkeypatch.setattr(group_commit._Queue, "is_slow", IS_SLOW)
     stuck, [waiting] = callers.behind_one(b"a")
-    assert answered(callers.next()) == waiting.result(SECONDS) == b"a"
+    assert respond_to(callers.next()) == waiting.result(SECONDS) == b"a"
     stuck.respond()
 
 
@@ -211,7 +211,9 @@ def test_each_member_gets_its_own_copy_of_a_failure(callers: Callers, error: Exc
     ] * 2
 
 
-def test_a_deadline_ends_only_its_member(callers: Callers, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_deadline_affects_only_its_member(
+    callers: Callers, monkeypatch: pytest.MonkeyPatch
+) -> None:
     now = time.monotonic()
     monkeypatch.setattr(group_commit, "monotonic", lambda: now)
     first, _ = callers.behind_one()
@@ -223,7 +225,7 @@ def test_a_deadline_ends_only_its_member(callers: Callers, monkeypatch: pytest.M
     error = hasty.exception(SECONDS)
     assert isinstance(error, ResponseLost)
     assert error.timed_out
-    assert (answered(group), patient.result(SECONDS)) == (b"a b", b"b")
+    assert (respond_to(group), patient.result(SECONDS)) == (b"a b", b"b")
 
 
 @only_threads
@@ -243,14 +245,14 @@ def test_group_uses_member_watchdog(callers: Callers) -> None:
 
 def cancel(future: Future[bytes]) -> None:
     future.cancel()
-    for _ in range(3):  # the task ends within so many rounds of its loop
+    for _ in range(3):  # the task ends within three loop iterations
         io_modes.wait_for(asyncio.sleep(0))
     with pytest.raises(CancelledError):
         future.result()
 
 
 @only_tasks
-def test_a_cancellation_ends_only_its_member(callers: Callers) -> None:
+def test_cancellation_affects_only_its_member(callers: Callers) -> None:
     sender = callers.join(b"first")
     callers.next()
     unsent, sent, other = (callers.join(word) for word in (b"a", b"b", b"c"))
@@ -258,18 +260,18 @@ def test_a_cancellation_ends_only_its_member(callers: Callers) -> None:
     cancel(sender)
     group = callers.next()
     cancel(sent)
-    assert (answered(group), other.result(SECONDS)) == (b"b c", b"c")
+    assert (respond_to(group), other.result(SECONDS)) == (b"b c", b"c")
     assert callers.interruptions == {b"first": True, b"a": False, b"b": True}
 
 
 @only_tasks
-def test_a_blocking_call_does_not_wait_for_the_loop_that_it_stops(callers: Callers) -> None:
+def test_blocking_call_in_event_loop_does_not_deadlock(callers: Callers) -> None:
     async def block() -> bytes:
         return _runner.run(callers.flow(b"a"), callers.send)
 
     first, _ = callers.behind_one()
     blocking = asyncio.run_coroutine_threadsafe(block(), io_modes.loop())
-    assert answered(callers.next()) == blocking.result(SECONDS) == b"a"
+    assert respond_to(callers.next()) == blocking.result(SECONDS) == b"a"
     first.respond()
 
 
@@ -278,7 +280,7 @@ def echo(_: Node, request: Request) -> Response:
 
 
 def at_once(callers: Callers, word: bytes) -> bytes:
-    """Send a word from this thread, which must not have to wait."""
+    """Send a word from this thread, and fail if it has to wait."""
     with pytest.MonkeyPatch.context() as patch:
         patch.delattr(group_commit.GroupQueues, "seconds_to_wait")
         return _runner.run(callers.flow(word), echo)
@@ -306,12 +308,12 @@ def test_interrupted_sender_hands_over_queue(callers: Callers) -> None:
 
     with pytest.raises(KeyboardInterrupt):
         _runner.run(callers.flow(b"first"), send)
-    assert answered(callers.next()) == b"a b"
+    assert respond_to(callers.next()) == b"a b"
     assert results(waiting) == [b"a", b"b"]
 
 
 @only_threads
-def test_without_a_new_thread_each_member_goes_alone(
+def test_members_are_sent_separately_if_thread_cannot_start(
     callers: Callers, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def refuse(_: threading.Thread) -> None:
@@ -320,7 +322,7 @@ def test_without_a_new_thread_each_member_goes_alone(
     first, waiting = callers.behind_one(b"a", b"b")
     monkeypatch.setattr(threading.Thread, "start", refuse)
     first.respond()
-    assert {answered(callers.next()), answered(callers.next())} == {b"a", b"b"}
+    assert {respond_to(callers.next()), respond_to(callers.next())} == {b"a", b"b"}
     assert results(waiting) == [b"a", b"b"]
 
 
@@ -336,15 +338,15 @@ def test_a_child_neither_waits_for_its_parent_nor_sends_its_requests(callers: Ca
             os._exit(status)
     assert os.waitpid(child, 0)[1] == 0
     first.respond()
-    assert answered(callers.next()) == b"a b"
+    assert respond_to(callers.next()) == b"a b"
     results(waiting)
 
 
 @only_threads
-def test_a_finalizer_in_a_flusher_that_starts_may_send_a_request(
+def test_finalizer_may_send_request_while_flusher_starts(
     callers: Callers, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    # `start` waits for the new thread, in which the garbage collector may run first.
+    # `start` waits for the new thread, which may run the garbage collector first.
     def collect_and_start(thread: threading.Thread) -> None:
         if thread.name == "pyrqlite groups":
             callers.begin(b"finalizer", path="/other").result(SECONDS)
@@ -354,5 +356,5 @@ def test_a_finalizer_in_a_flusher_that_starts_may_send_a_request(
     first, waiting = callers.behind_one(b"a", b"b")
     monkeypatch.setattr(threading.Thread, "start", collect_and_start)
     first.respond()
-    assert [answered(callers.next()), answered(callers.next())] == [b"finalizer", b"a b"]
+    assert [respond_to(callers.next()), respond_to(callers.next())] == [b"finalizer", b"a b"]
     assert results(waiting) == [b"a", b"b"]

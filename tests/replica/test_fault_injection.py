@@ -1,6 +1,6 @@
 """Eight processes share a replica through a migration and a killed leader.
 
-With REPLICA_STORM=50 in the environment, each worker does 50 rounds before the kill and 50 after it.
+With REPLICA_FAULT_ROUNDS=50 in the environment, each worker does 50 rounds before the kill and 50 after it.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from tests.transactions.clients import query
 pytestmark = pytest.mark.slow
 
 ROOT = Path(__file__).parents[2]
-ROUNDS = int(os.environ.get("REPLICA_STORM", "1"))
+ROUNDS = int(os.environ.get("REPLICA_FAULT_ROUNDS", "1"))
 WORKERS = 8
 
 
@@ -59,7 +59,7 @@ def test_fault_injection(cluster_factory: ClusterFactory, tmp_path: Path) -> Non
         return state.downloaded_at > -inf and not state.needs_download
 
     def wait_for_rounds() -> None:
-        # A worker counts a round when it begins it.
+        # A worker increments its counter at the start of a round.
         sql = "SELECT id, n FROM counter WHERE id > 0"
         before = dict(query(connection, sql))
         wait_for(
@@ -88,7 +88,7 @@ def test_fault_injection(cluster_factory: ClusterFactory, tmp_path: Path) -> Non
     print(*seen, sep="\n")
     for each in seen:
         assert each["own write missing"] == each["back in time"] == each["torn"] == 0
-        assert each["from the file"]
+        assert each["replica reads"]
     with closing(pyrqlite.connect(urls, autocommit=True, replica=path)) as reader:
         for sql in ("SELECT * FROM account ORDER BY id", "SELECT * FROM counter ORDER BY id"):
             assert from_replica(reader, sql) == query(connection, sql)

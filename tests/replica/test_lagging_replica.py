@@ -26,7 +26,7 @@ WRITE = "UPDATE t SET name = 'new' WHERE id = 1"
 
 @pytest.fixture
 def copy(connect: Connect, path: str) -> Iterator[apsw.Connection]:
-    """A connection that writes to the replica, in which the row has the name 'file'."""
+    """A direct SQLite connection to the replica, in which the row's name is changed to 'file'."""
     connection = connect(replica=path)
     connection.execute("INSERT INTO t (id, name) VALUES (1, 'node')")
     from_replica(connection, READ)
@@ -38,7 +38,7 @@ def copy(connect: Connect, path: str) -> Iterator[apsw.Connection]:
 
 @pytest.fixture
 def late(connect: Connect, copy: apsw.Connection, path: str) -> Connection:
-    """A connection that reads this replica."""
+    """A connection that reads from the modified replica."""
     connection = connect(replica=path)
     assert query(connection, READ) == [("file",)]
     return connection
@@ -60,8 +60,8 @@ def test_own_writes(late: Connection, connect: Connect, kind: str) -> None:
     assert query(late, READ) == [("new",)]
 
 
-def test_the_clock_of_the_leader_goes_back(late: Connection, site: Site) -> None:
-    """It does if another program loads a backup."""
+def test_leader_clock_goes_backwards(late: Connection, site: Site) -> None:
+    """The clock goes back when another client restores a backup."""
     send_once(site.url, "POST", "/db/load", b"UPDATE _pyrqlite_versions SET n = 1 WHERE name = '';")
     poll_next(late)
     assert query(late, READ) == [("node",)]
@@ -69,14 +69,14 @@ def test_the_clock_of_the_leader_goes_back(late: Connection, site: Site) -> None
     assert from_replica(late, READ) == [("new",)]
 
 
-def test_a_vacuum(late: Connection) -> None:
+def test_vacuum_invalidates_replica(late: Connection) -> None:
     late.execute("VACUUM")
     assert query(late, READ) == [("node",)]
 
 
 @pytest.mark.parametrize("exactly_once", [False, True])
 @pytest.mark.parametrize("is_interrupted", [False, True])
-def test_a_lost_response(
+def test_own_write_is_visible_after_lost_response(
     late: Connection,
     connect: Connect,
     monkeypatch: pytest.MonkeyPatch,
@@ -102,13 +102,13 @@ def test_a_lost_response(
     assert query(late, READ) == [("new",)]
 
 
-@pytest.mark.parametrize("cause", ["an answer", "a second"])
-def test_writes_of_others(
+@pytest.mark.parametrize("cause", ["a response", "a second"])
+def test_other_clients_writes_become_visible(
     late: Connection, connect: Connect, monkeypatch: pytest.MonkeyPatch, cause: str
 ) -> None:
     connect().execute(WRITE)
     assert query(late, READ) == [("file",)]
-    if cause == "an answer":
+    if cause == "a response":
         late.execute(AT_NODE)
     else:
         monkeypatch.setattr(freshness, "monotonic", lambda: inf)
@@ -122,7 +122,7 @@ def test_at_least(late: Connection, connect: Connect) -> None:
 
 
 @pytest.mark.parametrize("is_own", [True, False])
-def test_only_the_clock_of_the_own_cluster_counts(
+def test_clock_of_another_cluster_is_ignored(
     late: Connection, copy: apsw.Connection, is_own: bool
 ) -> None:
     copy.execute("UPDATE _pyrqlite_versions SET n = 1 << 60 WHERE name = '' OR NOT ?", (is_own,))
@@ -130,7 +130,7 @@ def test_only_the_clock_of_the_own_cluster_counts(
     assert (late._session.database.clock.latest == 1 << 60) is is_own
 
 
-# Transactions. The file has the clock of the node and another name, as after a write that this does not count.
+# Transactions. The replica has the node's clock but a different row, as after a write that bumps no version.
 
 
 @pytest.mark.parametrize("read", [READ, "UPDATE t SET size = 1 WHERE id = 1 RETURNING name"])
@@ -164,7 +164,7 @@ def test_the_leader_confirms_an_error_and_a_missing_row(
 
 
 @pytest.mark.parametrize("begin", ["BEGIN IMMEDIATE", "SELECT id FROM t WHERE id = 1 FOR UPDATE"])
-def test_the_leader_answers_under_a_lock(late: Connection, begin: str) -> None:
+def test_leader_serves_reads_under_a_lock(late: Connection, begin: str) -> None:
     late.autocommit = False
     late.execute(begin)
     assert query(late, "UPDATE t SET size = 1 WHERE name = 'node' RETURNING id") == [(1,)]
@@ -178,7 +178,7 @@ def test_advancing_replica_revalidates_without_versions(
     move += "UPDATE _pyrqlite_versions SET n = n + 1 WHERE name = ''"
     late.execute("BEGIN")
     assert query(late, READ) == [("file",)]
-    late.execute("UPDATE t SET size = 1 WHERE id = 1")  # after a write it keeps no snapshot
+    late.execute("UPDATE t SET size = 1 WHERE id = 1")  # a write ends the snapshot
     sent = counting(late)
     copy.execute(f"INSERT INTO line VALUES (1, 1, 1); {move}")
     assert query(late, "SELECT n FROM line") == [(1,)]

@@ -24,7 +24,7 @@ LONG = (
 
 @pytest.fixture(autouse=True)
 def no_time(long_timeouts: None, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A query is late when the reader first looks at the clock."""
+    """Make every replica query exceed its time limit at the first check."""
     monkeypatch.setattr(replica_reader, "_STEPS", 20_000)
     monkeypatch.setattr(replica_reader, "_MAX_SECONDS", -1)
     monkeypatch.setattr(replica_reader, "_MAX_SECONDS_IN_LOOP", -1)
@@ -34,7 +34,7 @@ def is_running() -> bool:
     return any(thread.name == "pyrqlite query" for thread in threading.enumerate())
 
 
-def test_in_a_report(site: Site, io_mode: IOMode) -> None:
+def test_slow_query_in_snapshot_stays_on_replica(site: Site, io_mode: IOMode) -> None:
     other, _ = site.warm()
     connection = site.connect(io_mode.connect)
     assert query(connection, LONG, 9000) == [(9000,)]  # from a node
@@ -49,7 +49,7 @@ def test_in_a_report(site: Site, io_mode: IOMode) -> None:
 
 
 @pytest.mark.parametrize("autocommit", [True, False])
-def test_without_a_node(tmp_path: Path, io_mode: IOMode, autocommit: bool) -> None:
+def test_slow_query_works_offline(tmp_path: Path, io_mode: IOMode, autocommit: bool) -> None:
     with EmbeddedServer(None, Options()) as server:
         site = Site(server.url, tmp_path)
         site.warm()
@@ -61,8 +61,8 @@ def test_without_a_node(tmp_path: Path, io_mode: IOMode, autocommit: bool) -> No
         connection.commit()
 
 
-def test_at_the_level_none_it_waits_for_a_poll_each_time(site: Site) -> None:
-    """The poll may show that there is no node to ask."""
+def test_slow_query_at_level_none_waits_for_poll(site: Site) -> None:
+    """The poll may reveal that there is no node to fall back to."""
     connection, sent = site.warm(level="none")
     for _ in range(2):
         poll_next(connection)

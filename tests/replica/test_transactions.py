@@ -15,7 +15,7 @@ BY_KEY = "SELECT name FROM t WHERE id = ?"
 
 @pytest.fixture
 def local(connect: Connect, path: str) -> Connection:
-    """A connection in manual mode that reads the file, with 20 rows."""
+    """A connection with autocommit off that reads from a replica with 20 rows."""
     connection = connect(replica=path, autocommit=False)
     connection.executemany("INSERT INTO t (id, name) VALUES (?, 'a')", [(i,) for i in range(20)])
     connection.executemany("INSERT INTO line VALUES (?, ?, 0)", [(i, i % 4) for i in range(20)])
@@ -80,11 +80,11 @@ def test_joins_are_validated_by_their_rows(local: Connection, connect: Connect) 
         local.execute("UPDATE t SET name = 'c' WHERE id = 2")
         with pytest.raises(SerializationError):
             local.commit()
-        local._session.retry_hints.has_conflicted = False  # else the leader is asked
+        local._session.retry_hints.has_conflicted = False  # otherwise reads go to the leader
 
 
 def test_write_missed_by_replica_conflicts(local: Connection, connect: Connect) -> None:
-    """The clock of the file is as late as the leader's, but the name of the row is older in it."""
+    """The replica's clock is as recent as the leader's, but its row is stale."""
     assert query(local, BY_KEY, 1) == [("a",)]
     transaction = local._session.transaction
     assert transaction is not None
@@ -107,7 +107,7 @@ def test_reads_after_a_write_send_nothing(local: Connection) -> None:
     local.commit()
 
 
-def test_read_committed_asks_the_leader(connect: Connect, path: str) -> None:
+def test_read_committed_reads_from_leader(connect: Connect, path: str) -> None:
     connection = connect(replica=path, autocommit=False, isolation_level="READ COMMITTED")
     connection.execute("INSERT INTO t (id, name) VALUES (1, 'a')")
     connection.commit()
@@ -116,7 +116,7 @@ def test_read_committed_asks_the_leader(connect: Connect, path: str) -> None:
     assert sent.paths == ["/db/query"]
 
 
-def test_after_a_conflict_the_leader_is_asked(local: Connection, connect: Connect) -> None:
+def test_reads_go_to_leader_after_conflict(local: Connection, connect: Connect) -> None:
     query(local, BY_KEY, 1)
     connect().execute("UPDATE t SET name = 'b' WHERE id = 1")
     local.execute("UPDATE t SET name = 'c' WHERE id = 2")
@@ -128,8 +128,8 @@ def test_after_a_conflict_the_leader_is_asked(local: Connection, connect: Connec
     local.rollback()
 
 
-def test_a_lock_asks_the_leader(local: Connection) -> None:
-    """Who has it has to see what its last owner has written, in all reads that follow."""
+def test_reads_go_to_leader_under_a_lock(local: Connection) -> None:
+    """All reads under a lock must see the previous holder's writes."""
     assert query(local, f"{BY_KEY} FOR UPDATE", 1) == [("a",)]
     sent = counting(local)
     assert query(local, BY_KEY, 2) == [("a",)]
@@ -167,7 +167,7 @@ def test_reads_from_different_snapshots_are_validated(
 
 
 @pytest.mark.parametrize("limit", ["_MAX_WAITING", "_MAX_WAITING_BYTES"])
-def test_very_many_reads_are_not_kept(
+def test_pending_reads_are_bounded_and_still_validated(
     local: Connection, connect: Connect, monkeypatch: pytest.MonkeyPatch, limit: str
 ) -> None:
     monkeypatch.setattr(optimistic_reads, limit, 3)

@@ -33,7 +33,7 @@ class Counting:
     before: Callable[[Request], None] = lambda request: None
 
     def send(self, node: Node, request: Request) -> Response:
-        if request.body is not LEADER_READ.body:  # the watchdog sends it if the machine is slow
+        if request.body is not LEADER_READ.body:  # sent by the watchdog on a slow machine
             self.requests.append(request)
             self.before(request)
         return self.inner.send(node, request)
@@ -60,7 +60,7 @@ def counting(connection: Connection) -> Counting:
 
 
 @contextmanager
-def without_assertions() -> Iterator[None]:
+def without_validation() -> Iterator[None]:
     """Disable validation, so that a test can show which anomalies it prevents."""
     with (
         mock.patch.object(StatementLog, "asserted", return_value={}),

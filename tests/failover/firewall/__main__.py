@@ -18,7 +18,7 @@ from contextlib import closing
 from pathlib import Path
 
 import pyrqlite
-from tests.determinism.nodes import differing_tables, rows, settle
+from tests.determinism.nodes import differing_tables, rows, wait_for_replication
 from tests.failover.endurance import network
 from tests.failover.firewall.workload import SCHEMA
 from tests.support.rqlited import NodeOptions, RqlitedCluster, RqlitedNode, wait_until
@@ -133,7 +133,7 @@ class Faults:
             subprocess.run([*network.on(BUSY), "ss", "--tcp", "--kill"], capture_output=True)
             return min(events["lost group of threads"], events["lost group of tasks"]) >= 8
 
-        wait_until(reset, what="groups lose their answers", seconds=DEADLINE_SECONDS)
+        wait_until(reset, what="groups lose responses", seconds=DEADLINE_SECONDS)
 
     def no_responses(self, leader: list[str], followers: list[str]) -> None:
         """Drop all responses to the busy client until the driver gives up."""
@@ -196,7 +196,7 @@ def main(binary: str, folder: Path, flags: Sequence[str]) -> None:
     other.stop()
     busy.stop()
     print(busy.events + other.events)
-    settle(cluster)
+    wait_for_replication(cluster)
     assert not differing_tables(cluster)
     names = ("list", "item", "account", "ledger")
     tables = {name: rows(cluster.nodes[0], f"SELECT * FROM {name}") for name in names}

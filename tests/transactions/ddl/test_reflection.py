@@ -52,8 +52,8 @@ FROM_SERVER = [
 ]
 
 
-def answers(connection: Connection, questions: Sequence[str]) -> list[Any]:
-    cursors = map(connection.execute, questions)
+def results_of(connection: Connection, queries: Sequence[str]) -> list[Any]:
+    cursors = map(connection.execute, queries)
     return [([column[0] for column in each.description or ()], each.fetchall()) for each in cursors]
 
 
@@ -63,29 +63,29 @@ def _schema(other: Connection) -> None:
 
 
 def migrate(connection: Connection) -> None:
-    """Change the schema, and ask until the transaction has a copy."""
+    """Change the schema, then run reflection queries until the transaction has cached it."""
     for statement in MIGRATION:
         connection.execute(statement)
-    answers(connection, FROM_COPY)
+    results_of(connection, FROM_COPY)
 
 
 def test_reflection_matches_server(one: Connection, other: Connection) -> None:
     migrate(one)
-    assert measure(lambda: answers(one, FROM_COPY)).requests == []
-    found = answers(one, FROM_COPY + FROM_SERVER)
+    assert measure(lambda: results_of(one, FROM_COPY)).requests == []
+    found = results_of(one, FROM_COPY + FROM_SERVER)
     one.commit()
-    assert found == answers(other, FROM_COPY + FROM_SERVER)
+    assert found == results_of(other, FROM_COPY + FROM_SERVER)
 
 
-def test_the_responses_follow_ddl_and_savepoints(one: Connection) -> None:
+def test_results_follow_ddl_and_savepoints(one: Connection) -> None:
     migrate(one)
-    before = answers(one, FROM_COPY)
+    before = results_of(one, FROM_COPY)
     one.execute("SAVEPOINT s")
     one.execute("ALTER TABLE step ADD COLUMN late")
-    assert measure(lambda: answers(one, FROM_COPY)).entries == 1
+    assert measure(lambda: results_of(one, FROM_COPY)).entries == 1
     assert one.execute("PRAGMA table_info(step)").fetchall()[-1][1] == "late"
     one.execute("ROLLBACK TO s")
-    assert answers(one, FROM_COPY) == before
+    assert results_of(one, FROM_COPY) == before
     one.commit()
 
 
@@ -98,13 +98,13 @@ def test_commit_validates_reflection_results(one: Connection, other: Connection)
 
 
 @pytest.mark.usefixtures("each_age")
-def test_rows_of_others_are_no_conflict(one: Connection, other: Connection) -> None:
+def test_concurrent_inserts_do_not_conflict(one: Connection, other: Connection) -> None:
     migrate(one)
     other.execute("INSERT INTO t (b) VALUES (?)", ["x" * 20_000])
     one.commit()
 
 
-def test_read_committed_sees_the_ddl_of_others(connect: Connect, other: Connection) -> None:
+def test_read_committed_sees_concurrent_ddl(connect: Connect, other: Connection) -> None:
     one = connect(isolation_level="READ COMMITTED")
     migrate(one)
     other.execute("CREATE INDEX late ON t (a)")

@@ -13,14 +13,14 @@ import pytest
 from pyrqlite import Connection, SerializationError
 from tests.support.fake_clock import FakeClock
 from tests.support.io_modes import sync_only
-from tests.transactions.clients import counting, query, without_assertions
+from tests.transactions.clients import counting, query, without_validation
 
-io_mode = sync_only  # nothing here depends on how requests are carried
+io_mode = sync_only  # these tests do not depend on the I/O mode
 
 
 @dataclass(frozen=True)
 class Case:
-    """What the transaction does and sees, and what another client does then."""
+    """A transaction's statements, and the concurrent writes that change their results."""
 
     look: Callable[[Connection], object]
     change: tuple[str, ...]
@@ -35,7 +35,7 @@ def rows(sql: str, *values: Any) -> Callable[[Connection], object]:
 
 
 def in_pipeline(write: str, read: str) -> Callable[[Connection], object]:
-    """A write whose result is not seen, and a query for what it did."""
+    """Return a callback that runs `write` in a pipeline and then runs `read`."""
 
     def look(connection: Connection) -> object:
         with connection.pipeline():
@@ -46,7 +46,7 @@ def in_pipeline(write: str, read: str) -> Callable[[Connection], object]:
 
 
 def read_back(write: str, read: str) -> Callable[[Connection], object]:
-    """A write, and a query for what it did."""
+    """Return a callback that runs `write` and then `read`."""
 
     def look(connection: Connection) -> object:
         connection.execute(write)
@@ -318,15 +318,15 @@ class TestObservation:
         one.commit()
         assert query(filled, "SELECT 1 FROM plain WHERE x = 'done'") == [(1,)]
 
-    @pytest.mark.filterwarnings("ignore::pyrqlite.RowcountWarning")  # it comes after the commit
+    @pytest.mark.filterwarnings("ignore::pyrqlite.RowcountWarning")  # emitted after the commit
     @pytest.mark.slow
-    def test_without_assertions_the_change_goes_unseen(
+    def test_change_is_missed_without_validation(
         self, case: Case, one: Connection, filled: Connection
     ) -> None:
         self.look(case, one)
         for sql in case.change:
             filled.execute(sql)
-        with without_assertions():
+        with without_validation():
             one.commit()
         assert query(filled, "SELECT 1 FROM plain WHERE x = 'done'") == [(1,)]
 
@@ -352,12 +352,12 @@ def test_unobserved_change_does_not_conflict(
 
 
 @pytest.fixture
-def by_names_alone(fake_clock: FakeClock) -> None:
-    """A slow transaction repeats its reads, which would hide a missing name."""
+def only_versions(fake_clock: FakeClock) -> None:
+    """Rely on versions only. Rechecking the reads would hide a missing conflict range."""
     fake_clock.be_fast()
 
 
-@pytest.mark.usefixtures("by_names_alone")
+@pytest.mark.usefixtures("only_versions")
 @pytest.mark.parametrize(
     ("sql", "value"),
     [
@@ -378,9 +378,9 @@ def test_values_that_json_cannot_carry(
         one.commit()
 
 
-@pytest.mark.usefixtures("by_names_alone")
+@pytest.mark.usefixtures("only_versions")
 @pytest.mark.parametrize("value", ["'c'", "lower('C')"], ids=["constant", "computed"])
-def test_an_update_that_was_rolled_back_had_succeeded(
+def test_success_of_rolled_back_update_is_validated(
     value: str, one: Connection, filled: Connection
 ) -> None:
     one.execute("SAVEPOINT s")
@@ -397,7 +397,7 @@ def test_a_query_without_tables_has_nothing_to_lock(one: Connection) -> None:
 
 
 def test_trigger_reads_are_validated_once_observed(one: Connection, other: Connection) -> None:
-    """The row count of the INSERT is certain; what its trigger has written is not."""
+    """The INSERT's row count is certain, but the rows that its trigger wrote are not."""
     other.execute("INSERT INTO k VALUES ('a', 1)")
     other.execute(
         "CREATE TRIGGER g AFTER INSERT ON t BEGIN INSERT INTO plain SELECT new.id, value FROM k; END"
@@ -412,7 +412,7 @@ def test_trigger_reads_are_validated_once_observed(one: Connection, other: Conne
 @pytest.mark.parametrize(
     "insert", ["INSERT INTO k VALUES (1, 1)", "INSERT INTO t VALUES (1, 1, '')"]
 )
-def test_an_insert_that_was_rolled_back_had_succeeded(
+def test_success_of_rolled_back_insert_is_validated(
     one: Connection, other: Connection, insert: str
 ) -> None:
     one.execute("SAVEPOINT s")
@@ -427,7 +427,7 @@ def test_an_insert_that_was_rolled_back_had_succeeded(
 @pytest.mark.usefixtures("fake_clock")
 def test_a_read_by_key_and_the_clock_are_one_statement(one: Connection, other: Connection) -> None:
     other.execute("INSERT INTO t VALUES (1, 2, 'x')")
-    sql = "SELECT a, b, id FROM t WHERE id = ?"  # with fewer columns it also fetches the row
+    sql = "SELECT a, b, id FROM t WHERE id = ?"  # selecting fewer columns would also fetch the row
     query(other, sql, 1)
     sent = counting(one)
     assert [query(one, sql, key) for key in (1, 2)] == [[(2, "x", 1)], []]

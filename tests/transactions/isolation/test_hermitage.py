@@ -29,7 +29,7 @@ LEVELS = ("SERIALIZABLE", "READ COMMITTED", "AUTOCOMMIT")
 
 
 class Client:
-    """One transaction. After a conflict it does nothing more."""
+    """A transaction that ignores all statements after a conflict."""
 
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
@@ -69,7 +69,7 @@ class Client:
         self._has_failed = True
 
 
-# The rows 1 and 2 begin with 100 and 200.
+# Rows 1 and 2 start with the values 100 and 200.
 
 
 def write_cycle(ann: Client, bob: Client, cy: Client) -> bool:
@@ -176,7 +176,9 @@ def test_table_has_each_anomaly_and_level() -> None:
 
 @pytest.mark.parametrize("level", LEVELS)
 @pytest.mark.parametrize("anomaly", SCHEDULES)
-def test_table_is_true(anomaly: str, level: str, connect: Connect, other: Connection) -> None:
+def test_documented_table_matches_behavior(
+    anomaly: str, level: str, connect: Connect, other: Connection
+) -> None:
     for begins in (False,) if level == "AUTOCOMMIT" else (False, True):
         other.executescript("DELETE FROM t; INSERT INTO t (id, a) VALUES (1, 100), (2, 200)")
         connections = [connect(isolation_level=level) for _ in range(3)]

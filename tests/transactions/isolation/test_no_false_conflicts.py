@@ -13,7 +13,7 @@ from tests.support.io_modes import sync_only
 from tests.transactions.clients import query
 
 pytestmark = pytest.mark.usefixtures("each_age")
-io_mode = sync_only  # nothing here depends on how requests are carried
+io_mode = sync_only  # these tests do not depend on the I/O mode
 
 
 VALUES: list[Any] = [
@@ -63,7 +63,7 @@ class TestValues:
         assert query(other, "SELECT id FROM t") == [(1,)]
 
     @pytest.mark.parametrize("collation", ["BINARY", "NOCASE", "RTRIM"])
-    def test_in_an_order_and_at_its_ends(
+    def test_in_order_by_min_and_max(
         self, collation: str, one: Connection, other: Connection
     ) -> None:
         other.execute(f"CREATE TABLE c (x INTEGER PRIMARY KEY, y COLLATE {collation})")
@@ -73,7 +73,7 @@ class TestValues:
             order = f"SELECT y FROM c ORDER BY y {direction}"
             rows = query(one, order)
             for count in range(len(values) + 1):
-                # Which of equal texts comes first is open.
+                # The order of equal strings is unspecified.
                 assert len(query(one, f"{order} LIMIT ?", count)) == count
             assert query(one, f"{order} LIMIT ?", len(values) + 1) == rows
         for number, value in enumerate(values):
@@ -86,7 +86,7 @@ class TestValues:
 
     def test_in_sums(self, one: Connection, other: Connection) -> None:
         other.execute("CREATE TABLE n (id INTEGER PRIMARY KEY, v INTEGER)")
-        numbers = [5, -1, -(2**63), 2**63 - 1, None]  # sorted, they overflow on the way
+        numbers = [5, -1, -(2**63), 2**63 - 1, None]  # in sorted order, a partial sum overflows
         other.executemany("INSERT INTO n VALUES (?, ?)", list(enumerate(numbers)))
         for highest, total in enumerate([5, 4, 4 - 2**63, 3, 3]):
             sql = "SELECT sum(v), count(v), count(*) FROM n WHERE id <= ?"
@@ -197,7 +197,7 @@ class TestShapes:
         with pytest.raises(SerializationError):
             one.commit()
 
-    def test_json_each_of_the_users(self, one: Connection, other: Connection) -> None:
+    def test_user_table_named_json_each(self, one: Connection, other: Connection) -> None:
         other.execute("CREATE TABLE json_each (id INTEGER PRIMARY KEY, value)")
         other.execute("INSERT INTO json_each VALUES (1, 'a'), (2, 'b')")
         assert len(query(one, "SELECT * FROM json_each")) == 2
@@ -252,7 +252,7 @@ class TestShapes:
         one.commit()
         assert query(other, "SELECT * FROM k") == [("a", 2), ("b", 3)]
 
-    def test_rowid_whose_names_are_columns(self, one: Connection, other: Connection) -> None:
+    def test_columns_that_shadow_rowid(self, one: Connection, other: Connection) -> None:
         other.execute("CREATE TABLE hidden (rowid TEXT UNIQUE, _rowid_, oid)")
         for connection, name in ((one, "a"), (other, "b")):
             sql = "INSERT INTO hidden VALUES (?, 1, 2) RETURNING rowid, oid"
@@ -276,7 +276,7 @@ class TestShapes:
 
     @pytest.mark.parametrize("limit", [1, 2, 3])
     @pytest.mark.parametrize("place", [1, 2, 3])
-    def test_limits_of_rows_that_are_read_again(
+    def test_limit_with_replacement_characters(
         self, limit: int, place: int, one: Connection, other: Connection
     ) -> None:
         rows = [(n, "\ufffd" if n == place else "good") for n in (1, 2, 3)]
@@ -305,7 +305,7 @@ CREATE TRIGGER remove INSTEAD OF DELETE ON shown BEGIN DELETE FROM days WHERE id
 
 
 def test_returned_through_a_view(one: Connection, other: Connection) -> None:
-    """A server that knows their declared types would take texts for dates."""
+    """A server that knew the declared column types would parse the strings as dates."""
     other.executescript(VIEW)
     for connection in (other, one):
         for value in VALUES:

@@ -15,7 +15,7 @@ from pyrqlite.connection import run_transaction
 from tests.support.io_modes import asyncio_is_slow
 from tests.support.rqlited import RqlitedCluster
 from tests.transactions import workload
-from tests.transactions.clients import Connect, connecting, query, without_assertions
+from tests.transactions.clients import Connect, connecting, query, without_validation
 from tests.transactions.histories import Anomaly, Transaction, check
 from tests.transactions.workload import OPERATIONS, clients, history_of, interleave
 
@@ -35,7 +35,7 @@ def made(
 
 
 class TestChecker:
-    """The checker itself finds what it is there for."""
+    """Tests for the serializability checker itself."""
 
     def test_serial_history(self) -> None:
         history = [made(1, [(0, 10)], []), made(2, [(0, 20)], [(0, (10,))])]
@@ -56,7 +56,7 @@ class TestChecker:
         with pytest.raises(Anomaly):
             check(history, final)
 
-    def test_time_counts(self) -> None:
+    def test_real_time_order_is_checked(self) -> None:
         stale = made(2, [], [(0, ())])
         stale.start, stale.end = 2.0, 3.0
         with pytest.raises(Anomaly):
@@ -64,11 +64,11 @@ class TestChecker:
 
 
 class TestInterleaved:
-    """Statement by statement in one thread: the same every time."""
+    """Deterministic interleavings of statements in a single thread."""
 
     @pytest.fixture(autouse=True)
     def _nobody_waits(self, monkeypatch: pytest.MonkeyPatch) -> None:
-        """Who waits for a lock would keep the one that has it from going on."""
+        """Never wait for a lock, because the holder runs in the same thread."""
         monkeypatch.setattr(leases, "_OPTIONAL_SECONDS", -1.0)
 
     @pytest.mark.parametrize("seed", SEEDS)
@@ -84,12 +84,12 @@ class TestInterleaved:
 
     @pytest.mark.parametrize("seed", SEEDS)
     @pytest.mark.slow
-    def test_is_not_without_assertions(
+    def test_is_not_serializable_without_validation(
         self, seed: int, connect: Connect, other: Connection
     ) -> None:
         workload.create(other)
         running = clients([connect() for _ in range(4)], seed, OPERATIONS, 15)
-        with without_assertions():
+        with without_validation():
             interleave(running, seed)
         assert sum(client.conflicts for client in running) == 0
         with pytest.raises(Anomaly):
@@ -97,7 +97,7 @@ class TestInterleaved:
 
 
 def in_threads(jobs: Sequence[Callable[[], None]]) -> None:
-    """Run all at once; raises the first error."""
+    """Run the jobs concurrently, and raise the first error."""
     start = threading.Barrier(len(jobs))
 
     def run(job: Callable[[], None]) -> None:
@@ -110,7 +110,7 @@ def in_threads(jobs: Sequence[Callable[[], None]]) -> None:
 
 
 def check_threads(connections: Sequence[Connection], seed: int, transactions: int) -> None:
-    """Clients that run freely."""
+    """Run the clients in parallel threads and check their history."""
     running = clients(connections, seed, OPERATIONS, transactions)
     in_threads([lambda client=client: list(client.steps) and None for client in running])  # type: ignore[misc]
     history = history_of(running)
@@ -122,7 +122,7 @@ ACCOUNTS = 8
 
 
 def transfers(connection: Connection, seed: int, count: int) -> Callable[[], None]:
-    """Read two accounts, write both, again and again."""
+    """Return a job that runs `count` read-modify-write transfers between random accounts."""
     random = Random(seed)
 
     def transfer(within: Connection) -> None:
@@ -141,7 +141,7 @@ def transfers(connection: Connection, seed: int, count: int) -> Callable[[], Non
 
 
 def check_bank(connections: Sequence[Connection], count: int) -> None:
-    """The sum stays what it was, for whoever looks, and at the end."""
+    """Assert that the total balance is constant, both for a concurrent reader and at the end."""
     bank = connections[0]
     with bank.transaction():
         bank.execute("DROP TABLE IF EXISTS bank")
@@ -171,7 +171,7 @@ class TestThreads:
 
 
 class TestCluster:
-    """The same over three nodes, each client at its own."""
+    """The same workloads on three nodes, with the clients spread across them."""
 
     @pytest.fixture
     def connections(self, rqlited_cluster: RqlitedCluster) -> Iterator[list[Connection]]:

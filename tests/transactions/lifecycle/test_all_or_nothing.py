@@ -65,9 +65,9 @@ class TestOwnWrites:
         assert query(other, "SELECT name FROM u ORDER BY id") == [("a",), ("c",)]
 
     def test_many_rows_are_one_entry(self, one: Connection, other: Connection) -> None:
-        carried = counting(one)
+        recorder = counting(one)
         one.executemany("INSERT INTO t(a) VALUES (?)", [(n,) for n in range(50)])
-        assert carried.paths.count("/db/request") <= 2  # the keys, and their table
+        assert recorder.paths.count("/db/request") <= 2  # reserves keys and creates the key table
         assert one.execute("SELECT count(*) FROM t").fetchone() == (50,)
         found = one.executemany("UPDATE t SET b = ? WHERE a < ?", [("x", 10), ("y", 5)])
         assert found.rowcount == 15
@@ -101,7 +101,7 @@ class TestConnectionAsContext:
 
 class TestTransactionBlock:
     def fail(self, connection: Connection, *before: Callable[[], object]) -> None:
-        """A block that does something, and fails."""
+        """Run the `before` callbacks in a transaction block, then raise an error."""
         with connection.transaction():
             for do in before:
                 do()
@@ -117,7 +117,7 @@ class TestTransactionBlock:
         assert ids(other) == [1]
 
     def insert(self, connection: Connection, number: int) -> Callable[[], object]:
-        """A block within, that works."""
+        """Return a callback that inserts a row in its own transaction block."""
 
         def run() -> None:
             with connection.transaction():
@@ -125,7 +125,7 @@ class TestTransactionBlock:
 
         return run
 
-    def test_inside_of_another_is_a_savepoint(self, one: Connection, other: Connection) -> None:
+    def test_nested_block_is_a_savepoint(self, one: Connection, other: Connection) -> None:
         with one.transaction():
             one.execute("INSERT INTO t(id) VALUES (1)")
             with pytest.raises(ZeroDivisionError):
@@ -137,11 +137,11 @@ class TestTransactionBlock:
             assert ids(other) == []
         assert ids(other) == [1, 4]
 
-    def test_hides_no_error_when_the_transaction_is_gone(self, one: Connection) -> None:
+    def test_error_propagates_after_rollback_in_block(self, one: Connection) -> None:
         with pytest.raises(ZeroDivisionError):
             self.fail(one, self.insert(one, 1), lambda: self.fail(one, one.rollback))
 
-    def test_hides_no_error_after_a_commit_inside(self, one: Connection) -> None:
+    def test_error_propagates_after_commit_in_block(self, one: Connection) -> None:
         with pytest.raises(ZeroDivisionError):
             self.fail(
                 one, lambda: self.fail(one, one.commit, lambda: query(one, "SELECT * FROM t"))
@@ -194,7 +194,7 @@ class TestModes:
         with pytest.raises(ProgrammingError):
             connection.isolation_level = "SERIALIZABLE"
 
-    def test_read_committed_keeps_counts_and_no_rows(
+    def test_read_committed_validates_row_counts_but_not_reads(
         self, connect: Connect, other: Connection
     ) -> None:
         other.execute("INSERT INTO t VALUES (1, 1, 'x')")
@@ -210,7 +210,7 @@ class TestModes:
             one.commit()
 
     def test_read_committed_sees_its_own_writes(self, connect: Connect, other: Connection) -> None:
-        """Also by a column with an index, where the rows' keys tell whether any of them was written."""
+        """This includes lookups by an indexed column, where the row keys show whether a row was written."""
         other.execute("INSERT INTO u VALUES (1, 'a', 0), (2, 'b', 0)")
         one = connect(isolation_level="READ COMMITTED")
         assert query(one, "SELECT n FROM u WHERE name = 'a'") == [(0,)]
@@ -253,7 +253,9 @@ class TestConflictResolution:
         one.commit()
         assert ids(other) == [2]
 
-    def test_or_rollback_that_works_does_not(self, one: Connection, other: Connection) -> None:
+    def test_successful_or_rollback_keeps_the_transaction(
+        self, one: Connection, other: Connection
+    ) -> None:
         one.execute("INSERT INTO t(id) VALUES (1)")
         one.execute("INSERT OR ROLLBACK INTO u(name) VALUES ('a')")
         one.commit()
@@ -274,7 +276,7 @@ class TestConflictResolution:
             one.execute("INSERT OR ABORT INTO u(name) VALUES ('q'), ('a')")
         assert one.execute("UPDATE OR IGNORE u SET name = 'a' WHERE id = 9").rowcount == 0
         one.commit()
-        # The key of the row that was ignored is a gap.
+        # The ignored row leaves a gap in the keys.
         assert query(other, "SELECT id, name FROM u ORDER BY id") == [(1, "a"), (4, "c"), (9, "b")]
 
 
@@ -291,7 +293,7 @@ class TestFailingCommit:
         one.commit()
         assert query(one, "SELECT a FROM t") == [(1,)]
 
-    def test_unique_value_that_another_took_is_a_conflict_first_and_an_error_then(
+    def test_concurrent_duplicate_conflicts_then_fails_on_retry(
         self, one: Connection, other: Connection
     ) -> None:
         insert = "INSERT INTO u(id, name) VALUES (7, 'a')"
@@ -303,7 +305,7 @@ class TestFailingCommit:
         with pytest.raises(IntegrityError):
             one.execute(insert)
 
-    def test_table_that_another_made_is_a_conflict_that_names_the_statement(
+    def test_concurrent_create_table_conflict_names_the_statement(
         self, one: Connection, other: Connection
     ) -> None:
         one.execute("CREATE TABLE made (a)")
@@ -338,9 +340,7 @@ class TestFailingCommit:
         assert query(other, "SELECT a FROM t") == [(None,)]
 
     @pytest.mark.parametrize("end", ["commit", "rollback"])
-    def test_next_try_reads_at_the_leader(
-        self, end: str, connect: Connect, other: Connection
-    ) -> None:
+    def test_retry_reads_from_leader(self, end: str, connect: Connect, other: Connection) -> None:
         one = connect(level="none")
         one.execute("INSERT INTO t(id) VALUES (1)")
         other.execute("INSERT INTO t(id) VALUES (1)")
@@ -352,17 +352,17 @@ class TestFailingCommit:
             one.rollback()
         else:
             one.rollback()
-        carried = counting(one)
+        recorder = counting(one)
         query(one, "SELECT * FROM t")
-        assert [r.target for r in carried.requests if "level=strong" in r.target]
+        assert [r.target for r in recorder.requests if "level=strong" in r.target]
         one.commit()
-        del carried.requests[:]
+        del recorder.requests[:]
         query(one, "SELECT * FROM t")
-        assert [r.target for r in carried.requests if "level=none" in r.target]
+        assert [r.target for r in recorder.requests if "level=none" in r.target]
 
 
 class TestRunTransaction:
-    def test_tries_until_nobody_interferes(
+    def test_retries_until_there_is_no_conflict(
         self, one: Connection, other: Connection, io_mode: IOMode
     ) -> None:
         other.execute("INSERT INTO t VALUES (1, 0, 'x')")
@@ -414,34 +414,34 @@ class TestRunTransaction:
         with pytest.raises(ProgrammingError, match="its own transaction"):
             io_mode.run_transaction(one, lambda connection: None)
 
-    def test_policy_that_would_have_to_be_awaited(self, one: Connection, io_mode: IOMode) -> None:
+    def test_async_retry_policy_is_rejected(self, one: Connection, io_mode: IOMode) -> None:
         with pytest.raises(InterfaceError, match="also works with asyncio"):
             io_mode.run_transaction(one, lambda connection: None, retry=tenacity.AsyncRetrying())
 
 
 class TestPipeline:
     def test_costs_one_read_and_one_write(self, one: Connection, other: Connection) -> None:
-        query(one, "SELECT 1 FROM u")  # the schema is known then
+        query(one, "SELECT 1 FROM u")  # caches the schema
         one.commit()
-        carried = counting(one)
+        recorder = counting(one)
         with one.pipeline():
             for number in range(20):
                 one.execute("INSERT INTO t(id, a) VALUES (?, ?)", (number, number))
             one.executemany("UPDATE t SET b = ? WHERE id = ?", [("x", 1), ("y", 2)])
-            assert carried.paths == ["/db/query"]  # is the cached schema old?
+            assert recorder.paths == ["/db/query"]  # checks whether the cached schema is stale
         one.commit()
-        assert carried.paths == ["/db/query", "/db/execute"]
+        assert recorder.paths == ["/db/query", "/db/execute"]
         assert query(other, "SELECT count(*), count(b) FROM t") == [(20, 2)]
 
-    @pytest.mark.usefixtures("fake_clock")  # slow transactions look again before they commit
+    @pytest.mark.usefixtures("fake_clock")  # slow transactions recheck their reads at commit
     def test_without_pipeline_each_statement_costs_a_request(self, one: Connection) -> None:
         query(one, "SELECT 1 FROM u")
         one.commit()
-        carried = counting(one)
+        recorder = counting(one)
         for number in range(3):
             one.execute("INSERT INTO t(id) VALUES (?)", (number,))
         one.commit()
-        assert carried.paths == ["/db/query"] * 3 + ["/db/execute"]
+        assert recorder.paths == ["/db/query"] * 3 + ["/db/execute"]
 
     def test_has_no_results(self, one: Connection, other: Connection) -> None:
         with one.pipeline():
@@ -475,7 +475,7 @@ class TestPipeline:
             one.commit()
         assert ids(other) == []
 
-    def test_failure_of_what_was_read_before_is_a_conflict(
+    def test_error_caused_by_stale_read_is_a_conflict(
         self, one: Connection, other: Connection
     ) -> None:
         [[largest]] = query(one, "SELECT coalesce(max(id), 0) FROM t")
@@ -518,7 +518,7 @@ class TestForeignKeys:
         one.execute("INSERT INTO t VALUES (2, 0, '')")
         assert query(one, "PRAGMA foreign_key_check") == []
 
-    def test_all_are_deferred_for_a_transaction(self, fk_server: str) -> None:
+    def test_defer_foreign_keys_lasts_for_one_transaction(self, fk_server: str) -> None:
         with pyrqlite.connect(fk_server, autocommit=False) as one:
             one.executescript(
                 "CREATE TABLE p (id INTEGER PRIMARY KEY);"
@@ -572,22 +572,22 @@ def test_exactly_once_returning_takes_lock_after_conflict(
     other.execute("INSERT INTO t VALUES (1, 10, 'x')")
     sure = connect(autocommit=True, exactly_once=True)
     assert query(sure, sql) == [(11,)]
-    carried = counting(sure)
+    recorder = counting(sure)
 
     def interfere(request: Request) -> None:
         if request.target.startswith("/db/execute"):
-            carried.before = lambda request: None
+            recorder.before = lambda request: None
             other.execute("UPDATE t SET a = a + 1")
 
-    carried.before = interfere
+    recorder.before = interfere
     assert query(sure, sql) == [(13,)]
-    assert any(b"IGNORE INTO _pyrqlite_tickets" in (each.body or b"") for each in carried.requests)
+    assert any(b"IGNORE INTO _pyrqlite_tickets" in (each.body or b"") for each in recorder.requests)
 
 
 def test_server_makes_snapshots_after_large_dry_runs(
     one: Connection, other: Connection, server: RunningServer
 ) -> None:
-    """rqlited makes none of a WAL file that ends in what was rolled back."""
+    """rqlited cannot snapshot a WAL file that ends in rolled-back pages."""
     other.executemany("INSERT INTO plain VALUES (?, ?)", [(n, "x" * 150) for n in range(20_000)])
     for _ in range(2):
         assert one.execute("UPDATE plain SET y = y || x").rowcount == 20_000

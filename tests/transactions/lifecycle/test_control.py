@@ -17,7 +17,7 @@ from pyrqlite import (
 from tests.support.io_modes import sync_only
 from tests.transactions.clients import Connect, counting, query
 
-io_mode = sync_only  # nothing here depends on how requests are carried
+io_mode = sync_only  # these tests do not depend on the I/O mode
 
 
 def ids(connection: Connection) -> list[int]:
@@ -52,9 +52,9 @@ ROLLBACKS = ["ROLLBACK", "rollback transaction;", "/**/ROLLBACK", 'ROLLBACK TRAN
 
 @pytest.mark.parametrize("begin", BEGINS)
 def test_begin_opens(begin: str, other: Connection, one: Connection) -> None:
-    carried = counting(other)
+    recorder = counting(other)
     other.execute(begin)
-    assert bool(carried.requests) is ("IMM" in begin or "EXCL" in begin)  # these lock
+    assert bool(recorder.requests) is ("IMM" in begin or "EXCL" in begin)  # these take the lock
     insert(other, 1)
     assert ids(one) == []
     one.rollback()
@@ -90,7 +90,7 @@ def test_rollback_rolls_back(rollback: str, one: Connection, other: Connection) 
     ["BEGIN SOMETHING", "COMMIT 1", "COMMIT TO x", "ROLLBACK TO", "SAVEPOINT", "SAVEPOINT a b",
      "RELEASE", "ROLLBACK TO SAVEPOINT 1", "WITH w AS (SELECT 1) COMMIT", "SAVEPOINT 5"],
 )  # fmt: skip
-def test_nonsense_is_refused_and_changes_nothing(sql: str, one: Connection) -> None:
+def test_malformed_statement_raises_and_changes_nothing(sql: str, one: Connection) -> None:
     insert(one, 1)
     one.execute("SAVEPOINT x")
     with pytest.raises(ProgrammingError):
@@ -161,7 +161,7 @@ class TestSavepoints:
         assert not other.in_transaction
         assert ids(other) == [1]
 
-    def test_in_manual_mode_its_release_does_not_commit(
+    def test_release_does_not_commit_without_autocommit(
         self, one: Connection, other: Connection
     ) -> None:
         one.execute("SAVEPOINT s")
@@ -170,7 +170,7 @@ class TestSavepoints:
         assert one.in_transaction
         assert ids(other) == []
 
-    def test_reads_after_it_are_not_forgotten(self, one: Connection, other: Connection) -> None:
+    def test_reads_after_savepoint_are_validated(self, one: Connection, other: Connection) -> None:
         one.execute("INSERT INTO plain VALUES (1, 1)")
         one.execute("SAVEPOINT s")
         ids(one)
@@ -304,7 +304,7 @@ def test_setting_pragma_to_current_value_is_allowed(after: str, one: Connection)
 TUNING = ["synchronous = OFF", "cache_size = -2000", "temp_store(MEMORY)"]
 
 
-def test_settings_that_only_tune_change_nothing(one: Connection) -> None:
+def test_tuning_pragmas_have_no_effect(one: Connection) -> None:
     for setting in TUNING:
         assert one.execute(f"PRAGMA {setting}").description is None
     assert one.execute("PRAGMA wal_checkpoint(FULL)").fetchall() == [(0, -1, -1)]
@@ -358,7 +358,7 @@ CREATE TRIGGER touch AFTER UPDATE OF name ON folder BEGIN UPDATE folder SET seen
         ),
     ],
 )
-def test_a_setting_that_the_schema_would_ignore(
+def test_statement_is_rejected_if_schema_would_ignore_setting(
     one: Connection, setting: str, definition: str, sql: str
 ) -> None:
     one.executescript(f"{FOLDERS}; PRAGMA {setting} = ON")
@@ -390,7 +390,7 @@ def test_settings_in_a_script(one: Connection) -> None:
 
 
 def failure(run: Callable[[], object]) -> Exception | None:
-    """How it failed, if it did."""
+    """Call `run` and return its exception, if any."""
     try:
         run()
     except Exception as error:
@@ -409,7 +409,7 @@ def prepared(one: Connection, other: Connection) -> Connection:
 def test_hidden_transaction_control_cannot_commit_dry_run(
     sql: str, prepared: Connection, other: Connection
 ) -> None:
-    """Whatever the text does, what stands before it in the transaction is not applied."""
+    """Whatever the SQL contains, the transaction's earlier writes are not applied."""
     insert(prepared, 100)
     for text in (sql, f"{sql} "):
         error = failure(lambda text=text: prepared.execute(text))  # type: ignore[misc]
@@ -424,7 +424,7 @@ def test_hidden_transaction_control_cannot_commit_dry_run(
 def test_hidden_transaction_control_cannot_split_commit(
     sql: str, prepared: Connection, other: Connection
 ) -> None:
-    """In a pipeline nothing is looked at before the commit: all is applied, or nothing."""
+    """A pipeline runs nothing before the commit, which applies all of its statements or none."""
 
     def run() -> None:
         with prepared.pipeline():

@@ -53,7 +53,7 @@ WRITES: dict[str, Callable[[Connection], object]] = {
 
 @pytest.fixture
 def holder(one: Connection, other: Connection, clock: Clock) -> Connection:
-    """It has locked the database, and has changed what it has read."""
+    """A connection that holds the database lock and has updated a row that it read."""
     other.execute("CREATE TABLE child (t REFERENCES t)")
     other.execute("INSERT INTO t(id, a) VALUES (1, 100)")
     one.execute("BEGIN IMMEDIATE")
@@ -134,7 +134,7 @@ def test_a_writer_of_the_same_thread_does_not_wait_for_itself(
     assert query(one, "SELECT a FROM t") == [(100,)]
 
 
-def test_a_refused_writer_goes_before_the_next_lock(
+def test_blocked_writer_goes_before_next_lock_holder(
     holder: Connection, connect: Connect, clock: Clock
 ) -> None:
     def lock_again() -> None:
@@ -146,7 +146,7 @@ def test_a_refused_writer_goes_before_the_next_lock(
     writer = connect(autocommit=True, max_redirects=8)
 
     def once() -> None:
-        # The writer sleeps further up in this thread, so the test answers for it.
+        # The writer is sleeping further up this thread's stack, so send its heartbeat here.
         answer = lock_tickets.heartbeat(
             each.id for each in writer._session.database.locks.tickets()
         )
@@ -159,8 +159,8 @@ def test_a_refused_writer_goes_before_the_next_lock(
     assert query(writer, "SELECT a FROM t") == [(140,)]
 
 
-def test_refused_writers_do_not_stop_other_writers(holder: Connection, other: Connection) -> None:
-    """Else under load each writer would take a ticket, for good."""
+def test_blocked_writers_do_not_block_other_writers(holder: Connection, other: Connection) -> None:
+    """Otherwise, under load, every writer would need a ticket indefinitely."""
     other._run(send_repeatable(other._session, [lock_tickets.take(7, lock_tickets.ONE_WRITE)]))
     holder.commit()
     assert lock_counter(other) == 0
@@ -177,10 +177,10 @@ def test_a_failed_write_leaves_no_ticket(
     assert query(writer, f"SELECT * FROM {QUEUE}") == []
 
 
-def test_a_node_that_refuses_the_commit_opens_the_lock_counter_too(
+def test_failed_commit_still_resets_lock_counter(
     holder: Connection, other: Connection, server: RunningServer
 ) -> None:
-    """Else it would drop all later writes. Nothing but the request of the commit is sent here."""
+    """Otherwise the node would reject all later writes. Only the commit request is sent here."""
     sent = counting(holder)
 
     def refuse(request: Request) -> None:
@@ -218,7 +218,7 @@ def test_retried_commit_keeps_queue_position(holder: Connection, other: Connecti
     assert (query(other, f"SELECT ticket FROM {QUEUE}"), lock_counter(other)) == ([(7,)], 1)
 
 
-def test_an_evicted_transaction_waits_for_the_one_that_has_the_lock_now(
+def test_evicted_transaction_waits_for_new_holder(
     holder: Connection, connect: Connect, clock: Clock
 ) -> None:
     clock.each_round = lambda: None

@@ -21,7 +21,7 @@ from tests.transactions.clients import Connect, counting
 
 
 class Sleeps(list[float]):
-    """Notes the seconds of each wait. Only those that can be woken take any time."""
+    """Records the duration of each sleep. Only sleeps that can be woken take real time."""
 
     def __init__(self) -> None:
         self.begun = threading.Event()
@@ -34,10 +34,10 @@ class Sleeps(list[float]):
 
 @pytest.fixture
 def sleeps(monkeypatch: pytest.MonkeyPatch) -> Sleeps:
-    noted = Sleeps()
-    monkeypatch.setattr(leases, "Sleep", noted)
+    recorded = Sleeps()
+    monkeypatch.setattr(leases, "Sleep", recorded)
     monkeypatch.setattr(leases, "HEARTBEAT_SECONDS", 60.0)
-    return noted
+    return recorded
 
 
 @pytest.mark.parametrize("end", ["commit", "rollback"])

@@ -54,7 +54,7 @@ def test_a_living_holder_keeps_its_lock(
 def test_waiter_times_out_only_after_seeing_a_heartbeat(
     level: str | None, connect: Connect, clock: Clock
 ) -> None:
-    """Else writers that each wait only for a moment would never evict the dead."""
+    """Otherwise writers with short timeouts would never evict a dead holder."""
     holder = connect(isolation_level="")
     waiter = connect(isolation_level=level, lock_timeout=0, max_redirects=8)
     holder.execute(INSERT)
@@ -78,7 +78,7 @@ def test_dead_holders_are_evicted_together(
     assert clock.now == 4
 
 
-def test_a_holder_that_stops_answering_is_overtaken(connect: Connect, clock: Clock) -> None:
+def test_unresponsive_holder_is_overtaken(connect: Connect, clock: Clock) -> None:
     holder, waiter = connect(isolation_level=""), connect(isolation_level="", max_redirects=8)
     clock.each_round = lambda: keep(holder) if clock.now < 5 else None
     holder.execute(INSERT)
@@ -255,8 +255,10 @@ def test_delayed_heartbeat_keeps_newer_tickets(one: Connection, other: Connectio
 
 
 @pytest.fixture
-def keepers(monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[[], list[threading.Thread]]]:
-    """Let real threads keep the locks, and end them after the test. It returns those that run."""
+def renewal_threads(
+    monkeypatch: pytest.MonkeyPatch,
+) -> Iterator[Callable[[], list[threading.Thread]]]:
+    """Use real lease renewal threads. Yield a function that lists them, and stop them afterwards."""
     monkeypatch.setattr(_lease_renewal, "HEARTBEAT_SECONDS", 0.05)
     before = set(threading.enumerate())
 
@@ -269,13 +271,13 @@ def keepers(monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[[], list[threa
 
 
 def test_one_thread_renews_all_leases(
-    connect: Connect, other: Connection, keepers: Callable[[], list[threading.Thread]]
+    connect: Connect, other: Connection, renewal_threads: Callable[[], list[threading.Thread]]
 ) -> None:
     holder = connect(max_redirects=11)
     for _ in range(3):
         holder.commit()
         holder.lock("report")
-    assert len(keepers()) == 1
+    assert len(renewal_threads()) == 1
     counters: set[object] = set()
 
     def has_beaten_twice() -> bool:
@@ -300,7 +302,7 @@ def test_a_connection_in_a_reference_cycle_loses_its_lock_when_python_collects_i
     assert clock.now < 1
 
 
-@pytest.mark.usefixtures("keepers")
+@pytest.mark.usefixtures("renewal_threads")
 def test_the_thread_outlives_any_error(connect: Connect, monkeypatch: pytest.MonkeyPatch) -> None:
     rounds: list[object] = []
 

@@ -76,7 +76,7 @@ def test_the_lock_of_a_dead_migration_ends(
 def test_a_writer_waits_for_a_migration_that_has_checked_all_keys(
     one: Connection, connect: Connect, clock: Clock
 ) -> None:
-    """Else each write would make the commit repeat the migration."""
+    """Otherwise each write would force the commit to replay the migration."""
     writer = connect(autocommit=True, max_redirects=8)
     writer.execute(INSERT)
     with one.migration():
@@ -109,7 +109,7 @@ def test_migration_lock_covers_all_rows(connect: Connect) -> None:
     migration.commit()
 
 
-def test_like_sqlite3_it_has_the_lock_before_it_writes(connect: Connect) -> None:
+def test_sqlite3_mode_migration_locks_before_first_write(connect: Connect) -> None:
     migration = connect(isolation_level="")
     migration.execute("BEGIN")
     with migration.migration():

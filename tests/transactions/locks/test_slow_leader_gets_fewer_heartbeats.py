@@ -30,14 +30,14 @@ WRITE, READ = "/db/execute", "/db/query"
         pytest.param({READ: 200}, True, NODES, 0.5, id="load balancer"),
     ],
 )
-def test_one_round(
+def test_heartbeat_targets_depend_on_leader_responses(
     statuses: dict[str, int],
     is_proxy: bool,
     receivers: list[Node],
     seconds: float,
     one: Connection,
 ) -> None:
-    """The leader answers only the paths in `statuses`."""
+    """The leader responds only to the paths in `statuses`."""
     written: list[Node] = []
     waits: list[float] = []
 

@@ -36,7 +36,7 @@ def url(fk_server: str) -> str:
 
 @pytest.fixture
 def connection(url: str) -> Iterator[Connection]:
-    """A connection with tables that refer to each other."""
+    """A connection with foreign keys off, and tables that reference each other."""
     opened = pyrqlite.connect(url, isolation_level=None)
     opened.executescript(FAMILY)
     opened.execute("PRAGMA foreign_keys = OFF")
@@ -100,7 +100,7 @@ AFTERWARDS = [
 
 
 @pytest.mark.parametrize("name", PROGRAMS)
-def test_programs_get_the_responses_of_sqlite(connection: Connection, name: str) -> None:
+def test_results_match_sqlite(connection: Connection, name: str) -> None:
     with closing(sqlite3.connect(":memory:", isolation_level=None)) as oracle:
         oracle.executescript(FAMILY)
         for sql in (*PROGRAMS[name], *AFTERWARDS):
@@ -179,7 +179,7 @@ def test_a_dump_without_a_pragma(url: str, like_sqlite3: bool, has_orphan: bool)
         "CREATE TRIGGER t AFTER INSERT ON a BEGIN DELETE FROM a; END; INSERT INTO a VALUES (2)",
     ],
 )
-def test_a_script_that_may_cascade_is_no_dump(rest: str) -> None:
+def test_script_that_may_cascade_is_not_treated_as_dump(rest: str) -> None:
     with closing(pyrqlite.connect(":memory:", embedded={"fk": True})) as connection:
         connection.executescript(f"""
             CREATE TABLE a (id INTEGER PRIMARY KEY);
@@ -189,7 +189,7 @@ def test_a_script_that_may_cascade_is_no_dump(rest: str) -> None:
 
 
 def test_server_without_fk_keeps_foreign_keys_off() -> None:
-    """A node replays its log with the flags that it has now."""
+    """A node replays its log with its current flags, which may no longer include -fk."""
     with closing(sqlite3.connect(":memory:", isolation_level=None)) as node:
         for wire_statement in KEYS_OFF.wire_statements([["CREATE TABLE t (a)"]]):
             for sql in str(wire_statement).split(";"):
@@ -229,7 +229,7 @@ def test_foreign_keys_default_to_off_in_sqlite3_mode() -> None:
 
 @pytest.mark.parametrize("before", ["PRAGMA foreign_keys = OFF", "SELECT 1"])
 def test_enabling_foreign_keys_in_transaction_has_no_effect(url: str, before: str) -> None:
-    """Airflow's migrations try that. In SQLite it has no effect, so the next rebuild deletes no child."""
+    """Airflow's migrations do this. SQLite ignores it, so the next rebuild deletes no child rows."""
     steps = [FAMILY, before, "BEGIN", "PRAGMA foreign_keys = ON", "COMMIT", *STEPS]
     with (
         closing(pyrqlite.connect(url, isolation_level=None)) as ours,
@@ -239,7 +239,7 @@ def test_enabling_foreign_keys_in_transaction_has_no_effect(url: str, before: st
             assert result_of(ours, sql) == result_of(oracle, sql), sql
 
 
-def test_an_index_keeps_its_text(url: str) -> None:
+def test_index_sql_is_stored_unchanged(url: str) -> None:
     index = "CREATE INDEX by_name ON written (name)"
     with closing(pyrqlite.connect(url)) as connection:
         connection.executescript(

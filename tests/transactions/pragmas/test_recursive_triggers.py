@@ -11,7 +11,7 @@ import pytest
 
 import pyrqlite
 from pyrqlite import sqlite3
-from tests.determinism.nodes import contents, replay, settle
+from tests.determinism.nodes import contents, replay, wait_for_replication
 from tests.support.rqlited import NodeOptions
 from tests.support.servers import ClusterFactory
 from tests.transactions.clients import counting
@@ -65,7 +65,7 @@ CALLS: list[Call] = [
 
 
 def outcome(call: Call, connection: Any) -> Any:
-    """Return what a call gives, and all rows after it."""
+    """Return the result or error of `call`, and all rows afterwards."""
     try:
         cursor = call(connection)
         result = cursor and (cursor.fetchall(), cursor.rowcount)
@@ -115,9 +115,11 @@ def test_writes_are_as_in_sqlite(
     assert not is_on_at_server(fk_server)
 
 
-def test_a_write_that_fails_leaves_it_off(connection: sqlite3.Connection, fk_server: str) -> None:
+def test_failed_write_leaves_setting_off_on_server(
+    connection: sqlite3.Connection, fk_server: str
+) -> None:
     connection.execute("PRAGMA foreign_keys = ON")
-    for row in ("3, 'c', 'cat'", "2, 'c', 'cat'"):  # in the statement, and at its commit
+    for row in ("3, 'c', 'cat'", "2, 'c', 'cat'"):  # fails in the statement, then at commit
         with pytest.raises(sqlite3.IntegrityError):
             connection.execute(f"REPLACE INTO note VALUES ({row})")
         assert not is_on_at_server(fk_server)
@@ -171,9 +173,7 @@ def test_write_with_recursive_triggers_cannot_be_queued(
 
 
 @pytest.mark.cluster
-def test_all_nodes_have_the_same_also_after_a_replay(
-    cluster_factory: ClusterFactory, oracle: Any
-) -> None:
+def test_nodes_agree_before_and_after_replay(cluster_factory: ClusterFactory, oracle: Any) -> None:
     cluster = cluster_factory(options=NodeOptions(foreign_keys=False))
     with closing(sqlite3.connect(cluster.leader().url, isolation_level=None)) as connection:
         connection.executescript(SCHEMA)
@@ -181,7 +181,7 @@ def test_all_nodes_have_the_same_also_after_a_replay(
         off = executing("PRAGMA recursive_triggers = OFF")
         again = [executing("BEGIN"), CALLS[5], lambda each: each.commit(), CALLS[2], off, CALLS[5]]
         compare(connection, oracle, [*CALLS, *again])
-    settle(cluster)
+    wait_for_replication(cluster)
     before = contents(cluster.leader())
     replay(cluster)
     assert [contents(node) for node in cluster.nodes] == [before] * 3

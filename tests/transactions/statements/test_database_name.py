@@ -34,7 +34,7 @@ WRITES: dict[str, Callable[[Connection], Any]] = {
 
 @pytest.fixture(autouse=True)
 def no_trusted_names(server: RunningServer) -> None:
-    """A connection that an earlier test has left open keeps what the process knows of the server."""
+    """Clear the cached database names, which a connection left open by another test would keep."""
     with closing(pyrqlite.connect(server.url)) as connection:
         connection._session.database.checked_names.clear()
         connection._session.database.recorded_names.clear()
@@ -85,7 +85,7 @@ def test_a_name_costs_no_request_for_each_statement(connect: Connect) -> None:
 
 
 @pytest.mark.parametrize("scheme", ["rqlite", "sqlite+rqlite"])
-def test_urls_of_sqlalchemy(scheme: str, server: RunningServer) -> None:
+def test_name_in_sqlalchemy_url(scheme: str, server: RunningServer) -> None:
     address = server.url.replace("http", scheme)
     app, test = (create_engine(f"{address}/{name}") for name in ("app", "test"))
     with app.begin() as connection:

@@ -111,7 +111,7 @@ WRITES: Sequence[tuple[str, Any]] = [
 ]  # fmt: skip
 
 
-def told_by_sqlite(oracle: apsw.Connection, sql: str, values: Any) -> object:
+def sqlite_result(oracle: apsw.Connection, sql: str, values: Any) -> object:
     names: list[str] = []
     cursor = oracle.cursor()
     cursor.exec_trace = lambda own, *_: not names.extend(e[0] for e in own.get_description())  # type: ignore[func-returns-value]
@@ -123,18 +123,22 @@ def told_by_sqlite(oracle: apsw.Connection, sql: str, values: Any) -> object:
 
 
 @pytest.mark.parametrize("level", ["SERIALIZABLE", pytest.param(None, marks=pytest.mark.slow)])
-def test_each_form_does_what_sqlite_does(connect: Connect, level: str | None) -> None:
+def test_each_form_matches_sqlite(connect: Connect, level: str | None) -> None:
     connection, admin = connect(isolation_level=level), connect(autocommit=True)
     for sql, values in WRITES:
         oracle = apsw.Connection(":memory:")
         oracle.execute(SCHEMA)
-        told: object
+        observed: object
         try:
             outcome = split(connection, sql, values)
-            told = [name for name, _ in outcome.columns or ()], [*outcome.rows], outcome.rowcount
+            observed = (
+                [name for name, _ in outcome.columns or ()],
+                [*outcome.rows],
+                outcome.rowcount,
+            )
         except pyrqlite.DatabaseError as error:
-            told = str(error)
-        assert told == told_by_sqlite(oracle, sql, values), sql
+            observed = str(error)
+        assert observed == sqlite_result(oracle, sql, values), sql
         assert contents(connection) == contents(oracle), sql
         connection.rollback()
         if level is None:
@@ -177,7 +181,7 @@ def test_a_write_is_not_split_if_that_may_change_its_effect(connect: Connect, sq
     assert not connection.in_transaction
 
 
-def test_a_temporary_view_may_show_the_changes_too(connect: Connect) -> None:
+def test_write_reading_own_changes_through_temp_view_is_rejected(connect: Connect) -> None:
     connection = connect(autocommit=True)
     connection.execute("CREATE TEMP VIEW seen AS SELECT id, a FROM t")
     before = contents(connection)
@@ -219,7 +223,7 @@ def test_autocommit_split_write_retries_then_locks(connect: Connect) -> None:
     assert query(connection, "SELECT a, total_changes() FROM t WHERE id = 1") == [(204, 1)]
 
 
-def test_a_level_of_sqlite3_takes_the_lock_before_the_query(connect: Connect) -> None:
+def test_sqlite3_mode_locks_before_the_query(connect: Connect) -> None:
     connection, other = connect(isolation_level=""), connect(autocommit=True, lock_timeout=0.01)
 
     def write() -> None:

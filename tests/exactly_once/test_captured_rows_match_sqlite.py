@@ -136,7 +136,7 @@ def test_rows_are_joined_only_once(bank: Bank) -> None:
     rows = connection.execute("UPDATE t SET n = ? RETURNING n", [value]).fetchall()
     assert rows == [(value,)] * 200
     [(size,)] = connection.execute("SELECT size FROM stored").fetchall()
-    # Each row is collected, joined and returned. Appending to one text would store it 100 times on average.
+    # Each row is collected, joined and returned. Appending to one string would store it 100 times on average.
     assert 1 < size / (len(str(value)) * len(rows)) < 4
 
 
@@ -151,7 +151,7 @@ def test_the_limit_does_not_depend_on_how_numbers_are_printed(bank: Bank) -> Non
     assert b"TEMP TRIGGER" in proxy.seen[-1].body
 
 
-def test_a_trigger_that_another_client_has_made(bank: Bank) -> None:
+def test_concurrent_ddl_is_detected(bank: Bank) -> None:
     connection = bank.connect(bank.proxy({}))
     count = "UPDATE t SET n = n + 1 RETURNING n"
     assert connection.execute(count).fetchall() == [(1,)]

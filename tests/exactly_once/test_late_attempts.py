@@ -27,7 +27,7 @@ INSERT = "INSERT INTO t VALUES (2, 20)"
 
 
 def nothing() -> None:
-    """What a step does that does nothing."""
+    """A no-op callback."""
 
 
 def insert(connection: Connection) -> None:
@@ -50,19 +50,19 @@ def test_retry_succeeded(bank: Bank) -> None:
 
 
 @pytest.mark.parametrize("response", [[], [drop_response], [drop_request, drop_response]])
-def test_retry_failed_for_a_reason_of_its_own(bank: Bank, response: list[Act]) -> None:
+def test_retry_violated_a_constraint(bank: Bank, response: list[Act]) -> None:
     retry = around(bank.execute(INSERT), forward, bank.execute("DELETE FROM t WHERE id = 2"))
     proxy = bank.proxy({APPLY: [hold, retry], INVALIDATE: response})
     connection = bank.connect(proxy, timeout=SECONDS)
     with pytest.raises(IntegrityError):
         insert(connection)
-    proxy.release_held()  # nothing would be in its way now
+    proxy.release_held()  # the held attempt would no longer violate the constraint
     assert bank.rows() == [(1, 0)]
     assert proxy.unused() == []
 
 
 @pytest.mark.parametrize("response", [[], [drop_response], [drop_request, drop_response]])
-def test_retry_met_a_conflict(bank: Bank, response: list[Act]) -> None:
+def test_retry_conflicted(bank: Bank, response: list[Act]) -> None:
     retry = around(bank.execute("UPDATE t SET n = 50"), forward, nothing)
     proxy = bank.proxy({APPLY: [hold, retry], INVALIDATE: response})
     connection = bank.connect(proxy, timeout=SECONDS, autocommit=False)
@@ -76,8 +76,8 @@ def test_retry_met_a_conflict(bank: Bank, response: list[Act]) -> None:
 
 
 @pytest.mark.parametrize("response", [[], [drop_response], [drop_request, drop_response]])
-def test_retry_met_a_change_that_was_undone(bank: Bank, response: list[Act]) -> None:
-    """The commit is sent once more, with another id."""
+def test_retry_saw_a_change_that_was_later_reverted(bank: Bank, response: list[Act]) -> None:
+    """The commit is resent with a new idempotency key."""
     other = bank.execute("UPDATE t SET n = 50")
     retry = around(other, forward, bank.execute("UPDATE t SET n = 0"))
     proxy = bank.proxy({APPLY: [hold, retry], INVALIDATE: response})
@@ -87,7 +87,7 @@ def test_retry_met_a_change_that_was_undone(bank: Bank, response: list[Act]) -> 
     assert bank.rows() == [(1, 1)]
 
 
-def test_arrived_between_the_retry_and_the_invalidation(bank: Bank) -> None:
+def test_first_attempt_arrives_between_retry_and_invalidation(bank: Bank) -> None:
     retry = around(bank.execute(INSERT), forward, bank.execute("DELETE FROM t WHERE id = 2"))
     proxy = bank.proxy({APPLY: [hold, retry]})
     proxy.script(INVALIDATE, around(proxy.release_held, forward, nothing))
@@ -108,10 +108,8 @@ def test_without_exactly_once_error_says_write_may_still_apply(bank: Bank) -> No
 
 
 @pytest.mark.parametrize("days", [-30, 30], ids=["slow", "fast"])
-def test_a_clock_that_is_wrong_by_a_month(
-    bank: Bank, monkeypatch: pytest.MonkeyPatch, days: int
-) -> None:
-    """Another client trims the ids of old writes, by its own clock, while an answer is lost."""
+def test_clock_skew_of_a_month(bank: Bank, monkeypatch: pytest.MonkeyPatch, days: int) -> None:
+    """While a response is lost, another client expires old keys according to its own clock."""
     other = bank.connect(bank.proxy({}))
     other.execute("UPDATE t SET n = 0")
     now = time.time()

@@ -12,7 +12,7 @@ import pytest
 
 import pyrqlite
 from pyrqlite import Connection
-from tests.determinism.nodes import execute, replay, rows, settle, snapshot
+from tests.determinism.nodes import execute, replay, rows, snapshot, wait_for_replication
 from tests.determinism.workload import DONE, connected, held
 from tests.support.rqlited import RqlitedCluster, RqlitedNode
 
@@ -21,7 +21,7 @@ pytestmark = [
     pytest.mark.filterwarnings("ignore::pyrqlite.DeterminismWarning"),
 ]
 
-MANY = 1000  # changes that each node has made before one is started again
+MANY = 1000  # the number of changes on each node before the restart
 SCHEMA = (
     DONE,
     "CREATE TABLE t(id INTEGER PRIMARY KEY, n INTEGER)",
@@ -34,12 +34,12 @@ SCHEMA = (
 WRITE = "INSERT INTO watched VALUES (1)"
 
 
-def forget(cluster: RqlitedCluster, refused: str) -> RqlitedNode:
-    """Start one follower again, and have a trigger refuse rows on the nodes for which `refused` is true."""
+def diverge_follower(cluster: RqlitedCluster, refused: str) -> RqlitedNode:
+    """Restart a follower, and add a trigger that rejects rows on nodes where `refused` is true."""
     execute(cluster, *SCHEMA)
-    with connected(cluster) as connection:  # the driver's tables are there before
+    with connected(cluster) as connection:  # create the system tables first
         count(connection, 0)
-    settle(cluster)
+    wait_for_replication(cluster)
     node = cluster.followers()[0]
     snapshot(node)
     replay(cluster, [node])
@@ -48,12 +48,12 @@ def forget(cluster: RqlitedCluster, refused: str) -> RqlitedNode:
         f"CREATE TRIGGER guard BEFORE INSERT ON watched WHEN {refused} "
         "BEGIN SELECT RAISE(ABORT, 'refused here'); END",
     )
-    settle(cluster)
+    wait_for_replication(cluster)
     return node
 
 
 def count(connection: Connection, number: int) -> None:
-    """One transaction that depends on what the last one wrote."""
+    """Run a transaction that depends on the previous transaction's write."""
     (n,) = connection.execute("SELECT n FROM t WHERE id = 1").fetchone()
     assert n == number
     connection.execute("UPDATE t SET n = ? WHERE id = 1", (n + 1,))
@@ -75,14 +75,14 @@ def write_alone(connection: Connection) -> None:
         connection.autocommit = False
 
 
-def count_on(cluster: RqlitedCluster, write: Callable[[Connection], None] | None = None) -> None:
-    """Ten transactions, each by two clients in turn; before them `write` by the first."""
+def run_counter(cluster: RqlitedCluster, write: Callable[[Connection], None] | None = None) -> None:
+    """Call `write` on the first of two clients, then run ten transactions alternating between them."""
     with connected(cluster) as one, connected(cluster) as other:
         if write is not None:
             write(one)
         for number in range(1, 11):
             count((one, other)[number % 2], number)
-    settle(cluster)
+    wait_for_replication(cluster)
 
 
 def expect_all_counted(cluster: RqlitedCluster) -> None:
@@ -91,25 +91,25 @@ def expect_all_counted(cluster: RqlitedCluster) -> None:
 
 
 @pytest.mark.parametrize("write", [write_in_transaction, write_alone])
-def test_a_node_that_refuses_a_write_lacks_that_row_alone(
+def test_node_that_rejects_a_write_misses_only_that_row(
     uneven: RqlitedCluster, write: Callable[[Connection], None]
 ) -> None:
-    node = forget(uneven, f"total_changes() < {MANY}")
-    count_on(uneven, write)
+    node = diverge_follower(uneven, f"total_changes() < {MANY}")
+    run_counter(uneven, write)
     expect_all_counted(uneven)
     assert [rows(each, "SELECT * FROM watched") for each in uneven.nodes] == [
         [] if each is node else [(1,)] for each in uneven.nodes
     ]
 
 
-def test_a_node_that_applies_a_refused_write_has_that_row_alone(uneven: RqlitedCluster) -> None:
-    node = forget(uneven, f"total_changes() >= {MANY}")
+def test_node_that_applies_a_rejected_write_gains_only_that_row(uneven: RqlitedCluster) -> None:
+    node = diverge_follower(uneven, f"total_changes() >= {MANY}")
 
     def refused(connection: Connection) -> None:
         with pytest.raises(pyrqlite.Error, match="refused here"):
             write_alone(connection)
 
-    count_on(uneven, refused)
+    run_counter(uneven, refused)
     expect_all_counted(uneven)
     assert [rows(each, "SELECT * FROM watched") for each in uneven.nodes] == [
         [(1,)] if each is node else [] for each in uneven.nodes
@@ -117,21 +117,21 @@ def test_a_node_that_applies_a_refused_write_has_that_row_alone(uneven: RqlitedC
 
 
 def test_client_can_commit_after_refused_write(uneven: RqlitedCluster) -> None:
-    """A transaction that reads the table of the refused write, before anybody has written anything else."""
-    forget(uneven, f"total_changes() >= {MANY}")
+    """The next transaction reads the table of the rejected write, with no other write in between."""
+    diverge_follower(uneven, f"total_changes() >= {MANY}")
     with connected(uneven) as connection:
         with pytest.raises(pyrqlite.Error, match="refused here"):
             write_alone(connection)
         assert connection.execute("SELECT * FROM watched").fetchall() == []
         connection.execute("INSERT INTO done VALUES (1)")
         connection.commit()
-    settle(uneven)
+    wait_for_replication(uneven)
     assert held(uneven) == [{0, 1}] * 3
 
 
 def test_read_from_diverged_node_conflicts(uneven: RqlitedCluster) -> None:
-    """A transaction reads from the node that has refused a write, and so an old row."""
-    node = forget(uneven, "0")
+    """A transaction reads a stale row from the node that rejected a write."""
+    node = diverge_follower(uneven, "0")
     execute(
         uneven,
         f"CREATE TRIGGER late BEFORE UPDATE ON t WHEN old.id = 2 AND total_changes() < {MANY} "
@@ -139,8 +139,8 @@ def test_read_from_diverged_node_conflicts(uneven: RqlitedCluster) -> None:
     )
     with connected(uneven, autocommit=True) as connection:
         connection.execute("UPDATE t SET n = 7 WHERE id = 2")
-        connection.execute("UPDATE t SET n = 0 WHERE id = 1")  # so the node's clock is late no more
-    settle(uneven)
+        connection.execute("UPDATE t SET n = 0 WHERE id = 1")  # the node's clock catches up
+    wait_for_replication(uneven)
     with connected(uneven, host=node.http_address, level="none", discovery=False) as connection:
         (n,) = connection.execute("SELECT n FROM t WHERE id = 2").fetchone()
         assert n == 0

@@ -37,7 +37,7 @@ from tests.support.io_modes import SYNC
 
 TABLE = "CREATE TABLE t (id INTEGER PRIMARY KEY, n UNIQUE)"
 INSERT = "INSERT INTO t (n) VALUES (?)"
-# The waiting is the same for all writes: `test_queues.py` tries it with threads and tasks.
+# Queueing is the same for all writes. `test_queues.py` covers it with both threads and tasks.
 blocking = pytest.mark.parametrize("io_mode", [SYNC], ids=["sync"])
 
 
@@ -60,8 +60,8 @@ def check_each_failure(site: Site, *, has_keys: bool, setting: str = "", **optio
         connection.execute(setting)
         calls.append(partial(outcome, connection, *write))
     with closing(oracle(has_keys=has_keys)) as plain:
-        told = together(calls)
-        assert told == [outcome(plain, *write) for write in writes]
+        outcomes = together(calls)
+        assert outcomes == [outcome(plain, *write) for write in writes]
         assert [*map(site.rows, CONTENTS)] == [plain.execute(sql).fetchall() for sql in CONTENTS]
     assert not site.has_open_transaction()
 
@@ -71,7 +71,7 @@ def test_no_failure_reaches_another_member(site: Site, exactly_once: bool) -> No
     site.create(SCHEMA)
     check_each_failure(site, has_keys=False, exactly_once=exactly_once)
     [group] = [each for each in site.writes if b"member " in each.body]
-    # A time limit would also fail the items that end a transaction.
+    # A time limit would also fail the wire statements that end a transaction.
     assert "db_timeout" not in group.target
     assert "transaction" not in group.target
 
@@ -112,7 +112,7 @@ def test_or_fail_keeps_no_part_of_its_statement(site: Site) -> None:
     assert site.rows("SELECT n FROM t") == [(1,), (3,)]
 
 
-def test_commits_share_a_request_and_the_second_of_a_conflict_is_refused(site: Site) -> None:
+def test_second_of_two_conflicting_commits_in_a_group_fails(site: Site) -> None:
     site.create(f"{TABLE}; INSERT INTO t VALUES (1, 10), (2, 20), (3, 30)")
     connections = [site.connect(autocommit=False) for _ in range(3)]
     for connection, key in zip(connections, (1, 1, 2), strict=True):
@@ -131,9 +131,7 @@ def test_commits_share_a_request_and_the_second_of_a_conflict_is_refused(site: S
 @blocking
 @pytest.mark.parametrize("keys", ["ON", "OFF"])
 @pytest.mark.parametrize("verb", ["INSERT", "INSERT OR ROLLBACK"])
-def test_nothing_of_a_commit_stays_if_one_of_its_writes_fails(
-    fk_site: Site, keys: str, verb: str
-) -> None:
+def test_failed_write_rolls_back_its_whole_commit(fk_site: Site, keys: str, verb: str) -> None:
     site = fk_site
     site.create("CREATE TABLE t (n UNIQUE, parent REFERENCES t (n)); INSERT INTO t VALUES (0, 0)")
     connections = [site.connect(autocommit=False) for _ in range(2)]
@@ -173,13 +171,13 @@ def test_version_bump_commits_with_member_rows(site: Site) -> None:
     wire_statements = json.loads(site.writes[0].body)
     ends = [number + 1 for number, each in enumerate(wire_statements) if each == "ROLLBACK"]
     seen = []
-    for start, end in zip([0, *ends], ends, strict=False):  # a reader may come between any two
+    for start, end in zip([0, *ends], ends, strict=False):  # a read may run between any two members
         site.post(json.dumps(wire_statements[start:end]).encode())
         seen.append((len(site.rows("SELECT * FROM t")), version(site, "t*"), version(site, "")))
     first = seen[1][1]
     assert seen[0][:2] == (0, 0)
     assert seen[0][2] < first
-    # With equal times, a node that accepts a member which the leader refuses would be ahead for the next ones.
+    # With equal times, a node that accepts a member that the leader rejects would be ahead for later members.
     assert seen[1:] == [(1 + each, first + 2 * each, first + 2 * each) for each in range(3)]
 
 
@@ -225,7 +223,7 @@ def test_a_group_notices_a_restore(site: Site) -> None:
 )
 def test_no_member_runs_if_the_check_of_its_group_fails(site: Site, change: str) -> None:
     site.create(TABLE)
-    together(inserts(site, 1, 2))  # it leaves its token
+    together(inserts(site, 1, 2))  # leaves the group's token behind
     counts = []
 
     def before() -> None:
@@ -241,7 +239,7 @@ def test_no_member_runs_if_the_check_of_its_group_fails(site: Site, change: str)
 
 
 @blocking
-def test_another_name_of_the_database_fails_each_member(site: Site) -> None:
+def test_database_name_mismatch_fails_each_member(site: Site) -> None:
     site.create(TABLE)
     calls = inserts(site, 1, 2, name="mine")
     site.write("INSERT INTO warm VALUES (1)", name="mine")()
@@ -259,7 +257,7 @@ def test_after_a_lost_response_each_member_is_applied_once(site: Site) -> None:
     add = "INSERT INTO warm VALUES (7)"
     first, failed, last = together([site.write(add), *inserts(site, 0), site.write(add)])
     assert (first, type(failed), last) == ((1, 3), IntegrityError, (1, 4))
-    # The request arrives once more, and now nothing would be in the way of the member that has failed.
+    # Deliver the request again, now that the failed member would succeed.
     site.post(b'["DELETE FROM t"]')
     site.post(site.writes[0].body)
     assert site.rows("SELECT * FROM t") == []
@@ -277,7 +275,7 @@ def test_without_keys_a_lost_response_is_unknown_to_each_member(site: Site) -> N
 
 
 @blocking
-def test_a_response_that_lacks_results_is_a_lost_one(site: Site) -> None:
+def test_response_with_missing_results_counts_as_lost(site: Site) -> None:
     def shorten(proxy: Proxy, message: Message) -> Reply:
         proxy.forward(message)
         return Reply(b'HTTP/1.1 200 -\r\nContent-Length: 16\r\n\r\n{"results":[{}]}', True)
@@ -289,7 +287,7 @@ def test_a_response_that_lacks_results_is_a_lost_one(site: Site) -> None:
 
 @blocking
 @pytest.mark.parametrize("status", [400, 413])
-def test_if_the_body_is_refused_each_member_goes_alone(site: Site, status: int) -> None:
+def test_members_are_sent_separately_if_request_is_rejected(site: Site, status: int) -> None:
     site.create(TABLE)
     site.proxy.script(
         APPLY, lambda *_: Reply(b"HTTP/1.1 %d -\r\nContent-Length: 0\r\n\r\n" % status, True)
@@ -311,7 +309,7 @@ def test_each_member_keeps_its_values(site: Site) -> None:
 
 
 @blocking
-def test_tracked_tables_count_a_member_as_a_write_of_the_driver(site: Site) -> None:
+def test_member_is_not_treated_as_external_write(site: Site) -> None:
     site.create(TABLE)
     with closing(pyrqlite.connect(site.url)) as connection:
         connection.admin.track("t")
@@ -322,7 +320,7 @@ def test_tracked_tables_count_a_member_as_a_write_of_the_driver(site: Site) -> N
     assert (version(site, "t!"), version(site, "driver")) == (before, 0)
 
 
-def test_a_deadline_ends_only_its_member(site: Site) -> None:
+def test_deadline_affects_only_its_member(site: Site) -> None:
     def wait_for_hasty() -> None:
         assert isinstance(hasty.exception(SECONDS), OutcomeUnknownError)
 
@@ -354,7 +352,7 @@ def test_ungroupable_writes_do_not_wait_for_group(site: Site) -> None:
     alone: list[tuple[Call, Any]] = [
         (lambda: other.execute(f"{INSERT} RETURNING n", [2]).fetchall(), [(2,)]),
         (lambda: capturing.execute("UPDATE t SET n = 3 RETURNING n").fetchall(), [(3,)]),
-        # At a savepoint FTS5 writes its index, and so changes the count.
+        # FTS5 flushes its index at a savepoint, which changes the count.
         (site.write("INSERT INTO words VALUES ('a'), ('b'), ('c')"), (3, 3)),
         (site.write("INSERT INTO notes VALUES ('a'), ('b')"), (2, 2)),
         (site.write(INSERT, ["large" * 10_000]), (1, 2)),
@@ -381,7 +379,7 @@ def test_the_writers_of_a_new_process_prepare_together(site: Site) -> None:
 
 @blocking
 @pytest.mark.parametrize("is_lost", [False, True])
-def test_an_insert_that_returns_only_its_key_is_a_member_too(site: Site, is_lost: bool) -> None:
+def test_insert_returning_only_its_key_joins_group(site: Site, is_lost: bool) -> None:
     def returned(connection: Any, sql: str) -> Any:
         cursor = connection.execute(sql)
         return cursor.fetchall(), [each[0] for each in cursor.description], cursor.rowcount
@@ -396,8 +394,8 @@ def test_an_insert_that_returns_only_its_key_is_a_member_too(site: Site, is_lost
     ]
     site.create(TABLE)
     site.proxy.script(APPLY, drop_response if is_lost else forward)
-    told = together([partial(returned, site.connect(), sql) for sql in writes])
+    outcomes = together([partial(returned, site.connect(), sql) for sql in writes])
     with closing(sqlite3.connect(":memory:")) as plain:
         plain.execute(TABLE)
-        assert told == [returned(plain, sql) for sql in writes]
+        assert outcomes == [returned(plain, sql) for sql in writes]
     assert is_lost or len(site.proxy.seen) == 1

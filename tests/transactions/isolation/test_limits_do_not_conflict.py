@@ -71,7 +71,7 @@ def test_increment_succeeds_if_row_grows_concurrently(
 
 
 @pytest.mark.parametrize("values", ROWS.values(), ids=ROWS)
-def test_a_change_of_such_a_row_is_still_a_conflict(
+def test_change_to_unusual_row_still_conflicts(
     one: Connection, other: Connection, values: list[Any]
 ) -> None:
     fill(other, values)
@@ -86,10 +86,10 @@ def test_a_change_of_such_a_row_is_still_a_conflict(
 def test_unusual_rows_need_no_dry_run(one: Connection, other: Connection, name: str) -> None:
     fill(other, ROWS[name])
     query(one, "SELECT 1 FROM guest")
-    carried = counting(one)
+    recorder = counting(one)
     returned = query(one, "UPDATE guest SET visits = 1 WHERE id = ? RETURNING c0", KEY)
     assert returned == [(ROWS[name][0],)]
-    assert "/db/request" not in carried.paths
+    assert "/db/request" not in recorder.paths
 
 
 def test_a_lone_client_writes_after_more_reads_than_are_kept(
@@ -98,7 +98,7 @@ def test_a_lone_client_writes_after_more_reads_than_are_kept(
     monkeypatch.setattr("pyrqlite._transaction.log.statement_log._MAX_READ_ONLY_ENTRIES", 5)
     monkeypatch.setattr("pyrqlite._transaction.log.read_set._MAX_ASSERTED", 5)
     one = connect()
-    for _ in range(2):  # the first reservation of keys also makes a table
+    for _ in range(2):  # the first key reservation also creates a table
         for key in range(10):
             query(one, "SELECT a FROM t WHERE id = ?", key)
         one.execute("INSERT INTO u (name) VALUES (NULL)")

@@ -25,7 +25,7 @@ START = 1_800_000_000.25
         ("strftime('%s %f')", "strftime('%s %f', ?1, 'unixepoch')"),
     ],
 )
-def test_a_later_time_needs_no_new_plan(
+def test_plan_is_reused_when_the_clock_advances(
     url: str, autocommit: bool, clock: str, expected: str
 ) -> None:
     now = START
@@ -41,7 +41,7 @@ def test_a_later_time_needs_no_new_plan(
         connection.commit()
         return [row[:2] for row in rows]
 
-    for _ in range(3):  # the driver makes its own tables meanwhile
+    for _ in range(3):  # warm up while the driver creates its system tables
         insert()
     now += 86_401
     with mock.patch.object(statement, "parse_tokens", side_effect=AssertionError):
